@@ -9,6 +9,7 @@ mod history;
 mod measured;
 mod pubsub;
 mod rate;
+mod relay;
 mod systems;
 
 use std::fmt::Write as _;
@@ -34,6 +35,9 @@ fn main() -> ExitCode {
         eprintln!("usage: compare PATH-TO-SENSORCTL [ROUNDS] [WRITES]; tools/compare/run does it all");
         return ExitCode::from(2);
     };
+    if sensorctl == "--relay" {
+        return relay::run(args).map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS);
+    }
     let mut args = args.peekable();
     let other = if args.next_if(|arg| arg == "history").is_some() {
         Some(history::run(&sensorctl, args.by_ref()))

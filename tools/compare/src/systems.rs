@@ -17,8 +17,14 @@ pub type Start = Box<dyn FnOnce(Effort) -> Result<Box<dyn System>, String>>;
 
 /// All of them, in the order of the table. `beside` is another build of sensorctl, to be compared with the first.
 pub fn all(sensorctl: &str, beside: Option<&str>) -> Vec<(String, &'static str, Start)> {
-    let mut all: Vec<(String, &'static str, Start)> =
-        vec![("plain TCP".into(), "write, until three receivers have read it", Box::new(|_| plain()))];
+    let mut all: Vec<(String, &'static str, Start)> = vec![
+        ("plain TCP".into(), "write, until three receivers have read it", Box::new(|_| plain())),
+        (
+            "plain TCP, three relays".into(),
+            "write to one of three processes that only copy bytes, until readers of all have it",
+            Box::new(|_| relayed()),
+        ),
+    ];
     all.extend(ours(sensorctl, "sensorctl"));
     all.extend(beside.into_iter().flat_map(|program| ours(program, "sensorctl beside it")));
     let others: [(&str, &str, Start); 5] = [
@@ -120,7 +126,7 @@ fn free_port() -> Result<u16, String> {
 }
 
 /// Connects as soon as somebody listens.
-fn connect(addr: &str) -> Result<TcpStream, String> {
+pub fn connect(addr: &str) -> Result<TcpStream, String> {
     let begun = Instant::now();
     loop {
         match TcpStream::connect(addr) {
@@ -196,6 +202,23 @@ fn plain() -> Result<Box<dyn System>, String> {
         });
     }
     Ok(Box::new(Plain(writers, told)))
+}
+
+/// The way of a value from client to client, with a [relay](crate::relay) in the place of each gateway.
+fn relayed() -> Result<Box<dyn System>, String> {
+    let program = std::env::current_exe().map_err(words)?.display().to_string();
+    let listener = TcpListener::bind("127.0.0.1:0").map_err(words)?;
+    let reader = listener.local_addr().map_err(words)?.to_string();
+    let [first, second, third] = [free_port()?, free_port()?, free_port()?].map(|port| format!("127.0.0.1:{port}"));
+    let mut processes = Processes::default();
+    processes.run("cargo", &program, &["--relay", &second, &reader])?;
+    processes.run("cargo", &program, &["--relay", &third, &reader])?;
+    processes.run("cargo", &program, &["--relay", &first, &second, &third, &reader])?;
+    let writer = connect(&first)?;
+    let readers = listener.incoming().take(READERS).collect::<Result<Vec<_>, _>>().map_err(words)?;
+    let request = |number, payload| value(number, payload).into_bytes();
+    let pubsub = PubSub::new(writer, Box::new(request), false, readers, "v#");
+    Ok(Box::new(Between { pubsub, _processes: processes }))
 }
 
 /// `sensorctl bench convergence`, whose members are processes of their own.
