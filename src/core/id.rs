@@ -2,14 +2,16 @@
 //!
 //! Names are checked when they are made (from configuration, wire or disk) and correct ever after.
 
+mod text;
+
 use std::borrow::{Borrow, Cow};
 use std::fmt;
 use std::str::FromStr;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use sha2::{Digest, Sha256};
-use smol_str::SmolStr;
 
+use crate::core::id::text::Text;
 use crate::core::spelling::{spelled, written};
 
 /// Why a name was refused. Nothing was changed; whoever wrote the name must correct it.
@@ -36,7 +38,7 @@ macro_rules! name_type {
     ) => {
         $(#[$doc])*
         #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-        pub struct $name(SmolStr);
+        pub struct $name(Text);
 
         impl $name {
             /// Checks a name and takes it.
