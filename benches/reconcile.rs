@@ -67,7 +67,7 @@ fn symbols(sketches: &[Sketch; 2], stale: usize) -> Cost {
     }
     let mut asked = 0;
     loop {
-        let run = if asked == 0 { Run::of(theirs, 32, 224) } else { Run::of(theirs, asked, 0) };
+        let run = if asked == 0 { Run::of(&theirs, 32, 224) } else { Run::of(&theirs, asked, 0) };
         let (symbols, counts) = run.encode(ENTRIES);
         cost.bytes += envelope + base64(symbols.len()) + base64(counts.len());
         let n = run.symbols.len();
@@ -77,7 +77,7 @@ fn symbols(sketches: &[Sketch; 2], stale: usize) -> Cost {
             cost.trips += 1;
             return cost;
         }
-        let guess = sketch::distance(ours, &run.all_counts()) * 6 / 5;
+        let guess = sketch::distance(&ours, &run.all_counts()) * 6 / 5;
         asked = sketch::symbols_for(guess).max(if asked == 0 { 0 } else { 2 * n });
         cost.bytes += envelope;
         cost.trips += 1;
@@ -152,13 +152,13 @@ fn decoding(c: &mut Criterion) {
     for stale in [0, 10, 100, 1_000] {
         let [ours, theirs] = Sets::draw(stale, 1).sketches();
         let n = sketch::symbols_for(2 * stale as u64);
-        let run = Run::of(theirs.symbols(), n, 0);
+        let run = Run::of(&theirs.first(n), n, 0);
         let (bytes, _) = run.encode(ENTRIES);
         group.bench_with_input(BenchmarkId::new("encode", stale), &run, |b, run| b.iter(|| run.encode(ENTRIES)));
         group.bench_with_input(BenchmarkId::new("decode", stale), &bytes, |b, bytes| {
             b.iter(|| {
                 let run = Run::decode(ENTRIES, black_box(bytes), &[]).unwrap();
-                sketch::difference(&ours.symbols()[..run.symbols.len()], &run.symbols)
+                sketch::difference(&ours.first(run.symbols.len()), &run.symbols)
             });
         });
     }
@@ -168,7 +168,7 @@ fn decoding(c: &mut Criterion) {
         b.iter(|| -> Vec<Symbol> {
             let mut sketch = Sketch::default();
             sketch.grow(8192, members.iter().copied());
-            sketch.symbols().to_vec()
+            sketch.symbols()
         });
     });
     group.finish();

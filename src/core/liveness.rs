@@ -14,6 +14,7 @@ use crate::core::cx::Cx;
 use crate::core::effect::Effect;
 use crate::core::hlc::Hlc;
 use crate::core::id::{Channel, LinkId, NodeId};
+use crate::core::lookup::Lookup;
 use crate::core::message::SessionMessage;
 use crate::core::message::session::Keepalive;
 use crate::core::notice::SuspicionCause;
@@ -46,7 +47,7 @@ const DOUBT_DELAY_MAX: Duration = Duration::from_secs(60);
 #[derive(Debug)]
 pub struct Liveness {
     params: Params,
-    members: BTreeMap<NodeId, MemberState>,
+    members: Lookup<NodeId, MemberState>,
     links: BTreeMap<LinkId, Watched>,
     /// The link with the earliest deadline, kept until that deadline changes.
     first: Cell<Option<(Mono, LinkId)>>,
@@ -116,7 +117,7 @@ impl Liveness {
     pub fn new(params: &Params) -> Self {
         Self {
             params: params.clone(),
-            members: BTreeMap::new(),
+            members: Lookup::default(),
             links: BTreeMap::new(),
             first: Cell::default(),
             due: BTreeSet::new(),
@@ -127,8 +128,8 @@ impl Liveness {
     /// Counts members and suspects.
     pub fn count(&self, footprint: &mut Footprint) {
         let doubted = |member: &&MemberState| member.trouble.as_ref().is_some_and(|trouble| !trouble.doubts.is_empty());
-        footprint.members = footprint.members.max(self.members.len());
-        footprint.doubted = self.members.values().filter(doubted).count();
+        footprint.members = footprint.members.max(self.members.count());
+        footprint.doubted = self.members.items().iter().map(|(_, member)| member).filter(doubted).count();
     }
 
     /// Takes what happened since the last call, in order.
@@ -147,7 +148,7 @@ impl Liveness {
     }
 
     fn member(&mut self, now: Mono, node: &NodeId) -> &mut MemberState {
-        if !self.members.contains_key(node) {
+        if self.members.get(node).is_none() {
             let unknown = MemberState { state: Life::Left, since: now, known: Hlc::ZERO, told: now, trouble: None };
             self.members.insert(node.clone(), unknown);
         }

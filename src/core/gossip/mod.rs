@@ -256,6 +256,7 @@ impl Gossip {
         let wall = cx.now.wall;
         let settled_by = wall - self.params.gossip.settle_after;
         let mut confirmed = Vec::new();
+        self.facts.reserve_exact(entries.len());
         for keyed in entries {
             let origin = keyed.origin.clone();
             let own = origin == self.params.node;

@@ -238,7 +238,8 @@ fn a_new_life_is_no_refutation() {
     world.known("a", 5);
     world.with(|live, cx| live.on_dial_failed(cx, &name("me"), &name("a"), cx.now.mono, true));
     world.known("a", 6);
-    let refuted = |world: &World| world.live.members["a"].trouble.as_ref().map_or(0, |trouble| trouble.refuted);
+    let refuted =
+        |world: &World| world.live.members.get("a").unwrap().trouble.as_ref().map_or(0, |trouble| trouble.refuted);
     assert_eq!(refuted(&world), 1);
     let mut info = world.info("a");
     info.start = stamp(7);

@@ -67,10 +67,10 @@ impl Node {
                 return Some(RefusedCommand::Reading { channel: channel.clone(), why: error.to_string() });
             }
         }
-        let there = self.sessions.peers().len() as u32;
+        let there = || self.sessions.peers().len() as u32;
         match ack {
             Ack::Checkpoint if self.group().is_none() => Some(self.not_joined()),
-            Ack::Peers(wanted) if wanted > there => Some(RefusedCommand::TooFewPeers { wanted, there }),
+            Ack::Peers(wanted) if wanted > there() => Some(RefusedCommand::TooFewPeers { wanted, there: there() }),
             _ => None,
         }
     }

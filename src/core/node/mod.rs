@@ -140,7 +140,7 @@ impl Node {
 
     /// Handles one event, and appends the effects to `fx`, in order.
     pub fn handle(&mut self, event: Event, now: Now, fx: &mut Vec<Effect>) {
-        let mut rng = std::mem::replace(&mut self.rng, Rng::new(0));
+        let mut rng = self.rng.clone();
         let mut writes = std::mem::take(&mut self.writes);
         let before = fx.len();
         let mut cx = Cx { now: self.believed(now), raw_wall: now.wall, rng: &mut rng, writes: &mut writes, fx };

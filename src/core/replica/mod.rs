@@ -6,16 +6,18 @@
 //! them. An entry of a forgotten channel is held like any other, and hidden from all who read (S7).
 
 mod shelf;
+mod shelves;
 
 use std::collections::BTreeMap;
-use std::ops::Bound;
 use std::time::Duration;
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::core::hlc::Hlc;
 use crate::core::id::{Channel, NodeId};
-use crate::core::replica::shelf::{Item, Place, Shelf};
+use crate::core::lookup::Lookup;
+use crate::core::replica::shelf::{Item, Place};
+use crate::core::replica::shelves::Shelves;
 use crate::core::state::entry::{Entry, EntryRefusal, Key, KeyRef, KeyedEntry, Scope};
 use crate::core::state::sketch::{self, Sketch, Symbol};
 use crate::core::system::{self, ForgetChannel, Meaning};
@@ -44,7 +46,9 @@ pub enum Share {
 /// The newest entry of every key that this node knows.
 #[derive(Debug)]
 pub struct Replica {
-    shelves: BTreeMap<NodeId, Shelf>,
+    shelves: Shelves,
+    /// Number of origins that have each system channel. Some channels are looked for every second, and mostly nobody has them.
+    system_counts: Lookup<Channel, usize>,
     len: usize,
     forgotten: BTreeMap<NodeId, Hlc>,
     /// The forgotten channels of each origin.
@@ -100,7 +104,8 @@ impl Replica {
     /// `symbols_max` symbols.
     pub fn new(skew_max: Duration, retain: Duration, symbols_max: usize) -> Self {
         Self {
-            shelves: BTreeMap::new(),
+            shelves: Shelves::default(),
+            system_counts: Lookup::default(),
             len: 0,
             forgotten: BTreeMap::new(),
             hidden: BTreeMap::new(),
@@ -158,13 +163,15 @@ impl Replica {
 
     /// The entry of one system channel, of every origin that has one, in the order of origins.
     pub fn of_channel<'a>(&'a self, channel: &'a str) -> impl Iterator<Item = (&'a NodeId, &'a Entry)> {
-        let found = |shelf: &'a Shelf| shelf.find(channel).ok().map(|place| &shelf.at(place).entry);
-        self.shelves.iter().filter_map(move |(origin, shelf)| Some((origin, found(shelf)?)))
+        let counted = self.system_counts.position(channel).map(|at| &self.system_counts.items()[at]);
+        counted.into_iter().flat_map(|(channel, count)| {
+            self.shelves.iter().filter_map(|(origin, shelf)| Some((origin, &shelf.get(channel)?.entry))).take(*count)
+        })
     }
 
     /// Number of entries of one origin.
     pub fn count_of(&self, origin: &NodeId) -> usize {
-        self.shelves.get(origin).map_or(0, Shelf::len)
+        self.shelves.get(origin).map_or(0, |shelf| shelf.len())
     }
 
     /// Number of entries.
@@ -196,27 +203,27 @@ impl Replica {
 
     /// The first symbols of the entries that two nodes compare, at most `most`; none if there are no entries.
     pub fn symbols_of(&self, share: Share, most: usize) -> Vec<Symbol> {
-        let first = |sketch: &Sketch| sketch.symbols()[..most.min(sketch.symbols().len())].to_vec();
         match share {
-            Share::All if self.global.is_empty() => first(&self.region),
+            Share::All if self.global.is_empty() => self.region.first(most),
             // Both sketches have the same length.
-            Share::All => sketch::union(first(&self.global), self.region.symbols()),
-            Share::Global => first(&self.global),
+            Share::All => sketch::union(self.global.first(most), &self.region.first(most)),
+            Share::Global => self.global.first(most),
         }
     }
 
     /// Number of symbols of the entries that two nodes compare.
     pub fn symbols_len(&self, share: Share) -> usize {
         match share {
-            Share::All if self.global.is_empty() => self.region.symbols().len(),
-            Share::All | Share::Global => self.global.symbols().len(),
+            Share::All if self.global.is_empty() => self.region.len(),
+            Share::All | Share::Global => self.global.len(),
         }
     }
 
-    /// The entries that two nodes compare, with their fingerprints: the newest ones in key order, then the global ones
-    /// that stand below entries with the scope of the region.
+    /// The entries that two nodes compare, with their fingerprints: the newest ones, origin by origin, then the global
+    /// ones that stand below entries with the scope of the region.
     pub fn fingerprints(&self, share: Share) -> impl Iterator<Item = (u64, KeyRef<'_>, &Entry)> {
-        let items = self.shelves.iter().flat_map(|(origin, shelf)| shelf.iter().map(move |item| (origin, item)));
+        let shelves = self.shelves.unsorted().iter();
+        let items = shelves.flat_map(|(origin, shelf)| shelf.iter().map(move |item| (origin, item)));
         let newest = items.filter(move |(_, item)| share.includes(item.entry.scope)).map(|(origin, item)| {
             let (key, entry) = parts(origin, item);
             (item.fingerprint, key, entry)
@@ -229,17 +236,13 @@ impl Replica {
     pub fn with_fingerprints(&self, share: Share, wanted: &[u64]) -> Vec<(KeyRef<'_>, &Entry)> {
         let mut likely = [false; 256];
         wanted.iter().for_each(|print| likely[usize::from(*print as u8)] = true);
-        let asked = |print: u64, entry: &Entry| {
-            likely[usize::from(print as u8)] && share.includes(entry.scope) && wanted.binary_search(&print).is_ok()
-        };
-        let items = self.shelves.iter().flat_map(|(origin, shelf)| shelf.iter().map(move |item| (origin, item)));
-        let newest = items.filter(|(_, item)| asked(item.fingerprint, &item.entry));
-        let mut found: Vec<(KeyRef<'_>, &Entry)> = newest.map(|(origin, item)| parts(origin, item)).collect();
-        if found.len() < wanted.len() && !self.last_global.is_empty() {
-            let below = self.last_global.iter().filter(|(_, (print, entry))| asked(*print, entry));
-            found.extend(below.map(|(key, (_, entry))| (key.borrowed(), entry)));
-            found.sort_by_key(|(key, _)| *key);
-        }
+        let mut found = Vec::new();
+        self.fingerprints(share).for_each(|(print, key, entry)| {
+            if likely[usize::from(print as u8)] && wanted.binary_search(&print).is_ok() {
+                found.push((key, entry));
+            }
+        });
+        found.sort_by_key(|(key, _)| *key);
         found
     }
 
@@ -258,9 +261,7 @@ impl Replica {
     }
 
     fn pass<'a>(&'a self, after: Option<&'a Key>, system: bool) -> impl Iterator<Item = (u64, KeyRef<'a>, &'a Entry)> {
-        let first = after.map_or(Bound::Unbounded, |key| Bound::Included(&key.origin));
-        let shelves = self.shelves.range::<NodeId, _>((first, Bound::Unbounded));
-        shelves.flat_map(move |(origin, shelf)| {
+        self.shelves.from(after.map(|key| &key.origin)).flat_map(move |(origin, shelf)| {
             let (from, beyond) = match after {
                 Some(key) if key.origin == *origin => (key.channel.as_str(), true),
                 _ if system => (system::FIRST, false),
@@ -298,7 +299,7 @@ impl Replica {
         let mut place = Err((0, 0));
         if let Some((origin, shelf)) = self.shelves.get_key_value(&key.origin) {
             key.origin = origin.clone();
-            place = shelf.find(key.channel.as_str());
+            place = shelf.find(&key.channel);
             if let Some(held) = place.ok().map(|place| shelf.at(place)) {
                 if !entry.supersedes(&held.entry) {
                     let below = held.entry.scope == Scope::Region && entry.scope == Scope::Global;
@@ -377,7 +378,7 @@ impl Replica {
     }
 
     fn drop_where(&mut self, gone: impl Fn(&NodeId, &Entry) -> bool) -> Vec<Key> {
-        let origins: Vec<NodeId> = self.shelves.keys().cloned().collect();
+        let origins: Vec<NodeId> = self.shelves.iter().map(|(origin, _)| origin.clone()).collect();
         let dropped = origins.into_iter().flat_map(|origin| self.drop_of(&origin, |entry| gone(&origin, entry)));
         dropped.map(|(key, _)| key).collect()
     }
@@ -391,6 +392,11 @@ impl Replica {
         self.len -= items.len();
         for item in &items {
             self.sketch(item.entry.scope).remove(item.fingerprint);
+            match self.system_counts.get_mut(&item.channel) {
+                Some(1) => drop(self.system_counts.remove(&item.channel)),
+                Some(count) => *count -= 1,
+                None => {}
+            }
         }
         self.settle_last_global(origin, &gone);
         items.into_iter().map(|item| (Key::new(origin.clone(), item.channel), item.entry)).collect()
@@ -429,7 +435,7 @@ impl Replica {
     }
 
     fn seek_and_put(&mut self, key: Key, entry: Entry) {
-        let place = self.shelves.get(&key.origin).map_or(Err((0, 0)), |shelf| shelf.find(key.channel.as_str()));
+        let place = self.shelves.get(&key.origin).map_or(Err((0, 0)), |shelf| shelf.find(&key.channel));
         self.put(key, entry, place);
     }
 
@@ -445,34 +451,33 @@ impl Replica {
         let item = Item { channel: key.channel, entry, fingerprint };
         let shelf = match self.shelves.get_mut(&key.origin) {
             Some(shelf) => shelf,
-            None => self.shelves.entry(key.origin).or_default(),
+            None => self.shelves.add(&key.origin),
         };
-        let mut replaced = None;
         match shelf.put(place, item) {
             // Other regions still hold the old entry, so it stays as the last global one.
             Some(old) if (old.entry.scope, scope) == (Scope::Global, Scope::Region) => {
                 self.last_global.insert(full, (old.fingerprint, old.entry));
             }
             Some(old) => {
-                match old.entry.scope == scope {
-                    true => replaced = Some(old.fingerprint),
-                    false => self.sketch(old.entry.scope).remove(old.fingerprint),
-                }
+                self.sketch(old.entry.scope).remove(old.fingerprint);
                 if scope == Scope::Global
                     && let Some((below, _)) = self.last_global.remove(&full)
                 {
                     self.global.remove(below);
                 }
             }
-            None => self.len += 1,
+            None => {
+                self.len += 1;
+                if full.channel.is_system() {
+                    let count = self.system_counts.get(&full.channel).map_or(1, |count| count + 1);
+                    self.system_counts.insert(full.channel, count);
+                }
+            }
         }
         if self.sketch(scope).is_empty() || (self.symbols < self.symbols_max && self.len * 2 > self.symbols) {
             return self.grow_sketches(scope);
         }
-        match replaced {
-            Some(old) => self.sketch(scope).replace(old, fingerprint),
-            None => self.sketch(scope).insert(fingerprint),
-        }
+        self.sketch(scope).insert(fingerprint);
     }
 
     /// Makes the sketches anew with more symbols, if the entries have outgrown them. As with a growing vector, that
@@ -484,7 +489,8 @@ impl Replica {
         for grown in [Scope::Global, Scope::Region] {
             if grown == scope || !self.sketch(grown).is_empty() {
                 let mut sketch = Sketch::default();
-                let items = self.shelves.values().flat_map(Shelf::iter).filter(|item| item.entry.scope == grown);
+                let items = self.shelves.unsorted().iter().flat_map(|(_, shelf)| shelf.iter());
+                let items = items.filter(|item| item.entry.scope == grown);
                 let below =
                     self.last_global.values().filter(|_| grown == Scope::Global).map(|(fingerprint, _)| *fingerprint);
                 sketch.grow(self.symbols, items.map(|item| item.fingerprint).chain(below));

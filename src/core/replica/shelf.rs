@@ -6,6 +6,8 @@
 use std::cell::Cell;
 use std::iter;
 
+use smallvec::SmallVec;
+
 use crate::core::id::Channel;
 use crate::core::state::entry::Entry;
 
@@ -21,7 +23,7 @@ pub(super) struct Item {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Shelf {
     /// Rows of at most [`ITEMS_MAX`] items, none of them empty, in the order of channels.
-    rows: Vec<Vec<Item>>,
+    rows: SmallVec<[Vec<Item>; 1]>,
     /// The place found last. Channels are mostly looked for in order, and the next one is near.
     last: Cell<(u32, u32)>,
 }
@@ -47,7 +49,7 @@ impl Shelf {
     }
 
     pub fn get(&self, channel: &Channel) -> Option<&Item> {
-        self.find(channel.as_str()).ok().map(|place| self.at(place))
+        self.find(channel).ok().map(|place| self.at(place))
     }
 
     /// The item at a place that was found.
@@ -57,11 +59,10 @@ impl Shelf {
 
     /// The items from `channel` on, without that one if `beyond`.
     pub fn from<'a>(&'a self, channel: &str, beyond: bool) -> impl Iterator<Item = &'a Item> {
-        let (row, at) = match self.find(channel) {
-            Ok((row, at)) => (row, at + usize::from(beyond)),
-            Err(place) => place,
-        };
-        let first = self.rows.get(row).map_or(&[][..], |row| &row[at.min(row.len())..]);
+        let is_before =
+            |item: &Item| if beyond { item.channel.as_str() <= channel } else { item.channel.as_str() < channel };
+        let row = self.rows.partition_point(|row| row.last().is_some_and(is_before));
+        let first = self.rows.get(row).map_or(&[][..], |row| &row[row.partition_point(is_before)..]);
         first.iter().chain(self.rows.iter().skip(row + 1).flatten())
     }
 
@@ -89,18 +90,18 @@ impl Shelf {
     }
 
     /// Finds the place of a channel.
-    pub fn find(&self, channel: &str) -> Place {
+    pub fn find(&self, channel: &Channel) -> Place {
         let (row, at) = self.last.get();
         let (row, next) = (row as usize, at as usize + 1);
-        if let Some(items) = self.rows.get(row).filter(|row| row[0].channel.as_str() <= channel) {
-            if items.get(next).is_some_and(|item| item.channel.as_str() == channel) {
+        if let Some(items) = self.rows.get(row) {
+            if items.get(next).is_some_and(|item| item.channel == *channel) {
                 return self.found(row, Ok(next));
             }
-            if self.rows.get(row + 1).is_none_or(|row| channel < row[0].channel.as_str()) {
+            if items[0].channel <= *channel && self.rows.get(row + 1).is_none_or(|row| *channel < row[0].channel) {
                 return self.found(row, search(items, channel));
             }
         }
-        let above = self.rows.partition_point(|row| row[0].channel.as_str() <= channel);
+        let above = self.rows.partition_point(|row| row[0].channel <= *channel);
         // It belongs into the last row that begins at or below it, or else into the first row.
         let row = above.saturating_sub(1);
         self.rows.get(row).map_or(Err((0, 0)), |items| self.found(row, search(items, channel)))
@@ -136,7 +137,6 @@ impl Shelf {
     }
 
     fn add_row(&mut self, at: usize, row: Vec<Item>) {
-        make_room(&mut self.rows);
         self.rows.insert(at, row);
     }
 
@@ -154,11 +154,11 @@ impl Shelf {
 }
 
 /// The index of a channel in a row, or where it belongs.
-fn search(items: &[Item], channel: &str) -> Result<usize, usize> {
+fn search(items: &[Item], channel: &Channel) -> Result<usize, usize> {
     // Items that come in order belong at the end.
     match items.last() {
-        Some(last) if last.channel.as_str() < channel => Err(items.len()),
-        _ => items.binary_search_by(|item| item.channel.as_str().cmp(channel)),
+        Some(last) if last.channel < *channel => Err(items.len()),
+        _ => items.binary_search_by(|item| item.channel.cmp(channel)),
     }
 }
 
@@ -203,7 +203,7 @@ mod tests {
                         map.retain(|_, fingerprint| !gone(*fingerprint));
                     }
                     _ => {
-                        let place = shelf.find(key.as_str());
+                        let place = shelf.find(&key);
                         prop_assert_eq!(shelf.put(place, fresh).map(|i| i.fingerprint), map.insert(key, i as u64));
                     }
                 }
@@ -231,7 +231,7 @@ mod tests {
             let mut shelf = Shelf::default();
             for n in 0..256u16 {
                 let fresh = item(n, u64::from(n));
-                let place = shelf.find(fresh.channel.as_str());
+                let place = shelf.find(&fresh.channel);
                 assert!(place.is_err() && shelf.put(place, fresh).is_none());
             }
             shelf

@@ -71,7 +71,7 @@ fn encoded(replica: &Replica, share: Share) -> Vec<Symbol> {
     let below = replica.last_global.iter().map(|(key, (_, entry))| fingerprint_of((key.borrowed(), entry)));
     let items: Vec<u64> = newest.chain(below).collect();
     sketch.grow(if items.is_empty() { 0 } else { replica.symbols }, items.into_iter());
-    sketch.symbols().to_vec()
+    sketch.symbols()
 }
 
 fn fingerprint_of((key, entry): (KeyRef<'_>, &Entry)) -> u64 {

@@ -70,80 +70,92 @@ impl Hashed {
 struct Places {
     state: u64,
     /// Signed, as processors convert such numbers faster.
-    next: i64,
+    next: i32,
+}
+
+/// Draws a number above 0 and up to 1.
+fn draw(state: &mut u64) -> f64 {
+    // Steele and Vigna's multiplier, "Computationally easy, spectrally good multipliers", 2022.
+    *state = state.wrapping_mul(0xf135_7aea_2e62_a9c5);
+    ((*state >> 11) + 1) as f64 * (1.0 / (1u64 << 53) as f64)
+}
+
+/// The place after `place`, by inverting its distribution: that none of `i + 1 ..= j` is hit has probability
+/// `(i + 1)(i + 2) / (j + 1)(j + 2)`, nearly `((i + 1.5) / (j + 1.5))^2`.
+///
+/// Square roots and quotients are rounded alike by all IEEE 754 machines, so all nodes draw the same.
+fn after(place: i32, drawn: f64) -> i32 {
+    let skip = (f64::from(place) + 1.5) * (1.0 / drawn.sqrt() - 1.0);
+    // SAFETY: `max` and `min` leave a number that fits. With `as`, the compiler takes one place at a time.
+    let skip: i32 = unsafe { skip.max(0.0).min(PLACES_MAX as f64).to_int_unchecked() };
+    place.wrapping_add(1).wrapping_add(skip)
 }
 
 impl Iterator for Places {
     type Item = usize;
 
-    /// Draws the next place by inverting its distribution: that none of `i + 1 ..= j` is hit has probability
-    /// `(i + 1)(i + 2) / (j + 1)(j + 2)`, nearly `((i + 1.5) / (j + 1.5))^2`.
-    ///
-    /// Square roots and quotients are rounded alike by all IEEE 754 machines, so all nodes draw the same.
     fn next(&mut self) -> Option<usize> {
-        let place = self.next;
-        // Steele and Vigna's multiplier, "Computationally easy, spectrally good multipliers", 2022.
-        self.state = self.state.wrapping_mul(0xf135_7aea_2e62_a9c5);
-        let unit = ((self.state >> 11) + 1) as f64 * (1.0 / (1u64 << 53) as f64);
-        let skip = (place as f64 + 1.5) * (1.0 / unit.sqrt() - 1.0);
-        self.next = place + 1 + skip as i64;
         // Later places are beyond every run of symbols.
-        usize::try_from(place).ok().filter(|place| *place < PLACES_MAX)
+        let place = usize::try_from(self.next).ok().filter(|place| *place < PLACES_MAX)?;
+        self.next = after(self.next, draw(&mut self.state));
+        Some(place)
     }
 }
 
 /// Largest number of symbols.
 const PLACES_MAX: usize = 1 << 24;
 
-/// The first symbols of one set, kept up to date one fingerprint at a time.
+/// Number of changes that are collected before they are applied to the symbols.
+const PENDING_MAX: usize = 64;
+
+/// The first symbols of one set.
+///
+/// A change touches about `2 ln(symbols / 2)` symbols, and each of these places is drawn from the one before. So changes are
+/// collected and applied together, which lets the processor work on many at once.
 #[derive(Clone, Debug, Default)]
 pub struct Sketch {
     symbols: Vec<Symbol>,
+    /// Changes that `symbols` lack.
+    pending: Vec<Change>,
+}
+
+/// What happened to a fingerprint.
+#[derive(Clone, Copy, Debug)]
+enum Change {
+    Added(u64),
+    Removed(u64),
 }
 
 impl Sketch {
     /// Number of fingerprints, and their sum modulo 2^64.
     pub fn summary(&self) -> (u64, u64) {
-        self.symbols.first().map_or((0, 0), |all| (u64::from(all.count as u32), all.sum))
+        let Some(mut all) = self.symbols.first().copied() else { return (0, 0) };
+        self.pending.iter().for_each(|change| all.add(change.hashed().symbol));
+        (u64::from(all.count as u32), all.sum)
     }
 
-    /// Adds a fingerprint. Costs as many additions as it has places among the symbols kept, about
-    /// `2 ln(symbols / 2)`.
+    /// Adds a fingerprint.
     pub fn insert(&mut self, fingerprint: u64) {
-        let Hashed { symbol, places } = Hashed::of(fingerprint);
-        apply(&mut self.symbols, places, symbol);
+        self.note(Change::Added(fingerprint));
     }
 
     /// Removes a fingerprint that was added before.
     pub fn remove(&mut self, fingerprint: u64) {
-        let Hashed { symbol, places } = Hashed::of(fingerprint);
-        apply(&mut self.symbols, places, symbol.negated());
+        self.note(Change::Removed(fingerprint));
     }
 
-    /// Removes a fingerprint, and adds another in its place. Each place depends on the one before, so a processor that finds
-    /// those of both at the same time is done sooner.
-    pub fn replace(&mut self, old: u64, new: u64) {
-        let [mut old, mut new] = [old, new].map(Hashed::of);
-        old.symbol = old.symbol.negated();
-        let symbols = &mut self.symbols[..];
-        let mut add = |hashed: &mut Hashed| {
-            let at = hashed.places.next().and_then(|place| symbols.get_mut(place));
-            at.map(|at| at.add(hashed.symbol)).is_some()
-        };
-        while add(&mut old) & add(&mut new) {}
-        // At most one of them has places left, which come after the one that was beyond the end for the other.
-        while add(&mut old) {}
-        while add(&mut new) {}
+    fn note(&mut self, change: Change) {
+        self.pending.push(change);
+        if self.pending.len() == PENDING_MAX {
+            apply(&mut self.symbols, &self.pending);
+            self.pending.clear();
+        }
     }
 
     /// Changes the number of symbols to `len`. `members` are all fingerprints of the set.
     pub fn grow(&mut self, len: usize, members: impl Iterator<Item = u64>) {
-        let old = self.symbols.len();
-        self.symbols.resize(len, Symbol::default());
-        for member in members {
-            let Hashed { symbol, places } = Hashed::of(member);
-            apply(&mut self.symbols, places.skip_while(|place| *place < old), symbol);
-        }
+        *self = Self { symbols: vec![Symbol::default(); len], pending: Vec::new() };
+        members.for_each(|member| self.insert(member));
     }
 
     /// Number of symbols.
@@ -156,9 +168,28 @@ impl Sketch {
         self.symbols.is_empty()
     }
 
-    /// The symbols kept.
-    pub fn symbols(&self) -> &[Symbol] {
-        &self.symbols
+    /// The first symbols, at most `most`.
+    pub fn first(&self, most: usize) -> Vec<Symbol> {
+        let mut symbols = self.symbols[..most.min(self.len())].to_vec();
+        apply(&mut symbols, &self.pending);
+        symbols
+    }
+
+    /// All symbols.
+    pub fn symbols(&self) -> Vec<Symbol> {
+        self.first(self.len())
+    }
+}
+
+impl Change {
+    fn hashed(self) -> Hashed {
+        match self {
+            Self::Added(fingerprint) => Hashed::of(fingerprint),
+            Self::Removed(fingerprint) => {
+                let Hashed { symbol, places } = Hashed::of(fingerprint);
+                Hashed { symbol: symbol.negated(), places }
+            }
+        }
     }
 }
 
@@ -169,10 +200,28 @@ pub fn union(one: Vec<Symbol>, other: &[Symbol]) -> Vec<Symbol> {
     symbols
 }
 
-fn apply(symbols: &mut [Symbol], places: impl Iterator<Item = usize>, symbol: Symbol) {
-    for place in places {
-        let Some(at) = symbols.get_mut(place) else { return };
-        at.add(symbol);
+/// Applies changes in rounds: one place of each change, until none has a place left among the symbols.
+fn apply(symbols: &mut [Symbol], changes: &[Change]) {
+    // An array for each part, so that one instruction finds several places.
+    let (mut added, mut states) = ([Symbol::default(); PENDING_MAX], [0; PENDING_MAX]);
+    let (mut places, mut drawn) = ([0; PENDING_MAX], [0.0; PENDING_MAX]);
+    for (at, hashed) in changes.iter().map(|change| change.hashed()).enumerate() {
+        (added[at], states[at]) = (hashed.symbol, hashed.places.state);
+    }
+    let (end, mut left) = (symbols.len().min(PLACES_MAX), changes.len());
+    while left > 0 {
+        let mut at = 0;
+        while at < left {
+            if let Some(symbol) = symbols[..end].get_mut(places[at] as usize) {
+                symbol.add(added[at]);
+                drawn[at] = draw(&mut states[at]);
+                at += 1;
+            } else {
+                left -= 1;
+                (added[at], states[at], places[at]) = (added[left], states[left], places[left]);
+            }
+        }
+        iter::zip(&mut places[..left], &drawn).for_each(|(place, drawn)| *place = after(*place, *drawn));
     }
 }
 

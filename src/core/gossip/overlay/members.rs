@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 
 use crate::core::id::NodeId;
+use crate::core::lookup::Lookup;
 use crate::core::rng::Rng;
 use crate::core::system::Addr;
 
@@ -18,7 +19,7 @@ const DRAWS: usize = 16;
 /// All members but ourselves.
 #[derive(Debug, Default)]
 pub(super) struct Members {
-    all: BTreeMap<NodeId, Known>,
+    all: Lookup<NodeId, Known>,
     near: Pool,
     far: Pool,
     /// The dead, in the order of their deaths.
@@ -66,7 +67,7 @@ impl Members {
 
     /// Number of members.
     pub fn len(&self) -> usize {
-        self.all.len()
+        self.all.count()
     }
 
     /// The living members of our region.

@@ -291,7 +291,9 @@ impl Overlay {
     fn note_seen(&mut self, node: &NodeId) {
         let Some(known) = self.members.get(node) else { return };
         let foreign = |node: &NodeId| self.members.get(node).is_some_and(|known| known.foreign);
-        let dead = |node: &NodeId| self.members.get(node).is_some_and(|known| known.place == Place::Dead);
+        let dead = |node: &NodeId| {
+            self.members.has_dead() && self.members.get(node).is_some_and(|known| known.place == Place::Dead)
+        };
         let linked = self.links.has(node);
         if !linked && known.place != Place::Near {
             return;

@@ -24,7 +24,7 @@ use crate::core::gossip::push::lane::Lane;
 use crate::core::gossip::push::outbox::Mark;
 use crate::core::hlc::Hlc;
 use crate::core::id::{LinkId, NodeId};
-use crate::core::lookup::Lookup;
+use crate::core::lookup::Positions;
 use crate::core::message::GossipMessage;
 use crate::core::message::gossip::{Graft, Prune, SensorUpdate};
 use crate::core::params::Params;
@@ -43,7 +43,7 @@ const PRUNE_AGAIN: Duration = Duration::from_secs(5);
 pub(super) struct Push {
     params: Params,
     /// Number of each origin, so that a link needs one bit for each. Hashed, since it is looked up for every entry.
-    numbers: Lookup<NodeId, u32>,
+    numbers: Positions,
     /// The number looked up last: many entries of one origin come at once.
     last_number: u32,
     origins: Vec<Origin>,
@@ -93,7 +93,7 @@ impl Push {
     pub fn new(params: &Params) -> Self {
         Self {
             params: params.clone(),
-            numbers: Lookup::default(),
+            numbers: Positions::default(),
             last_number: 0,
             origins: Vec::new(),
             free: Vec::new(),
@@ -109,8 +109,13 @@ impl Push {
         if self.origins.get(self.last_number as usize).is_some_and(|origin| origin.node == *node) {
             return self.last_number;
         }
-        self.last_number = self.numbers.get(node).copied().unwrap_or_else(|| self.enroll(node));
+        self.last_number = self.known(node).unwrap_or_else(|| self.enroll(node));
         self.last_number
+    }
+
+    /// The number of an origin, if it has one.
+    fn known(&self, node: &NodeId) -> Option<u32> {
+        self.numbers.find(node, |number| &self.origins[number].node)
     }
 
     /// Gives a number to a new origin.
@@ -135,7 +140,7 @@ impl Push {
                 self.origins.len() as u32 - 1
             }
         };
-        self.numbers.insert(node.clone(), number);
+        self.numbers.add(number, |number| &self.origins[number].node);
         self.lanes.values_mut().for_each(|lane| lane.on_origin(number));
         number
     }
@@ -347,7 +352,7 @@ impl Push {
         if let (Some(wanted), Some(lane)) = (&prune.all_but, self.lanes.get_mut(&link)) {
             let peer = lane.node.clone();
             let wanted: BTreeSet<&NodeId> = wanted.iter().chain([&self.params.node, &peer]).collect();
-            let lives = |number: u32, origin: &Origin| self.numbers.get(&origin.node) == Some(&number);
+            let lives = |number: u32, origin: &Origin| self.numbers.has(&origin.node, number);
             for (number, origin) in (0..).zip(&self.origins).filter(|(number, origin)| lives(*number, origin)) {
                 if !wanted.contains(&origin.node) {
                     lane.prune(number, &origin.node);
@@ -368,7 +373,8 @@ impl Push {
 
     /// A node's entries were forgotten, or are too old to be kept.
     pub fn on_forgotten(&mut self, origin: &NodeId) {
-        let Some(number) = self.numbers.remove(origin) else { return };
+        let Some(number) = self.known(origin) else { return };
+        self.numbers.remove(origin, number);
         let gone = &mut self.origins[number as usize];
         (gone.parent, gone.doubted) = (None, Mono::NEVER);
         gone.asked.clear();
@@ -399,9 +405,12 @@ impl Push {
             let wanted = mark.confirm || !(lane.pruned.has(number) || parent == Some(*link));
             let reaches = scope.is_global() || !lane.foreign;
             if wanted && reaches && lane.node != key.origin && !skip(*link) {
+                let was_empty = lane.outbox.is_empty();
                 lane.outbox.add(key, mark);
-                self.busy.insert(*link);
-                self.due = self.due.min(lane.due());
+                if was_empty {
+                    self.busy.insert(*link);
+                    self.due = self.due.min(lane.due());
+                }
             }
         }
     }
@@ -425,7 +434,7 @@ impl Push {
         let (lanes, origins, numbers) = (&mut self.lanes, &self.origins, &self.numbers);
         let name = |number: u32| {
             let node = &origins[number as usize].node;
-            (numbers.get(node) == Some(&number) && *node != self.params.node).then(|| node.clone())
+            (numbers.has(node, number) && *node != self.params.node).then(|| node.clone())
         };
         self.busy.retain(|link| {
             let Some(lane) = lanes.get_mut(link) else { return false };

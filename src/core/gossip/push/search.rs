@@ -123,7 +123,7 @@ impl Push {
 
     /// True while some neighbours are asked for an origin, and there are others left to ask.
     pub fn is_looking_for(&self, origin: &NodeId) -> bool {
-        self.numbers.get(origin).is_some_and(|number| !self.origins[*number as usize].asked.is_empty())
+        self.known(origin).is_some_and(|number| !self.origins[number as usize].asked.is_empty())
     }
 
     /// A repair on `link` brought an entry of `origin` that push should have brought, `lag` after it was written (P9).

@@ -29,7 +29,7 @@ proptest! {
     #[test]
     fn a_difference_comes_back_exactly(seed: u64, common in 0..500usize, a in 0..60usize, b in 0..60usize) {
         let (ours, theirs) = sets(&mut Rng::new(seed), common, a, b);
-        let found = difference(sketch(&ours, 512).symbols(), sketch(&theirs, 512).symbols());
+        let found = difference(&sketch(&ours, 512).symbols(), &sketch(&theirs, 512).symbols());
         let only = |a: &BTreeSet<u64>, b: &BTreeSet<u64>| -> BTreeSet<u64> { a.difference(b).copied().collect() };
         prop_assert_eq!(found.map(sorted), Some((only(&ours, &theirs), only(&theirs, &ours))));
     }
@@ -42,8 +42,8 @@ proptest! {
         rng.shuffle(&mut members);
         let mut grown = sketch(&members, 16);
         grown.insert(seed ^ 7);
-        grown.replace(seed ^ 7, seed ^ 9);
-        grown.remove(seed ^ 9);
+        grown.remove(seed ^ 7);
+        prop_assert_eq!((straight.first(16), straight.summary()), (grown.symbols(), grown.summary()));
         grown.grow(64, members.iter().copied());
         grown.grow(256, members.iter().copied());
         prop_assert_eq!(straight.symbols(), grown.symbols());
@@ -52,7 +52,7 @@ proptest! {
     #[test]
     fn runs_come_back_from_the_wire(seed: u64, n in 0..300usize, whole in 0..80usize, counts in 0..80usize, off: u64) {
         let members: Vec<u64> = (0..n).map(|i| seed.wrapping_mul(i as u64 * 2 + 1)).collect();
-        let run = Run::of(sketch(&members, 128).symbols(), whole, counts);
+        let run = Run::of(&sketch(&members, 128).symbols(), whole, counts);
         // What the other believes the total to be is part of the message, right or wrong.
         for total in [n as u64, off] {
             let (symbols, more) = run.encode(total);
@@ -63,16 +63,16 @@ proptest! {
     #[test]
     fn hostile_bytes_are_refused_or_decoded_in_bounds(total: u64, symbols: Vec<u8>, counts: Vec<u8>) {
         if let Ok(run) = Run::decode(total, &symbols, &counts) {
-            let found = difference(&run.symbols, sketch(&[1, 2, 3], 64).symbols());
+            let found = difference(&run.symbols, &sketch(&[1, 2, 3], 64).symbols());
             prop_assert!(found.is_none_or(|found| found.ours.len() + found.theirs.len() <= 64));
-            let _ = distance(sketch(&[1, 2, 3], 64).symbols(), &run.all_counts());
+            let _ = distance(&sketch(&[1, 2, 3], 64).symbols(), &run.all_counts());
         }
     }
 
     #[test]
     fn made_up_symbols_never_yield_more_than_they_can_carry(seed: u64, n in 1..60usize, mad in 1..60usize) {
         let mut rng = Rng::new(seed);
-        let mut symbols = sketch(&(0..n as u64).collect::<Vec<_>>(), 64).symbols().to_vec();
+        let mut symbols = sketch(&(0..n as u64).collect::<Vec<_>>(), 64).symbols();
         for _ in 0..mad {
             // Pure ones in the wrong place are the worst.
             let place = rng.below(64);
@@ -112,7 +112,8 @@ fn enough_symbols_are_asked_for_and_not_many_more() {
         let mut failed = 0;
         for _ in 0..trials {
             let (ours, theirs) = sets(&mut rng, 0, d as usize / 2, d as usize - d as usize / 2);
-            failed += u32::from(difference(sketch(&ours, asked).symbols(), sketch(&theirs, asked).symbols()).is_none());
+            failed +=
+                u32::from(difference(&sketch(&ours, asked).symbols(), &sketch(&theirs, asked).symbols()).is_none());
         }
         assert!(failed * 50 <= trials, "{failed} of {trials} differences of {d} are not decoded by {asked} symbols");
         assert!(asked as f64 <= 1.5 * d as f64 + 40.0, "{asked} symbols for {d}");
@@ -126,8 +127,8 @@ fn the_distance_is_guessed_from_counts() {
         let mut guesses: Vec<u64> = (0..200)
             .map(|_| {
                 let (ours, theirs) = sets(&mut rng, 50, d as usize / 2, (d - d / 2) as usize);
-                let run = Run::of(sketch(&theirs, 256).symbols(), 32, 224);
-                distance(sketch(&ours, 256).symbols(), &run.all_counts())
+                let run = Run::of(&sketch(&theirs, 256).symbols(), 32, 224);
+                distance(&sketch(&ours, 256).symbols(), &run.all_counts())
             })
             .collect();
         guesses.sort_unstable();
