@@ -58,8 +58,18 @@ impl Pattern {
 
     /// Whether the pattern names this reading, whose channel is given as people write it.
     pub fn matches(&self, region: &str, node: &str, channel: &str) -> bool {
-        let fits = |glob: &Option<Glob>, text: &str| glob.as_ref().is_none_or(|glob| glob.matches_with(text, OPTIONS));
-        fits(&self.region, region) && fits(&self.node, node) && self.channel.matches_with(channel, OPTIONS)
+        self.matches_region(region) && self.matches_in_any_region(node, channel)
+    }
+
+    /// Whether readings of this region may match.
+    pub fn matches_region(&self, region: &str) -> bool {
+        self.region.is_none() || self.names_region(region)
+    }
+
+    /// Whether node and channel match.
+    pub fn matches_in_any_region(&self, node: &str, channel: &str) -> bool {
+        self.node.as_ref().is_none_or(|glob| glob.matches_with(node, OPTIONS))
+            && self.channel.matches_with(channel, OPTIONS)
     }
 }
 

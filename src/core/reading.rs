@@ -1,5 +1,7 @@
 //! A reading: what a sensor said, how sure it is, and when it said it.
 
+pub mod json;
+
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};

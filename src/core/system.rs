@@ -370,7 +370,8 @@ pub fn understand(channel: &Channel, value: &Value) -> Result<Meaning, ValueErro
             _ if other.starts_with(FORGET_CHANNEL) => Meaning::ForgetChannel(value.read().map_err(json)?),
             _ if channel.is_system() => Meaning::Unknown,
             _ => {
-                let reading: Reading = value.read().map_err(json)?;
+                let reading =
+                    Reading::from_usual_json(value.as_str()).map_or_else(|| value.read(), Ok).map_err(json)?;
                 reading.check().map_err(|error| malformed(error.to_string()))?;
                 Meaning::Reading(reading)
             }

@@ -46,7 +46,7 @@ impl Body {
         let mut counts = Counts::default();
         let mut nodes = BTreeSet::new();
         for (key, entry) in entries {
-            serde_json::to_writer(&mut text, &KeyedEntry::of(key, entry)).expect("an entry is JSON");
+            KeyedEntry::of(key, entry).write_json(&mut text);
             text.push(b'\n');
             counts.readings += 1;
             nodes.insert(key.origin);

@@ -177,11 +177,12 @@ impl Message {
     /// # Panics
     /// If a message cannot be written as JSON, which no value of it can cause.
     pub fn encode(&self, into: &mut Vec<u8>) {
-        // Most frames of an idle cluster are this one: an object without anything in it says as much.
-        if matches!(self, Self::Session(SessionMessage::Keepalive(_))) {
-            return into.extend_from_slice(KEEPALIVE);
+        match self {
+            // Most frames of an idle cluster are this one: an object without anything in it says as much.
+            Self::Session(SessionMessage::Keepalive(_)) => into.extend_from_slice(KEEPALIVE),
+            Self::Gossip(GossipMessage::SensorUpdate(update)) => quick::write(update, into),
+            _ => serde_json::to_writer(into, self).expect("messages are JSON"),
         }
-        serde_json::to_writer(into, self).expect("messages are JSON");
     }
 
     /// Reads the content of one frame. Unknown fields are ignored.

@@ -1,4 +1,4 @@
-//! Reads a `SENSOR_UPDATE` as gateways write it: fields in their order, no spaces, no escapes in names.
+//! Writes a `SENSOR_UPDATE`, and reads one that is written so: fields in their order, no spaces, no escapes in names.
 //!
 //! Nothing else comes as often, and a reader that must expect any JSON takes twice as long. Whatever is written in another
 //! way is left to that one, which also says what is wrong.
@@ -11,9 +11,24 @@ use crate::core::message::gossip::SensorUpdate;
 use crate::core::state::entry::{KeyedEntry, Scope, Value};
 use crate::core::time::Wall;
 
+/// What stands before the first entry.
+const START: &[u8] = br#"{"type":"SENSOR_UPDATE","entries":["#;
+
+/// Appends an update as the content of a frame.
+pub(super) fn write(update: &SensorUpdate, into: &mut Vec<u8>) {
+    into.extend_from_slice(START);
+    for (number, entry) in update.entries.iter().enumerate() {
+        if number > 0 {
+            into.push(b',');
+        }
+        entry.write_json(into);
+    }
+    into.extend_from_slice(b"]}");
+}
+
 /// The update in a frame, if it is written so.
 pub(super) fn sensor_update(frame: &[u8]) -> Option<SensorUpdate> {
-    let rest = frame.strip_prefix(br#"{"type":"SENSOR_UPDATE","entries":["#)?;
+    let rest = frame.strip_prefix(START)?;
     let mut rest = std::str::from_utf8(rest).ok()?;
     let mut entries = Vec::new();
     loop {
@@ -28,8 +43,8 @@ pub(super) fn sensor_update(frame: &[u8]) -> Option<SensorUpdate> {
 
 /// The entry at the beginning, and what follows it.
 fn entry(text: &str) -> Option<(KeyedEntry, &str)> {
-    let (origin, rest) = text.strip_prefix(r#"{"origin":""#)?.split_once('"')?;
-    let (channel, rest) = rest.strip_prefix(r#","channel":""#)?.split_once('"')?;
+    let (origin, rest) = name(text.strip_prefix(r#"{"origin":""#)?)?;
+    let (channel, rest) = name(rest.strip_prefix(r#","channel":""#)?)?;
     let (millis, rest) = number(rest.strip_prefix(r#","stamp":["#)?)?;
     let (counter, rest) = number(rest.strip_prefix(',')?)?;
     let rest = rest.strip_prefix(']')?;
@@ -49,6 +64,13 @@ fn entry(text: &str) -> Option<(KeyedEntry, &str)> {
     Some((KeyedEntry { origin, channel, stamp, scope, value, confirm, repaired }, rest.strip_prefix('}')?))
 }
 
+/// The text before the next quotation mark, and after it.
+fn name(text: &str) -> Option<(&str, &str)> {
+    let end = text.bytes().position(|byte| byte == b'"')?;
+    Some((&text[..end], &text[end + 1..]))
+}
+
+#[inline(always)]
 fn flag<'a>(text: &'a str, flag: &str) -> (bool, &'a str) {
     text.strip_prefix(flag).map_or((false, text), |rest| (true, rest))
 }
@@ -58,8 +80,9 @@ fn number(text: &str) -> Option<(u64, &str)> {
     let digits = text.bytes().take_while(u8::is_ascii_digit).count();
     let (number, rest) = text.split_at(digits);
     let is_plain = digits == 1 || !number.starts_with('0');
-    let number = number.parse().ok().filter(|number| *number < 1 << 48);
-    number.filter(|_| is_plain).map(|number| (number, rest))
+    // Fifteen digits cannot overflow.
+    let number = number.bytes().fold(0u64, |sum, digit| sum.wrapping_mul(10).wrapping_add(u64::from(digit & 0xf)));
+    (is_plain && (1..=15).contains(&digits) && number < 1 << 48).then_some((number, rest))
 }
 
 #[cfg(test)]
@@ -94,6 +117,7 @@ mod tests {
     fn what_gateways_write_is_read_quickly_and_means_the_same() {
         let update = update();
         let text = written(&update);
+        assert_eq!(text, serde_json::to_string(&Message::from(GossipMessage::SensorUpdate(update.clone()))).unwrap());
         assert_eq!(sensor_update(text.as_bytes()), Some(update.clone()));
         assert_eq!(serde_json::from_str::<SensorUpdate>(&text).unwrap(), update);
     }

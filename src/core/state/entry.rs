@@ -87,7 +87,7 @@ pub enum ValueError {
 
 /// JSON text of at most [`VALUE_BYTES_MAX`] bytes on one line. Cheap to clone.
 #[derive(Clone)]
-pub struct Value(Arc<RawValue>);
+pub struct Value(Arc<str>);
 
 impl Value {
     /// Writes `value` as JSON.
@@ -95,13 +95,12 @@ impl Value {
     /// # Panics
     /// If it cannot be written as JSON, which none of our own types can cause.
     pub fn of<T: Serialize>(value: &T) -> Self {
-        let raw = serde_json::value::to_raw_value(value).expect("our own types are JSON");
-        Self(Arc::from(raw))
+        Self(serde_json::to_string(value).expect("our own types are JSON").into())
     }
 
     /// The exact text.
     pub fn as_str(&self) -> &str {
-        self.0.get()
+        &self.0
     }
 
     /// Reads the text as `T`.
@@ -114,7 +113,7 @@ impl Value {
 
     /// Reads the text as a reading; `None` if it is not one.
     pub fn reading(&self) -> Option<Reading> {
-        self.read().ok()
+        Reading::from_usual_json(self.as_str()).or_else(|| self.read().ok())
     }
 
     /// Checks the bounds that every value keeps.
@@ -126,7 +125,8 @@ impl Value {
         if text.len() > VALUE_BYTES_MAX {
             return Err(ValueError::TooLong(text.len()));
         }
-        if text.bytes().any(|byte| byte < 0x20) {
+        // Without an early end, many bytes are looked at by one instruction.
+        if text.bytes().fold(u8::MAX, u8::min) < 0x20 {
             return Err(ValueError::Control);
         }
         Ok(())
@@ -135,13 +135,21 @@ impl Value {
 
 impl From<&RawValue> for Value {
     fn from(raw: &RawValue) -> Self {
-        Self(Arc::from(raw.to_owned()))
+        Self(raw.get().into())
+    }
+}
+
+impl From<&Reading> for Value {
+    fn from(reading: &Reading) -> Self {
+        let mut json = Vec::with_capacity(256);
+        reading.write_json(&mut json);
+        Self(str::from_utf8(&json).expect("JSON is text").into())
     }
 }
 
 impl PartialEq for Value {
     fn eq(&self, other: &Self) -> bool {
-        self.as_str() == other.as_str()
+        Arc::ptr_eq(&self.0, &other.0) || self.0 == other.0
     }
 }
 
@@ -155,13 +163,13 @@ impl fmt::Debug for Value {
 
 impl Serialize for Value {
     fn serialize<S: Serializer>(&self, s: S) -> Result<S::Ok, S::Error> {
-        self.0.serialize(s)
+        self.read::<&RawValue>().map_err(serde::ser::Error::custom)?.serialize(s)
     }
 }
 
 impl<'de> Deserialize<'de> for Value {
     fn deserialize<D: Deserializer<'de>>(d: D) -> Result<Self, D::Error> {
-        Ok(Self(Arc::from(Box::<RawValue>::deserialize(d)?)))
+        Ok(Self::from(&*Box::<RawValue>::deserialize(d)?))
     }
 }
 
@@ -242,6 +250,28 @@ impl KeyedEntry {
             confirm: false,
             repaired: false,
         }
+    }
+
+    /// Appends the bytes that `serde_json` would write, without looking through them: names need no escapes, and the value
+    /// is JSON already.
+    pub fn write_json(&self, into: &mut Vec<u8>) {
+        let Self { origin, channel, stamp, scope, value, confirm, repaired } = self;
+        let (mut millis, mut counter) = (itoa::Buffer::new(), itoa::Buffer::new());
+        let parts = [
+            r#"{"origin":""#,
+            origin.as_str(),
+            r#"","channel":""#,
+            channel.as_str(),
+            r#"","stamp":["#,
+            millis.format(stamp.wall().as_millis()),
+            ",",
+            counter.format(stamp.counter()),
+            if scope.is_global() { r#"],"value":"# } else { r#"],"scope":"region","value":"# },
+            value.as_str(),
+            if *confirm { r#","confirm":true"# } else { "" },
+            if *repaired { r#","repaired":true}"# } else { "}" },
+        ];
+        parts.iter().for_each(|part| into.extend_from_slice(part.as_bytes()));
     }
 
     /// Takes key and entry apart.

@@ -333,7 +333,7 @@ impl Sharing {
 
     /// Publishes readings of the local sensors. Those are left out that are invalid, or older than the newest.
     pub fn on_sensed(&mut self, cx: &mut Cx<'_>, readings: Vec<(Channel, Reading)>) {
-        let mut batch = Batch::default();
+        let mut batch = Batch::with_capacity(readings.len());
         for (channel, reading) in readings {
             if channel.is_system() || reading.check().is_err() || self.newer(cx, &batch, &channel, &reading).is_some() {
                 continue;
@@ -355,7 +355,7 @@ impl Sharing {
     /// of that one, which covers it. With `confirm`, neighbours confirm that they hold them. Returns `None`, and
     /// publishes nothing, while the clock's mark is not on disk yet.
     pub fn put(&mut self, cx: &mut Cx<'_>, readings: Vec<(Channel, Reading)>, confirm: bool) -> Option<Stamped> {
-        let mut batch = Batch::default();
+        let mut batch = Batch::with_capacity(readings.len());
         let mut stamps = Vec::with_capacity(readings.len());
         let mut late = Vec::new();
         for (channel, reading) in readings {
@@ -453,7 +453,6 @@ impl Sharing {
 }
 
 /// Readings that are published together.
-#[derive(Default)]
 struct Batch {
     entries: Vec<(Channel, Entry)>,
     /// Time and stamp of the newest reading of each channel.
@@ -461,9 +460,13 @@ struct Batch {
 }
 
 impl Batch {
+    fn with_capacity(readings: usize) -> Self {
+        Self { entries: Vec::with_capacity(readings), newest: Lookup::with_capacity(readings) }
+    }
+
     fn add(&mut self, channel: Channel, reading: &Reading, stamp: Hlc, scope: Scope) {
         self.newest.insert(channel.clone(), (reading.time, stamp));
-        self.entries.push((channel, Entry { value: Value::of(reading), stamp, scope }));
+        self.entries.push((channel, Entry { value: Value::from(reading), stamp, scope }));
     }
 }
 
