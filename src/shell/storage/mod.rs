@@ -14,6 +14,7 @@ mod guard;
 mod journal;
 mod layout;
 mod marks;
+mod memory;
 mod open;
 mod read;
 mod recover;

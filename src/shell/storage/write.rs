@@ -41,12 +41,17 @@ impl Writer {
         tokio::spawn(async move {
             let mut batch = Vec::new();
             while waiting.recv_many(&mut batch, COMMIT_BATCHES_MAX).await > 0 {
-                let jobs = std::mem::take(&mut batch);
+                let mut jobs = std::mem::take(&mut batch);
                 let newest = jobs.last().expect("at least one was received").0;
                 let begun = Clock::default().now().mono;
                 let written = match storage.dir {
                     // Memory answers at once: no need for another thread.
-                    None => storage.commit(jobs),
+                    None => {
+                        // These are for the next start, which a store in memory does not live to see.
+                        let is_needed = |record: &Record| !matches!(record, Record::ClockMark(_) | Record::LastSeen(_));
+                        jobs.iter_mut().for_each(|(_, records)| records.retain(is_needed));
+                        storage.commit(jobs)
+                    }
                     Some(_) => {
                         let storage = storage.clone();
                         tokio::task::spawn_blocking(move || storage.commit(jobs)).await.unwrap_or_else(|panic| {
