@@ -25,3 +25,4 @@ pub mod storage;
 pub mod telemetry;
 pub mod text;
 pub mod transport;
+pub mod waiting;

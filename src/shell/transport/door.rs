@@ -94,6 +94,11 @@ impl<S: Sink> Door<S> {
                 Err(_) => return self.refuse(from, "no frame within 5 s"),
             }
         }
+        // In a box, or the task of every plain link would have room for a handshake.
+        Box::pin(self.open_by_tls(keys, stream, from, room)).await;
+    }
+
+    async fn open_by_tls(&self, keys: &Keys, stream: TcpStream, from: SocketAddr, room: Option<OwnedSemaphorePermit>) {
         let origin = Origin::from(from.ip());
         let place = keys.place(origin);
         let come = tokio::select! {

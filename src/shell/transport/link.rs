@@ -5,28 +5,26 @@
 //! than the write. What the network has no room for waits for the writer, and what comes after it behind it.
 
 use std::io;
-use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use futures_util::StreamExt;
 use rustls::Connection;
 use tokio::io::{AsyncRead, AsyncWriteExt, DuplexStream, WriteHalf};
 use tokio::net::TcpStream;
 use tokio::sync::Notify;
-use tokio::time::{Instant, sleep, timeout};
-use tokio_util::codec::{FramedRead, LengthDelimitedCodec};
+use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
-use tracing::Instrument;
 
 use crate::core::event::Event;
 use crate::core::id::{Hash, LinkId};
 use crate::core::message::session::ErrorMessage;
 use crate::core::message::{DecodeError, Message, SessionMessage};
 use crate::core::system::Addr;
+use crate::shell::transport::frames::Frames;
 use crate::shell::transport::socket::{Outlet, Taken, halves};
 use crate::shell::transport::{
     FRAME_TIMEOUT, HANGUP_TIMEOUT, HELLO_BYTES_MAX, HELLO_TIMEOUT, QUEUE_BYTES_MAX, Sink, WRITE_TIMEOUT, frame, tls,
 };
+use crate::shell::waiting::Silence;
 
 /// Why a dial found no gateway, though somebody answered.
 const NO_GATEWAY: &str = "what answers there is no gateway; `bootstrap` needs the port of `listen`, not that of `api`";
@@ -136,7 +134,7 @@ where
     let out = Arc::new(Outgoing { waiting, work: Notify::new() });
     let handle = LinkHandle { id, out: out.clone() };
     sink.up(handle.clone(), dialed.clone(), key).await;
-    let reading = read_frames(read, handle, dialed, sink.clone()).in_current_span();
+    let reading = read_frames(read, handle, dialed, sink.clone());
     let mut reader = AbortOnDropHandle::new(tokio::spawn(reading));
     let ended = tokio::select! {
         _ = &mut reader => true,
@@ -162,25 +160,15 @@ async fn read_frames<S: Sink>(
     sink: Arc<S>,
 ) {
     let link = handle.id;
-    // The codec makes room for a frame as soon as it is announced: a stranger is not given much.
-    let codec = LengthDelimitedCodec::builder().max_frame_length(HELLO_BYTES_MAX).new_codec();
-    let mut frames = FramedRead::with_capacity(read, codec, 8 * 1024);
-    let mut frame_timeout = HELLO_TIMEOUT;
-    // It is set anew only when it rings: a timer for each frame would cost more than reading one.
-    let mut silence = pin!(sleep(frame_timeout));
+    // Room is made for a frame as soon as it is announced: a stranger is not given much.
+    let (mut frame_timeout, mut bytes_max) = (HELLO_TIMEOUT, HELLO_BYTES_MAX);
+    let (mut frames, mut silence) = (Frames::new(read), Silence::new(frame_timeout));
     loop {
-        let since = Instant::now();
-        let next = loop {
-            tokio::select! {
-                biased;
-                next = frames.next() => break next,
-                () = &mut silence => {
-                    if since + frame_timeout <= Instant::now() {
-                        return sink.reject(link, format!("no frame within {} s", frame_timeout.as_secs()), false);
-                    }
-                    silence.as_mut().reset(since + frame_timeout);
-                }
-            }
+        silence.begin(frame_timeout);
+        let next = tokio::select! {
+            biased;
+            next = frames.next(bytes_max) => next.transpose(),
+            () = &mut silence => return sink.reject(link, format!("no frame within {} s", frame_timeout.as_secs()), false),
         };
         let bytes = match next {
             Some(Ok(bytes)) => bytes,
@@ -207,7 +195,7 @@ async fn read_frames<S: Sink>(
                 return;
             }
         };
-        let message = match Message::decode(&bytes) {
+        let message = match Message::decode(bytes) {
             Ok(message) => message,
             Err(DecodeError::UnknownType(kind)) if frame_timeout == FRAME_TIMEOUT => {
                 let why = format!("unknown message type {kind:?}");
@@ -229,8 +217,7 @@ async fn read_frames<S: Sink>(
             if let Some(addr) = dialed.take() {
                 sink.dialed(&addr, Ok(()));
             }
-            frame_timeout = FRAME_TIMEOUT;
-            frames.decoder_mut().set_max_frame_length(sink.frame_bytes_max());
+            (frame_timeout, bytes_max) = (FRAME_TIMEOUT, sink.frame_bytes_max());
         }
         sink.count_in(message.type_name(), bytes.len());
         sink.event(Event::Received { link, message: Box::new(message) }).await;

@@ -8,6 +8,7 @@
 //! Invariant: memory per link is bounded: one frame being read, and [`QUEUE_BYTES_MAX`] waiting to be sent.
 
 mod door;
+mod frames;
 mod join;
 mod link;
 mod listen;
@@ -22,7 +23,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::net::TcpStream;
-use tracing::Instrument;
 
 use crate::core::event::Event;
 use crate::core::id::{Hash, LinkId};
@@ -104,7 +104,7 @@ pub fn dial<S: Sink>(addr: Addr, sink: Arc<S>) {
             }
         }
     };
-    tokio::spawn(dialing.in_current_span());
+    tokio::spawn(dialing);
 }
 
 /// Runs the link that was dialed: by TLS if the cluster is closed.
@@ -112,6 +112,11 @@ async fn greet<S: Sink>(stream: TcpStream, addr: Addr, sink: Arc<S>) {
     let Some(keyring) = sink.keyring().filter(|keyring| keyring.is_closed()).cloned() else {
         return link::run_tcp(stream, Some(addr), sink).await;
     };
+    // In a box, or the task of every plain link would have room for a handshake.
+    Box::pin(greet_by_tls(stream, addr, keyring, sink)).await;
+}
+
+async fn greet_by_tls<S: Sink>(stream: TcpStream, addr: Addr, keyring: Arc<Keyring>, sink: Arc<S>) {
     let call = tls::call(stream, keyring.identity(), tls::MEMBERS, tls::members(&keyring));
     let called = tokio::select! {
         called = tokio::time::timeout(HELLO_TIMEOUT, call) => called,

@@ -1,0 +1,100 @@
+//! Cuts what a link reads into frames.
+//!
+//! A link has a large buffer only while much comes: a gateway has many links, and each brings a long frame now and then.
+
+use std::io;
+
+use tokio::io::{AsyncRead, AsyncReadExt};
+
+/// Bytes before a frame, which give its length.
+const HEAD: usize = 4;
+/// Size of the buffer of a quiet link.
+const ROOM_MIN: usize = 1024;
+/// Most bytes read at once, unless a frame is longer.
+const ROOM_MAX: usize = 64 * 1024;
+
+/// The frames of a connection.
+pub(super) struct Frames<R> {
+    read: R,
+    buffer: Vec<u8>,
+    /// Bytes at the start of the buffer that were handed out.
+    taken: usize,
+}
+
+impl<R: AsyncRead + Unpin> Frames<R> {
+    pub fn new(read: R) -> Self {
+        Self { read, buffer: Vec::new(), taken: 0 }
+    }
+
+    /// The content of the next frame; `None` at the end of the connection.
+    ///
+    /// # Errors
+    /// [`io::ErrorKind::InvalidData`] as soon as a frame of more than `bytes_max` is announced, or what the connection says.
+    pub async fn next(&mut self, bytes_max: usize) -> io::Result<Option<&[u8]>> {
+        loop {
+            let waiting = &self.buffer[self.taken..];
+            let len = waiting.first_chunk().map_or(0, |head| u32::from_be_bytes(*head) as usize);
+            if len > bytes_max {
+                let why = format!("frame size too big: {len} bytes, and at most {bytes_max} are allowed");
+                return Err(io::Error::new(io::ErrorKind::InvalidData, why));
+            }
+            if waiting.len() >= HEAD + len {
+                self.taken += HEAD + len;
+                return Ok(Some(&self.buffer[self.taken - len..self.taken]));
+            }
+            self.make_room(HEAD + len);
+            if self.read.read_buf(&mut self.buffer).await? == 0 {
+                return Ok(None);
+            }
+        }
+    }
+
+    /// Drops what was handed out, and makes room for a frame that has `needed` bytes.
+    fn make_room(&mut self, needed: usize) {
+        let (held, capacity) = (self.buffer.len(), self.buffer.capacity());
+        self.buffer.drain(..std::mem::take(&mut self.taken));
+        if self.buffer.is_empty() {
+            if capacity != ROOM_MIN {
+                self.buffer = Vec::with_capacity(ROOM_MIN);
+            }
+            return;
+        }
+        // If the last read has filled the buffer, more is waiting.
+        let room = if held == capacity { (capacity * 4).min(ROOM_MAX) } else { 0 };
+        self.buffer.reserve_exact(room.max(needed) - self.buffer.len());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::AsyncWriteExt;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn frames_come_whole_however_they_are_cut_and_leave_no_large_buffer() {
+        let sizes = [0, 1, ROOM_MIN - 13, 7, ROOM_MIN, 300, 300, 300, 300, 2 * ROOM_MAX, 5, 5000];
+        for piece in [3, 100, ROOM_MIN, 1 << 20] {
+            let (mut write, read) = tokio::io::duplex(piece);
+            tokio::spawn(async move {
+                for size in sizes {
+                    write.write_u32(size as u32).await.unwrap();
+                    write.write_all(&vec![size as u8; size]).await.unwrap();
+                }
+            });
+            let mut frames = Frames::new(read);
+            for size in sizes {
+                assert_eq!(frames.next(2 * ROOM_MAX).await.unwrap(), Some(&vec![size as u8; size][..]));
+            }
+            assert_eq!(frames.next(1).await.unwrap(), None);
+            assert_eq!(frames.buffer.capacity(), ROOM_MIN);
+        }
+    }
+
+    #[tokio::test]
+    async fn a_frame_that_is_too_long_is_refused_by_its_length_and_a_cut_one_is_dropped() {
+        let bytes: &[u8] = &[0, 0, 1, 0, b'{'];
+        assert_eq!(Frames::new(bytes).next(255).await.unwrap_err().kind(), io::ErrorKind::InvalidData);
+        assert_eq!(Frames::new(bytes).next(256).await.unwrap(), None);
+    }
+}

@@ -1,0 +1,129 @@
+//! Waiting for what seldom happens, beside something that happens all the time.
+//!
+//! A task asks everything that it waits for each time it wakes. Asking a timer or a token costs more than passing on a reading.
+
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Context, Poll, Wake, Waker, ready};
+use std::time::Duration;
+
+use tokio::task::coop::unconstrained;
+use tokio::time::{Instant, Sleep, sleep};
+
+/// A timeout that begins anew very often. Its timer is set only when it rings.
+pub struct Silence {
+    end: Instant,
+    timer: Pin<Box<Sleep>>,
+    /// The task that the timer wakes.
+    task: Option<Waker>,
+}
+
+impl Silence {
+    /// Ends after `limit`.
+    pub fn new(limit: Duration) -> Self {
+        let timer = Box::pin(sleep(limit));
+        Self { end: timer.deadline(), timer, task: None }
+    }
+
+    /// Ends after `limit` from now instead. The limit must not be shorter than the one before.
+    pub fn begin(&mut self, limit: Duration) {
+        self.end = Instant::now() + limit;
+    }
+}
+
+impl Future for Silence {
+    type Output = ();
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
+        let Self { end, timer, task } = &mut *self;
+        if !timer.is_elapsed() && task.as_ref().is_some_and(|task| task.will_wake(cx.waker())) {
+            return Poll::Pending;
+        }
+        *task = Some(cx.waker().clone());
+        loop {
+            // Otherwise the timer of a task that has used up its turn is not started.
+            ready!(pin!(unconstrained(timer.as_mut())).poll(cx));
+            if *end <= timer.deadline() {
+                return Poll::Ready(());
+            }
+            timer.as_mut().reset(*end);
+        }
+    }
+}
+
+/// A future that is polled only after it has asked for that itself.
+pub struct Seldom<F> {
+    future: Pin<Box<F>>,
+    flag: Option<Arc<Flag>>,
+}
+
+struct Flag {
+    is_woken: AtomicBool,
+    task: Waker,
+}
+
+impl<F> Seldom<F> {
+    /// Wraps a future.
+    pub fn new(future: F) -> Self {
+        Self { future: Box::pin(future), flag: None }
+    }
+}
+
+impl<F: Future> Future for Seldom<F> {
+    type Output = F::Output;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<F::Output> {
+        let sleeps = |flag: &Arc<Flag>| !flag.is_woken.load(Ordering::SeqCst) && flag.task.will_wake(cx.waker());
+        if self.flag.as_ref().is_some_and(sleeps) {
+            return Poll::Pending;
+        }
+        let flag = Arc::new(Flag { is_woken: AtomicBool::new(false), task: cx.waker().clone() });
+        self.flag = Some(flag.clone());
+        self.future.as_mut().poll(&mut Context::from_waker(&flag.into()))
+    }
+}
+
+impl Wake for Flag {
+    fn wake(self: Arc<Self>) {
+        self.is_woken.store(true, Ordering::SeqCst);
+        self.task.wake_by_ref();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::poll_fn;
+
+    use futures_util::FutureExt;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn silence_counts_from_its_last_beginning_and_wakes_who_asked_last() {
+        let mut silence = Silence::new(Duration::from_millis(1));
+        for limit in [20, 30].map(Duration::from_millis) {
+            let begun = Instant::now();
+            silence.begin(limit);
+            let _ = (&mut silence).now_or_never();
+            (&mut silence).await;
+            assert!(begun.elapsed() >= limit);
+        }
+    }
+
+    #[test]
+    fn a_seldom_future_is_polled_at_first_and_once_it_is_woken() {
+        let (give, mut given) = tokio::sync::oneshot::channel();
+        let mut polls = 0;
+        let mut seldom = Seldom::new(poll_fn(|cx| {
+            polls += 1;
+            given.poll_unpin(cx)
+        }));
+        let task = Waker::from(Arc::new(Flag { is_woken: AtomicBool::new(false), task: Waker::noop().clone() }));
+        let mut cx = Context::from_waker(&task);
+        assert!((0..10).all(|_| seldom.poll_unpin(&mut cx).is_pending()));
+        give.send(7).unwrap();
+        assert_eq!(seldom.poll_unpin(&mut cx), Poll::Ready(Ok(7)));
+        assert_eq!(polls, 2);
+    }
+}
