@@ -7,8 +7,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::broadcast::error::TryRecvError;
-use tokio::sync::{Mutex as AsyncMutex, broadcast};
+use tokio::sync::Mutex as AsyncMutex;
 
 use crate::core::fusion::diagnosis::Peers;
 use crate::core::fusion::estimate::{Contribution, Estimate, Status, Subject};
@@ -23,7 +22,7 @@ use crate::core::state::entry::{Entry, Key};
 use crate::core::system;
 use crate::core::time::{Mono, Wall};
 use crate::shell::regions::Regions;
-use crate::shell::runtime::{AskError, Change, NodeHandle};
+use crate::shell::runtime::{AskError, Change, Changes, NodeHandle};
 
 /// After this long without a question a fuser stops following.
 const IDLE_MAX: Duration = Duration::from_secs(60);
@@ -113,7 +112,7 @@ pub struct Fuser {
 
 /// What is kept while following.
 struct Following {
-    changes: broadcast::Receiver<Change>,
+    changes: Changes,
     groups: Groups,
     regions: Regions,
     /// Changes that are not filed yet.
@@ -222,7 +221,7 @@ impl Fuser {
 
     async fn follow(&self, now: Mono, smoothers: BTreeMap<Subject, Smoother>) -> Result<Following, AskError> {
         // Subscribe first: what changes between the two is read twice rather than not at all.
-        let changes = self.node.watch();
+        let changes = self.node.watch(|_| true);
         let readings = |node: &Node, _| {
             let held = node.replica().iter().filter(|(key, _)| !key.channel.is_system());
             (Regions::known_to(node), held.map(|(key, entry)| (key.to_key(), entry.clone())).collect::<Vec<_>>())
@@ -275,15 +274,11 @@ impl Fuser {
 impl Following {
     /// Notes what has changed; false if some of it was missed.
     fn drain(&mut self) -> bool {
-        loop {
-            match self.changes.try_recv() {
-                Ok(change) => {
-                    self.fresh.insert(change.0.clone(), change);
-                }
-                Err(TryRecvError::Empty | TryRecvError::Closed) => return true,
-                Err(TryRecvError::Lagged(_)) => return false,
-            }
+        while let Some(change) = self.changes.take() {
+            let Ok(change) = change else { return false };
+            self.fresh.insert(change.0.clone(), change);
         }
+        true
     }
 
     /// Files what has been noted; false if a gateway has said that it is in another region than its readings were filed

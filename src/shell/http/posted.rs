@@ -42,7 +42,8 @@ impl Desk {
         if request.method() == Method::POST && request.uri().path() == PATH {
             return Ok(self.take(request.map(Body::new)).await.unwrap_or_else(|refusal| *refusal));
         }
-        aside(self.router.call(request)).await
+        // In a box, so that what is copied for each posted reading is short.
+        Box::pin(aside(self.router.call(request))).await
     }
 
     async fn take(self, request: Request<Body>) -> Result<Response, Box<Response>> {
@@ -53,7 +54,7 @@ impl Desk {
         let bytes = body::bytes_of(&head.headers, body).await.map_err(IntoResponse::into_response)?;
         let (query, is_long) = (Query::try_from_uri(&head.uri), bytes.len() > AT_ONCE_BYTES_MAX);
         let push = readings::push(State(self.api), query, JsonBytes::from(bytes));
-        let answer = if is_long { aside(push).await } else { push.await };
+        let answer = if is_long { Box::pin(aside(push)).await } else { push.await };
         Ok(answer.into_response())
     }
 }

@@ -25,6 +25,7 @@ use crate::shell::http::access::Called;
 use crate::shell::http::posted::Desk;
 use crate::shell::http::tls::Tls;
 use crate::shell::http::{Api, Door};
+use crate::shell::waiting::Seldom;
 
 /// Connections at a time; the next waits until one ends.
 const CONNECTIONS_MAX: usize = 512;
@@ -67,8 +68,9 @@ pub async fn serve(listener: TcpListener, api: Api, stop: CancellationToken) {
         let (tls, desk, room, stop, door) = (tls.clone(), desk.clone(), room.clone(), stop.clone(), door.clone());
         tokio::spawn(async move {
             tokio::select! {
+                biased;
                 () = converse(stream, peer, &tls, desk, room, &door) => {}
-                () = stop.cancelled() => {}
+                () = Seldom::new(stop.cancelled()) => {}
             }
             drop(permit);
         });
@@ -108,10 +110,13 @@ async fn converse(stream: TcpStream, peer: SocketAddr, tls: &Tls, desk: Desk, pl
             Ok::<_, Infallible>(answer)
         }
     });
-    let never_asks = async {
-        if tokio::time::timeout(HEAD_TIMEOUT, asked.cancelled()).await.is_ok() {
-            std::future::pending::<()>().await;
+    // Whoever has only just come when the door closes is still answered.
+    let closes = async {
+        let has_asked = tokio::time::timeout(HEAD_TIMEOUT, asked.cancelled()).await.is_ok();
+        if has_asked {
+            door.closed().await;
         }
+        has_asked
     };
     let connection = http1::Builder::new()
         .timer(TokioTimer::new())
@@ -121,10 +126,9 @@ async fn converse(stream: TcpStream, peer: SocketAddr, tls: &Tls, desk: Desk, pl
     let mut connection = Eager::new(connection);
     // An error ends this connection alone.
     tokio::select! {
+        biased;
         _ = &mut connection => return,
-        () = never_asks => return,
-        // Whoever has only just come is still answered.
-        () = async { tokio::join!(asked.cancelled(), door.closed()); } => {}
+        has_asked = Seldom::new(closes) => if !has_asked { return },
     }
     // The request at hand is answered, and no other follows it.
     connection.connection.as_mut().graceful_shutdown();

@@ -26,6 +26,7 @@ use crate::shell::intake::Readings;
 use crate::shell::intake::format::{BATCH_MAX, read_line};
 use crate::shell::intake::lines::{Line, Lines};
 use crate::shell::runtime::{AskError, answer};
+use crate::shell::waiting::Silence;
 
 /// How long a sender may send nothing, not even a space between lines.
 const LINE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -45,6 +46,7 @@ pub(super) async fn push(
         ack_text: text,
         timeout,
         body: body.into_data_stream(),
+        silence: Silence::new(LINE_TIMEOUT),
         lines: Lines::default(),
         waiting: FuturesUnordered::new(),
         told: VecDeque::new(),
@@ -69,6 +71,7 @@ struct Taker {
     ack_text: String,
     timeout: Duration,
     body: BodyDataStream,
+    silence: Silence,
     lines: Lines,
     waiting: FuturesUnordered<Pin<Box<dyn Future<Output = Answered> + Send>>>,
     /// Answers to be sent.
@@ -99,19 +102,21 @@ impl Taker {
                 return Some(self.summary(ended));
             }
             let hears = self.ended.is_none() && self.waiting.len() < WAITING_MAX;
+            self.silence.begin(LINE_TIMEOUT);
             tokio::select! {
+                biased;
                 Some(answered) = self.waiting.next(), if !self.waiting.is_empty() => self.on_answer(answered),
-                heard = tokio::time::timeout(LINE_TIMEOUT, self.body.next()), if hears => match heard {
-                    Ok(Some(Ok(bytes))) => self.on_bytes(&bytes).await,
+                heard = self.body.next(), if hears => match heard {
+                    Some(Ok(bytes)) => self.on_bytes(&bytes).await,
                     // The last line may have arrived in part: it is not taken.
-                    Ok(Some(Err(error))) => self.ended = Some(format!("the connection broke: {error}")),
-                    Ok(None) => self.on_end().await,
-                    Err(_) => {
-                        let seconds = LINE_TIMEOUT.as_secs();
-                        let kept = "a space or an empty line now and then keeps a quiet sender connected";
-                        self.ended = Some(format!("nothing came for {seconds} s; {kept}"));
-                    }
+                    Some(Err(error)) => self.ended = Some(format!("the connection broke: {error}")),
+                    None => self.on_end().await,
                 },
+                () = &mut self.silence, if hears => {
+                    let seconds = LINE_TIMEOUT.as_secs();
+                    let kept = "a space or an empty line now and then keeps a quiet sender connected";
+                    self.ended = Some(format!("nothing came for {seconds} s; {kept}"));
+                }
             }
         }
     }
@@ -153,6 +158,7 @@ impl Taker {
             }
             let (lines, count, timeout) = (first.number..=last.number, readings.len() as u64, self.timeout);
             match self.api.intake.put(readings, self.ack).await {
+                Ok(answered) if !answered.is_empty() => self.on_answer((lines, count, answer(answered, timeout).await)),
                 Ok(answered) => self.waiting.push(Box::pin(async move {
                     let answered = answer(answered, timeout).await;
                     (lines, count, answered)

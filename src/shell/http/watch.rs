@@ -1,29 +1,27 @@
 //! `GET /v1/watch`: readings as they change, as server-sent events.
 
 use std::convert::Infallible;
-use std::pin::Pin;
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use axum::body::Body;
 use axum::extract::{Query, State};
 use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE};
 use axum::response::{IntoResponse, Response};
-use futures_util::stream::{self, StreamExt};
+use futures_util::{FutureExt, stream};
 use schemars::JsonSchema;
 use serde::Deserialize;
-use tokio::sync::broadcast;
-use tokio::sync::broadcast::error::{RecvError, TryRecvError};
-use tokio::time::{Instant, Sleep, sleep};
 
 use crate::core::node::Node;
 use crate::core::pattern::Pattern;
+use crate::core::system;
 use crate::core::time::Now;
 use crate::shell::http::error::Failure;
-use crate::shell::http::model::ReadingRow;
 use crate::shell::http::readings::{matching, parse_pattern};
 use crate::shell::http::{Api, rows};
 use crate::shell::regions::Regions;
-use crate::shell::runtime::Change;
+use crate::shell::runtime::{Change, Changes, Missed};
+use crate::shell::waiting::Silence;
 
 /// After so long without an event, a comment shows watchers and proxies that the connection stands.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
@@ -31,6 +29,8 @@ const SILENCE_MAX: Duration = Duration::from_secs(5);
 const KEEP_ALIVE: &[u8] = b":\n\n";
 /// What is sent in one piece: with more, a watcher would wait for its first event until the last is written.
 const BYTES_AT_ONCE: usize = 16 * 1024;
+/// Most events are shorter.
+const EVENT_BYTES: usize = 512;
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -49,19 +49,24 @@ pub(super) async fn watch(
     let Query(query) = query.map_err(|error| Failure::bad_request(error.body_text()))?;
     let pattern = parse_pattern(query.pattern.as_deref())?;
     // Subscribe first: what changes between the two is shown twice rather than not at all.
-    let changes = api.node.watch();
+    let wanted = pattern.clone();
+    let changes = api.node.watch(move |key| match key.channel.is_system() {
+        true => key.channel.as_str() == system::NODE,
+        false => wanted.matches_in_any_region(key.origin.as_str(), &key.channel.written()),
+    });
     let held = pattern.clone();
     let look = move |node: &Node, now: Now| {
         let initial = if query.initial { matching(node, &held, now.wall) } else { Vec::new() };
         (initial, Regions::known_to(node))
     };
     let (initial, regions) = api.node.inspect(look).await?;
-    let mut begun = Vec::new();
-    initial.iter().for_each(|row| say(&mut begun, row));
-    let watcher = Watcher { api, pattern, changes, regions, silence: Box::pin(sleep(SILENCE_MAX)) };
-    let live = stream::unfold(watcher, |mut watcher| async move { Some((watcher.next().await?, watcher)) });
-    let begun = stream::iter(Some(begun).filter(|begun| !begun.is_empty()));
-    Ok(Live(Body::from_stream(begun.chain(live).map(Ok::<_, Infallible>))))
+    let mut said = Vec::new();
+    for row in &initial {
+        say(&mut said, |said| serde_json::to_writer(said, row).expect("a row is JSON, and memory takes all"));
+    }
+    let mut watcher = Watcher { api, pattern, changes, regions, said, silence: Silence::new(SILENCE_MAX) };
+    let live = stream::poll_fn(move |cx| watcher.poll(cx).map(|said| Some(Ok::<_, Infallible>(said))));
+    Ok(Live(Body::from_stream(live)))
 }
 
 /// Server-sent events as they come.
@@ -77,72 +82,55 @@ impl IntoResponse for Live {
 struct Watcher {
     api: Api,
     pattern: Pattern,
-    changes: broadcast::Receiver<Change>,
+    changes: Changes,
     regions: Regions,
-    /// Rings when the watcher may have been told nothing for [`SILENCE_MAX`].
-    silence: Pin<Box<Sleep>>,
+    /// Events to be sent.
+    said: Vec<u8>,
+    silence: Silence,
 }
 
 impl Watcher {
-    /// The next events, all that are there already; none once the node has stopped.
-    async fn next(&mut self) -> Option<Vec<u8>> {
-        let (since, mut said) = (Instant::now(), Vec::new());
-        loop {
-            let change = tokio::select! {
-                biased;
-                change = self.changes.recv() => change,
-                // It is set anew only when it rings: a timer for each event would cost more than the event.
-                () = &mut self.silence => {
-                    let now = Instant::now();
-                    let is_silent = since + SILENCE_MAX <= now;
-                    self.silence.as_mut().reset(if is_silent { now } else { since } + SILENCE_MAX);
-                    if is_silent {
-                        return Some(KEEP_ALIVE.to_vec());
-                    }
-                    continue;
-                }
-            };
+    /// The next events, all that are there already.
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Vec<u8>> {
+        while self.said.len() < BYTES_AT_ONCE
+            && let Poll::Ready(change) = self.changes.poll(cx)
+        {
             match change {
-                Ok(change) => self.tell(&mut said, &change),
-                Err(RecvError::Lagged(missed)) => tell_missed(&mut said, missed),
-                Err(RecvError::Closed) => return None,
-            }
-            while said.len() < BYTES_AT_ONCE {
-                match self.changes.try_recv() {
-                    Ok(change) => self.tell(&mut said, &change),
-                    Err(TryRecvError::Lagged(missed)) => tell_missed(&mut said, missed),
-                    Err(TryRecvError::Empty | TryRecvError::Closed) => break,
+                Ok(change) => self.tell(&change),
+                Err(Missed(count)) => {
+                    self.said.extend_from_slice(format!("event: missed\ndata: {count}\n\n").as_bytes())
                 }
-            }
-            if !said.is_empty() {
-                return Some(said);
             }
         }
+        if self.said.is_empty() {
+            ready!(self.silence.poll_unpin(cx));
+            self.said.extend_from_slice(KEEP_ALIVE);
+        }
+        self.silence.begin(SILENCE_MAX);
+        Poll::Ready(std::mem::take(&mut self.said))
     }
 
-    fn tell(&mut self, said: &mut Vec<u8>, change: &Change) {
+    fn tell(&mut self, change: &Change) {
         let (key, entry) = &**change;
         if key.channel.is_system() {
-            // It may say where a gateway belongs.
+            // It says where a gateway belongs.
             self.regions.note(key, entry);
             return;
         }
         let region = self.regions.get(&key.origin).unwrap_or(&self.api.node.params().region).as_str();
-        if self.pattern.matches(region, key.origin.as_str(), &key.channel.written())
-            && let Some(row) = rows::reading_row(key, entry, region, self.api.node.clock().now().wall)
+        if self.pattern.matches_region(region)
+            && let Some(reading) = entry.value.reading()
         {
-            say(said, &row);
+            let now = self.api.node.clock().now().wall;
+            say(&mut self.said, |said| rows::write_reading(said, key, entry.stamp, &reading, region, now));
         }
     }
 }
 
-fn say(said: &mut Vec<u8>, row: &ReadingRow) {
+fn say(said: &mut Vec<u8>, write_row: impl FnOnce(&mut Vec<u8>)) {
+    said.reserve(EVENT_BYTES);
     said.extend_from_slice(b"event: reading\ndata: ");
     // JSON has no line breaks outside of its strings, and writes those within them in another way.
-    serde_json::to_writer(&mut *said, row).expect("a row is JSON, and memory takes all");
+    write_row(said);
     said.extend_from_slice(b"\n\n");
-}
-
-fn tell_missed(said: &mut Vec<u8>, missed: u64) {
-    said.extend_from_slice(format!("event: missed\ndata: {missed}\n\n").as_bytes());
 }

@@ -1,22 +1,24 @@
 //! What the rest of the process holds of a running node.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
-use tokio::sync::{broadcast, mpsc, oneshot};
+use tokio::sync::oneshot::error::TryRecvError;
+use tokio::sync::{mpsc, oneshot};
 
 use crate::core::event::{Command, Event, Reply};
 use crate::core::id::Channel;
 use crate::core::node::Node;
 use crate::core::params::Params;
 use crate::core::reading::Reading;
+use crate::core::state::entry::Key;
 use crate::core::system::Serving;
 use crate::core::time::Now;
 use crate::core::view::View;
 use crate::shell::clock::Clock;
 use crate::shell::history::History;
-use crate::shell::runtime::{Change, Changes, Dials, Input};
+use crate::shell::runtime::{Changes, Dials, Driver, Input, Watchers, give};
 use crate::shell::storage::Storage;
 use crate::shell::telemetry::Metrics;
 
@@ -35,7 +37,8 @@ pub enum AskError {
 #[derive(Clone)]
 pub struct NodeHandle {
     pub(super) inputs: mpsc::Sender<Input>,
-    pub(super) changes: Arc<Changes>,
+    pub(super) driver: Weak<Mutex<Driver>>,
+    pub(super) watchers: Arc<Watchers>,
     pub(super) storage: Storage,
     pub(super) history: History,
     pub(super) metrics: Arc<Metrics>,
@@ -49,7 +52,13 @@ pub struct NodeHandle {
 ///
 /// # Errors
 /// [`AskError`] if it has stopped or takes longer than `timeout`.
-pub async fn answer(answered: oneshot::Receiver<Reply>, timeout: Duration) -> Result<Reply, AskError> {
+pub async fn answer(mut answered: oneshot::Receiver<Reply>, timeout: Duration) -> Result<Reply, AskError> {
+    // Most answers are there already, and need no timer.
+    match answered.try_recv() {
+        Ok(reply) => return Ok(reply),
+        Err(TryRecvError::Closed) => return Err(AskError::Stopped),
+        Err(TryRecvError::Empty) => {}
+    }
     match tokio::time::timeout(timeout, answered).await {
         Ok(reply) => reply.map_err(|_| AskError::Stopped),
         Err(_) => Err(AskError::TimedOut(timeout)),
@@ -71,7 +80,7 @@ impl NodeHandle {
     /// [`AskError::Stopped`] if it has stopped.
     pub async fn order(&self, command: Command) -> Result<oneshot::Receiver<Reply>, AskError> {
         let (answer, answered) = oneshot::channel();
-        self.inputs.send(Input::Ask { command, answer }).await.map_err(|_| AskError::Stopped)?;
+        give(&self.driver, &self.inputs, Input::Ask { command, answer }).await?;
         Ok(answered)
     }
 
@@ -127,9 +136,9 @@ impl NodeHandle {
         self.inputs.send(event).await.map_err(|_| AskError::Stopped)
     }
 
-    /// Every entry that changes from now on.
-    pub fn watch(&self) -> broadcast::Receiver<Change> {
-        self.changes.subscribe()
+    /// Every entry that changes from now on, if `wants` says so of its key. Keep that short: the node waits.
+    pub fn watch(&self, wants: impl Fn(&Key) -> bool + Send + 'static) -> Changes {
+        self.watchers.add(Box::new(wants))
     }
 
     /// Asks the node to leave in order; its task ends soon after.

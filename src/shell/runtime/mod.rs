@@ -2,25 +2,25 @@
 //!
 //! Decides nothing. Everything that happens reaches the node through two short queues that take turns: what peers and
 //! the disk say, and what local sensors and clients do. While one is full, whoever fills it waits: links stop reading, and
-//! TCP tells the peers. A flood at the API so delays no heartbeat, nor peers a client.
+//! TCP tells the peers. A flood at the API so delays no heartbeat, nor peers a client. A short input passes an empty queue: see
+//! [`drive`](mod@drive).
 
+mod changes;
 mod dials;
+mod drive;
 mod handle;
 mod keep;
 mod perform;
 
-use std::collections::HashMap;
-use std::pin::Pin;
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock, Weak};
 use std::time::Duration;
 
-use tokio::sync::mpsc::error::TrySendError;
-use tokio::sync::{broadcast, mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
-use tokio::time::Sleep;
 use tokio_util::sync::CancellationToken;
-use tracing::{Instrument, info_span};
+use tracing::{Instrument, Span, info_span};
 
 use crate::core::effect::StopReason;
 use crate::core::event::{Command, Event, RefusedCommand, Reply};
@@ -29,19 +29,21 @@ use crate::core::node::Node;
 use crate::core::notice::Notice;
 use crate::core::params::Params;
 use crate::core::roster::{Newcomer, NotAdmitted, Welcome};
-use crate::core::state::entry::{Entry, Key};
 use crate::core::system::Addr;
-use crate::core::time::{Mono, Now};
+use crate::core::time::Now;
 use crate::core::view::Seen;
 use crate::shell::access::Keyring;
 use crate::shell::alarms::Teller;
-use crate::shell::clock::{Clock, instant};
+use crate::shell::clock::Clock;
 use crate::shell::history::History;
 use crate::shell::storage::{Opened, WriteError};
-use crate::shell::telemetry::{Metrics, tell};
+use crate::shell::telemetry::Metrics;
 use crate::shell::transport::{self, LinkHandle, Listener, MemoryNet, Sink};
 
+use changes::Watchers;
+pub use changes::{Change, Changes, Missed};
 pub use dials::Dials;
+use drive::{Driver, Queues, drive, give};
 pub use handle::{AskError, NodeHandle, answer};
 use keep::Keeper;
 use perform::Performer;
@@ -50,35 +52,6 @@ use perform::Performer;
 const PEERS_QUEUE: usize = 64;
 /// What may wait of sensors and clients.
 const LOCAL_QUEUE: usize = 128;
-/// A node whose store has failed goes on sending for this long.
-const LAST_WORDS: Duration = Duration::from_millis(300);
-/// Changes that a slow watcher may fall behind before it is told that it missed some.
-const CHANGES_KEPT: usize = 16 * 1024;
-
-/// An entry that changed, for those who watch.
-pub type Change = Arc<(Key, Entry)>;
-
-/// Where those who watch listen. What is kept for them is two thirds of a megabyte, so it waits for the first of them:
-/// of the many nodes in one process hardly any is watched.
-#[derive(Default)]
-struct Changes(OnceLock<broadcast::Sender<Change>>);
-
-impl Changes {
-    fn subscribe(&self) -> broadcast::Receiver<Change> {
-        self.0.get_or_init(|| broadcast::channel(CHANGES_KEPT).0).subscribe()
-    }
-
-    fn are_watched(&self) -> bool {
-        self.0.get().is_some_and(|watchers| watchers.receiver_count() > 0)
-    }
-
-    fn tell(&self, change: Change) {
-        if let Some(watchers) = self.0.get() {
-            // Whoever has left meanwhile misses nothing.
-            let _ = watchers.send(change);
-        }
-    }
-}
 
 /// How a node ended.
 #[derive(Debug, thiserror::Error)]
@@ -113,7 +86,7 @@ pub struct Start {
     pub observer: Option<Observer>,
 }
 
-/// Looks on, on the node's own task; keep it short, the node waits.
+/// Looks on while the node works; keep it short, the node waits.
 pub type Observer = Box<dyn FnMut(Seen<'_>) + Send>;
 
 /// A look at the node between two events, at the time that it believes.
@@ -133,6 +106,7 @@ enum Input {
 /// What links, dials and the writer of one node share.
 struct Shared {
     inputs: mpsc::Sender<Input>,
+    driver: OnceLock<Weak<Mutex<Driver>>>,
     metrics: Arc<Metrics>,
     dials: Arc<Dials>,
     next_link: AtomicU64,
@@ -141,6 +115,8 @@ struct Shared {
     keyring: Option<Arc<Keyring>>,
     teller: Teller,
     stopped: CancellationToken,
+    /// Names the node in log lines. It is entered only to write one, since that costs as much as a short message.
+    span: Span,
 }
 
 impl Sink for Shared {
@@ -149,10 +125,9 @@ impl Sink for Shared {
     }
 
     async fn event(&self, event: Event) {
-        // There is room, mostly. A node that has stopped hears no more.
-        if let Err(TrySendError::Full(input)) = self.inputs.try_send(Input::Event(event)) {
-            let _ = self.inputs.send(input).await;
-        }
+        let driver = self.driver.get().expect("it is set before there are links");
+        // A node that has stopped hears no more.
+        let _ = give(driver, &self.inputs, Input::Event(event)).await;
     }
 
     fn count_in(&self, type_name: &'static str, bytes: usize) {
@@ -170,7 +145,7 @@ impl Sink for Shared {
     }
 
     fn dialed(&self, addr: &Addr, outcome: Result<(), String>) {
-        self.dials.note(addr, outcome);
+        self.span.in_scope(|| self.dials.note(addr, outcome));
     }
 
     fn next_link(&self) -> LinkId {
@@ -213,13 +188,17 @@ pub fn start(start: Start) -> (NodeHandle, JoinHandle<Result<StopReason, StopErr
     let Start { params, clock, listener, keyring, opened, history, seed, teller, observer } = start;
     let (inputs, peers) = mpsc::channel(PEERS_QUEUE);
     let (local_inputs, local) = mpsc::channel(LOCAL_QUEUE);
-    let queues = Queues { peers, local, local_next: false };
-    let changes = Arc::new(Changes::default());
+    let watchers = Arc::new(Watchers::default());
     let metrics = Arc::new(Metrics::default());
     let dials = Arc::new(Dials::default());
     let stopped = CancellationToken::new();
+    let span = info_span!("node", id = %params.node);
+    let storage = opened.storage.clone();
+    let (keeper, kept) = Keeper::start(history.clone(), storage.clone(), inputs.clone());
+    let node = Node::recover(params.clone(), opened.identity, opened.recovered, seed, clock.now());
     let shared = Arc::new(Shared {
         inputs,
+        driver: OnceLock::new(),
         metrics: metrics.clone(),
         dials: dials.clone(),
         next_link: AtomicU64::new(1),
@@ -228,190 +207,37 @@ pub fn start(start: Start) -> (NodeHandle, JoinHandle<Result<StopReason, StopErr
         keyring,
         teller,
         stopped: stopped.clone(),
+        span: span.clone(),
     });
-    let span = info_span!("node", id = %params.node);
+    let performer =
+        Performer::new(shared.clone(), watchers.clone(), storage.clone(), keeper, params.node.clone(), observer);
+    let driver = Arc::new(Mutex::new(Driver::new(node, performer, Queues([peers, local]), clock)));
     let handle = NodeHandle {
         inputs: local_inputs,
-        changes: changes.clone(),
-        storage: opened.storage.clone(),
-        history: history.clone().unwrap_or_else(|| History::none(&params.node)),
+        driver: shared.driver.get_or_init(|| Arc::downgrade(&driver)).clone(),
+        watchers,
+        storage,
+        history: history.unwrap_or_else(|| History::none(&params.node)),
         metrics,
         dials,
         clock,
-        params: Arc::new(params.clone()),
+        params: Arc::new(params),
         leaving: Arc::default(),
     };
-    let accept = tokio::spawn(transport::serve(listener, shared.clone()).instrument(span.clone()));
-    let (keeper, kept) = Keeper::start(history, opened.storage.clone(), shared.inputs.clone());
-    let (bytes_max, name) = (params.frame_bytes_max, params.node.clone());
-    let mut performer = Performer::new(shared, changes, clock, &opened, keeper, bytes_max, name);
-    performer.observer = observer;
-    let node = Node::recover(params, opened.identity, opened.recovered, seed, clock.now());
+    let accept = tokio::spawn(transport::serve(listener, shared).instrument(span));
     let task = async move {
-        let outcome = drive(node, performer, queues, clock).await;
+        let outcome = drive(driver).await;
         // What was to be kept is on disk before the process ends.
         let _ = kept.await;
         accept.abort();
         stopped.cancel();
         outcome
     };
-    (handle, tokio::spawn(task.instrument(span)))
-}
-
-/// Feeds the node until it stops.
-async fn drive(
-    mut node: Node,
-    mut performer: Performer,
-    mut queues: Queues,
-    clock: Clock,
-) -> Result<StopReason, StopError> {
-    let mut fx = Vec::new();
-    let mut alarm = Alarm::new();
-    node.handle(Event::Wake, clock.now(), &mut fx);
-    loop {
-        if let Some(reason) = performer.perform(&mut fx) {
-            return stopped(reason);
-        }
-        for event in performer.take_at_once() {
-            node.handle(event, clock.now(), &mut fx);
-            if let Some(reason) = performer.perform(&mut fx) {
-                return stopped(reason);
-            }
-        }
-        let Some(input) = next(&mut queues, &mut alarm, node.deadline(), performer.has_more(), clock).await else {
-            node.handle(Event::Wake, clock.now(), &mut fx);
-            continue;
-        };
-        let event = match input {
-            Input::Event(event) => performer.on_event(event),
-            Input::LinkUp { handle, dialed, key } => performer.on_link_up(handle, dialed, key),
-            Input::Stored(Ok((seq, took))) => {
-                performer.metrics().observe_fsync(took);
-                Event::Persisted { seq }
-            }
-            Input::Stored(Err(error)) => {
-                say_last_words(&mut node, &mut performer, clock, &error).await;
-                return Err(error.into());
-            }
-            Input::Ask { command, answer } => Event::Asked { request: performer.on_ask(answer), command },
-            Input::Inspect(look) => {
-                look(&node, node.believed(clock.now()));
-                continue;
-            }
-            Input::Notice(notice) => {
-                tell(&notice, performer.metrics());
-                continue;
-            }
-            Input::Stop => return Ok(StopReason::Left),
-        };
-        node.handle(event, clock.now(), &mut fx);
-    }
-}
-
-/// The store has failed, and the node must stop (C11). Tells the others why, which needs no disk. Nothing that waits for a
-/// write leaves the node, since no write is done any more.
-async fn say_last_words(node: &mut Node, performer: &mut Performer, clock: Clock, error: &WriteError) {
-    let mut fx = Vec::new();
-    node.handle(Event::Ailing { reasons: vec![format!("has stopped: {error}")] }, clock.now(), &mut fx);
-    let end = clock.now().mono + LAST_WORDS;
-    loop {
-        if performer.perform(&mut fx).is_some() || clock.now().mono >= end {
-            return;
-        }
-        tokio::time::sleep_until(instant(node.deadline().min(end)).into()).await;
-        node.handle(Event::Wake, clock.now(), &mut fx);
-    }
-}
-
-fn stopped(reason: StopReason) -> Result<StopReason, StopError> {
-    match reason {
-        StopReason::Left => Ok(StopReason::Left),
-        StopReason::Clone(why) => Err(StopError::Clone(why)),
-    }
-}
-
-/// The next input, or `None` once `deadline` has passed, or when there is none and the caller is `busy`.
-async fn next(queues: &mut Queues, alarm: &mut Alarm, deadline: Mono, busy: bool, clock: Clock) -> Option<Input> {
-    // What waits already goes first, unless the deadline has passed: then neither starves the other.
-    if deadline <= clock.now().mono {
-        return None;
-    }
-    if let Some(input) = queues.take() {
-        return Some(input);
-    }
-    if busy {
-        // Whoever fills the queues gets a turn.
-        tokio::task::yield_now().await;
-        return None;
-    }
-    alarm.set(deadline);
-    tokio::select! {
-        biased;
-        input = queues.recv() => Some(input),
-        () = alarm.rings() => None,
-    }
-}
-
-/// What waits for the node.
-struct Queues {
-    peers: mpsc::Receiver<Input>,
-    local: mpsc::Receiver<Input>,
-    local_next: bool,
-}
-
-impl Queues {
-    /// What waits, of both in turns.
-    fn take(&mut self) -> Option<Input> {
-        self.local_next = !self.local_next;
-        let (first, second) = match self.local_next {
-            true => (&mut self.peers, &mut self.local),
-            false => (&mut self.local, &mut self.peers),
-        };
-        first.try_recv().or_else(|_| second.try_recv()).ok()
-    }
-
-    async fn recv(&mut self) -> Input {
-        tokio::select! {
-            biased;
-            Some(input) = self.peers.recv() => input,
-            Some(input) = self.local.recv() => input,
-            else => unreachable!("the node's own links hold the other end"),
-        }
-    }
-}
-
-/// Wakes the node no later than its deadline.
-///
-/// A node that is woken early does nothing, so an alarm is left where it is when the deadline moves away: with every
-/// event that comes it moves a little, and setting a timer is dearer than many an event.
-struct Alarm {
-    sleep: Pin<Box<Sleep>>,
-    at: Mono,
-}
-
-impl Alarm {
-    fn new() -> Self {
-        Self { sleep: Box::pin(tokio::time::sleep_until(instant(Mono::NEVER).into())), at: Mono::NEVER }
-    }
-
-    fn set(&mut self, deadline: Mono) {
-        if deadline < self.at {
-            self.at = deadline;
-            self.sleep.as_mut().reset(instant(deadline).into());
-        }
-    }
-
-    async fn rings(&mut self) {
-        if self.at == Mono::NEVER {
-            return std::future::pending().await;
-        }
-        self.sleep.as_mut().await;
-        self.at = Mono::NEVER;
-    }
+    (handle, tokio::spawn(task))
 }
 
 /// Links by number.
-type Links = HashMap<LinkId, LinkHandle>;
+type Links = BTreeMap<LinkId, LinkHandle>;
 
 #[cfg(test)]
 mod tests;

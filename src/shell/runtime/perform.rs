@@ -1,7 +1,7 @@
 //! Performing a node's effects, in order.
 
 use std::cell::OnceCell;
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::num::NonZero;
 use std::sync::{Arc, LazyLock};
 
@@ -13,20 +13,23 @@ use crate::core::effect::{Effect, StopReason};
 use crate::core::event::{Event, Reply};
 use crate::core::id::{Hash, LinkId, NodeId, RequestId};
 use crate::core::message::content::Content;
+use crate::core::message::gossip::SensorUpdate;
 use crate::core::message::{GossipMessage, Message};
 use crate::core::notice::Notice;
 use crate::core::system::Addr;
+use crate::core::time::Wall;
 use crate::core::view::Seen;
 use crate::core::work::Work;
-use crate::shell::clock::Clock;
 use crate::shell::runtime::keep::Keeper;
-use crate::shell::runtime::{Change, Changes, Input, Links, Observer, Shared};
-use crate::shell::storage::{Opened, Storage, Writer};
+use crate::shell::runtime::{Change, Input, Links, Observer, Shared, Watchers};
+use crate::shell::storage::{Storage, Writer};
 use crate::shell::telemetry::{Metrics, tell};
 use crate::shell::transport::{self, LinkHandle};
 
 /// Work that takes no longer is done where it is asked for: a thread is not worth its while.
 const COMPUTED_AT_ONCE_US: u64 = 1000;
+/// An idle node keeps room for a frame of this size.
+const FRAME_BYTES_KEPT: usize = 4096;
 /// Turns of those that compute beside their nodes.
 static TURNS: LazyLock<Semaphore> =
     LazyLock::new(|| Semaphore::new(std::thread::available_parallelism().map_or(1, NonZero::get)));
@@ -34,38 +37,35 @@ static TURNS: LazyLock<Semaphore> =
 /// The hands of one node.
 pub(super) struct Performer {
     shared: Arc<Shared>,
-    changes: Arc<Changes>,
-    clock: Clock,
+    watchers: Arc<Watchers>,
     node: NodeId,
     storage: Storage,
     writer: Writer,
     keeper: Keeper,
-    frame_bytes_max: usize,
     /// The frame last sent, and what was written into it if that may go to several links.
     frame: Vec<u8>,
-    framed: Option<Message>,
+    framed: Option<SensorUpdate>,
     /// Changes that nobody has been told of yet.
     changed: Vec<Change>,
     links: Links,
     /// What the node is to hear of at once: links that have taken all, and work that was soon done.
     at_once: Vec<Event>,
-    answers: HashMap<RequestId, oneshot::Sender<Reply>>,
+    answers: BTreeMap<RequestId, oneshot::Sender<Reply>>,
     next_request: u64,
-    pub observer: Option<Observer>,
+    observer: Option<Observer>,
 }
 
 impl Performer {
     pub fn new(
         shared: Arc<Shared>,
-        changes: Arc<Changes>,
-        clock: Clock,
-        opened: &Opened,
+        watchers: Arc<Watchers>,
+        storage: Storage,
         keeper: Keeper,
-        frame_bytes_max: usize,
         node: NodeId,
+        observer: Option<Observer>,
     ) -> Self {
         let inputs = shared.inputs.clone();
-        let writer = Writer::start(opened.storage.clone(), move |done| {
+        let writer = Writer::start(storage.clone(), move |done| {
             // The queue is bounded, and its owner never waits for the writer: this ends.
             let inputs = inputs.clone();
             if let Err(error) = inputs.try_send(Input::Stored(done)) {
@@ -74,21 +74,19 @@ impl Performer {
         });
         Self {
             shared,
-            changes,
-            clock,
+            watchers,
             node,
-            storage: opened.storage.clone(),
+            storage,
             writer,
             keeper,
-            frame_bytes_max,
             frame: Vec::new(),
             framed: None,
             changed: Vec::new(),
-            links: Links::new(),
+            links: Links::default(),
             at_once: Vec::new(),
-            answers: HashMap::new(),
+            answers: BTreeMap::new(),
             next_request: 0,
-            observer: None,
+            observer,
         }
     }
 
@@ -142,8 +140,8 @@ impl Performer {
     }
 
     /// Performs everything in `fx` and empties it. A reason to stop ends it at once.
-    pub fn perform(&mut self, fx: &mut Vec<Effect>) -> Option<StopReason> {
-        let wall = OnceCell::new();
+    pub fn perform(&mut self, fx: &mut Vec<Effect>, wall: Wall) -> Option<StopReason> {
+        let is_watched = OnceCell::new();
         for effect in fx.drain(..) {
             match effect {
                 Effect::Dial { addr } => transport::dial(addr, self.shared.clone()),
@@ -168,10 +166,9 @@ impl Performer {
                 Effect::Changed { key, entry } => {
                     self.show(Seen::Changed(&key, &entry));
                     if key.origin != self.node {
-                        let wall = *wall.get_or_init(|| self.clock.now().wall);
                         self.shared.metrics.observe_lag(wall.millis_after(entry.stamp.wall()).max(0) as u64);
                     }
-                    if self.changes.are_watched() {
+                    if *is_watched.get_or_init(|| !self.watchers.is_empty()) {
                         self.changed.push(Arc::new((key, entry)));
                     }
                 }
@@ -182,25 +179,40 @@ impl Performer {
                 }
                 Effect::Notice(notice) => {
                     self.show(Seen::Notice(&notice));
-                    tell(&notice, &self.shared.metrics);
+                    self.log(&notice);
                 }
                 Effect::Stop { why } => return Some(why),
             }
         }
         self.framed = None;
         // Peers first: telling a watcher wakes somebody who then wants this processor, or the other one.
-        for change in self.changed.drain(..) {
-            self.changes.tell(change);
+        if !self.changed.is_empty() {
+            self.watchers.tell(&self.changed);
+            self.changed.clear();
         }
         None
+    }
+
+    /// Logs and counts a notice.
+    pub fn log(&self, notice: &Notice) {
+        self.shared.span.in_scope(|| tell(notice, &self.shared.metrics));
+    }
+
+    /// Frees what long frames have needed.
+    pub fn give_back_room(&mut self) {
+        if self.frame.capacity() > FRAME_BYTES_KEPT {
+            self.frame = Vec::new();
+        }
     }
 
     fn send(&mut self, link: LinkId, message: Message, notify: bool) {
         self.show(Seen::Sent(&message));
         let Some(handle) = self.links.get(&link) else { return };
         // What one has pushed to it, the next often has as well: names that are shared compare at once.
-        let again = self.framed.as_ref() == Some(&message);
-        if !again && let Err(bytes) = transport::frame(&message, self.frame_bytes_max, &mut self.frame) {
+        let again = self.framed.as_ref().is_some_and(
+            |framed| matches!(&message, Message::Gossip(GossipMessage::SensorUpdate(update)) if update == framed),
+        );
+        if !again && let Err(bytes) = transport::frame(&message, self.shared.frame_bytes_max, &mut self.frame) {
             self.framed = None;
             return self.refuse_to_send(link, &message, bytes);
         }
@@ -209,13 +221,15 @@ impl Performer {
         }
         self.shared.metrics.count_frame("out", message.type_name(), self.frame.len());
         self.shared.metrics.count_repaired("out", &message);
-        self.framed =
-            Some(message).filter(|message| matches!(message, Message::Gossip(GossipMessage::SensorUpdate(_))));
+        self.framed = match message {
+            Message::Gossip(GossipMessage::SensorUpdate(update)) => Some(update),
+            _ => None,
+        };
     }
 
     fn refuse_to_send(&self, link: LinkId, message: &Message, bytes: usize) {
         // The node cuts what it sends to size; a frame beyond it would be refused by the peer anyway.
-        error!(kind = message.type_name(), bytes, "a message is larger than frame_bytes_max and is not sent");
+        error!(parent: &self.shared.span, kind = message.type_name(), bytes, "a message is larger than frame_bytes_max and is not sent");
         let notice = Notice::Rejected { link, why: format!("our own {} is too large", message.type_name()) };
         self.shared.metrics.count_notice(&notice);
     }

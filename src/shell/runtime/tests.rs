@@ -196,7 +196,7 @@ async fn a_checkpoint_of_so_many_readings_that_it_is_made_beside_its_node_is_com
 #[tokio::test]
 async fn three_nodes_over_loopback_share_readings_and_commit_checkpoints() {
     let nodes = cluster(&["gw-1", "gw-2", "gw-3"]).await;
-    let mut changes = nodes[2].handle.watch();
+    let mut changes = nodes[2].handle.watch(|_| true);
     until(&nodes[0].handle, |view| committed(view, 1)).await;
     let reading = Reading::new(21.5, nodes[0].handle.clock().now().wall);
     let channel = Channel::new("temp").unwrap();
@@ -205,7 +205,7 @@ async fn three_nodes_over_loopback_share_readings_and_commit_checkpoints() {
     assert!(matches!(reply, Reply::Put { .. }), "{reply:?}");
     let arrived = async {
         loop {
-            let change = changes.recv().await.unwrap();
+            let change = std::future::poll_fn(|cx| changes.poll(cx)).await.unwrap();
             if change.0.channel == channel {
                 return change;
             }
@@ -237,4 +237,21 @@ async fn losing_the_leader_costs_an_election_and_nothing_else() {
     })
     .await;
     assert!(after.group.term > before.group.term);
+}
+
+#[tokio::test]
+async fn a_short_put_is_answered_at_once_but_overtakes_nothing_that_waits() {
+    let node = cluster(&["gw-1"]).await.remove(0);
+    until(&node.handle, |view| committed(view, 1)).await;
+    let now = node.handle.clock().now().wall;
+    let readings = |value| vec![(Channel::new("temp").unwrap(), Reading::new(value, now))];
+    let put = |value| Command::Put { readings: readings(value), ack: Ack::Memory };
+    let mut changes = node.handle.watch(|key| !key.channel.is_system());
+    assert!(matches!(node.handle.order(put(1.0)).await.unwrap().try_recv(), Ok(Reply::Put { .. })));
+    node.handle.sense(readings(2.0)).await.unwrap();
+    node.handle.ask(put(3.0), TIMEOUT).await.unwrap();
+    node.handle.stop().await;
+    assert!(matches!(node.handle.ask(put(4.0), TIMEOUT).await, Err(AskError::Stopped)));
+    let values = std::iter::from_fn(|| changes.take()?.unwrap().1.value.reading()?.value);
+    assert_eq!(values.collect::<Vec<_>>(), [1.0, 2.0, 3.0]);
 }
