@@ -7,6 +7,16 @@ mod names;
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
+/// Runs before `main` and before the allocator's own start, whose first touch of memory would bring pages of 2 MiB.
+#[used]
+#[unsafe(link_section = ".init_array.00100")]
+static SMALL_PAGES: extern "C" fn() = {
+    extern "C" fn small_pages() {
+        sensorctl::shell::program::allow_large_pages(false);
+    }
+    small_pages
+};
+
 fn main() -> std::process::ExitCode {
     names::stay_within_program();
     sensorctl::cli::main()

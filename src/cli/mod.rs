@@ -250,6 +250,7 @@ fn dispatch(cli: Cli) -> Result<(), CliError> {
     }
     let cx =
         Context { format: cli.global.output, home: Home::find()?, node: cli.global.node, context: cli.global.context };
+    crate::shell::program::allow_large_pages(!matches!(cli.verb, Verb::Node(_)));
     match cli.verb {
         Verb::Init(args) => wait_for(enter::init::run(&cx, args)),
         Verb::Join(args) => wait_for(enter::join::run(&cx, args)),

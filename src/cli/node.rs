@@ -57,7 +57,6 @@ fn environment() -> Result<Vec<(String, String)>, CliError> {
 pub fn run(_: &Context, args: NodeArgs) -> Result<(), CliError> {
     let own = Program::own();
     program::forget_earlier_children();
-    program::use_small_pages();
     let overrides = overrides(&args.set)?;
     let load =
         || NodeConfig::load(&args.config, &overrides).map_err(|error| CliError::new(Kind::Config, error.to_string()));

@@ -62,13 +62,14 @@ pub fn forget_earlier_children() {
     while unsafe { libc::waitpid(-1, std::ptr::null_mut(), libc::WNOHANG) } > 0 {}
 }
 
-/// Lets this process have memory by pages of 4 KiB alone.
+/// Says whether this process may have memory in pages of 2 MiB.
 ///
-/// The allocator asks for pages of 2 MiB, and Linux then gives it several of which an idle gateway uses a fraction. What this
-/// process starts goes by the same rule (prctl(2), `PR_SET_THP_DISABLE`).
-pub fn use_small_pages() {
+/// The allocator asks for them, and an idle gateway would use a fraction of each. A process with many gateways is quicker with
+/// them. What this process starts goes by the same rule (prctl(2), `PR_SET_THP_DISABLE`).
+pub fn allow_large_pages(allowed: bool) {
+    let (disabled, unused): (libc::c_ulong, libc::c_ulong) = ((!allowed).into(), 0);
     // SAFETY: a plain system call. A kernel that does not know it refuses, and all goes on as before.
-    unsafe { libc::prctl(libc::PR_SET_THP_DISABLE, 1, 0, 0, 0) };
+    unsafe { libc::prctl(libc::PR_SET_THP_DISABLE, disabled, unused, unused, unused) };
 }
 
 /// The runtime of a process with one gateway.
