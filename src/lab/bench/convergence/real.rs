@@ -46,7 +46,7 @@ const WARM_UP: u64 = 100;
 const WARM_UP_DELIVERIES: f64 = 30_000.0;
 /// Time until the gateways have chosen their neighbours, if there are too many to be linked with all others.
 const SETTLE: Duration = Duration::from_secs(5);
-/// Time to send an order to all workers before its first write is due.
+/// Time to send an order to all workers before its first write is due. Workers with hundreds of gateways get a multiple.
 const NOTICE_US: u64 = 50_000;
 
 /// Number of updates that a setting needs, with the warm-up. The progress bar counts them.
@@ -185,7 +185,7 @@ impl Bench {
         let first = self.first;
         self.first += count;
         Schedule {
-            begin_us: machine_micros() + NOTICE_US,
+            begin_us: machine_micros() + NOTICE_US * u64::from(crowd_factor(self.setting.nodes)),
             interval_ns: (1e9 / self.setting.rate) as u64,
             first,
             count,

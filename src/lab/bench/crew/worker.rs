@@ -247,12 +247,13 @@ impl Worker {
         let mut looks = tokio::time::interval(Duration::from_millis(10 + members as u64 / 5));
         for (_, node) in self.own.nodes.iter().skip(first) {
             loop {
-                looks.tick().await;
                 let view = node.view().await.map_err(|error| CliError::because("a node has stopped", &error))?;
                 let alive = view.members.iter().filter(|member| member.liveness == Liveness::Alive).count();
                 if alive >= members && view.group.leader.is_some() && view.group.checkpoint.is_some() {
                     break;
                 }
+                looks.reset();
+                looks.tick().await;
             }
         }
         Ok(())
