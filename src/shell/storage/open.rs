@@ -113,8 +113,8 @@ impl Storage {
 
     /// A store that lives in memory and dies with the process: for benchmarks and tests.
     pub fn in_memory() -> Opened {
-        // A cache would hold the pages a second time.
-        let db = Database::builder().set_cache_size(0).create_with_backend(Memory::default());
+        // Without a cache, commits take twice as long.
+        let db = Database::builder().set_cache_size(256 * 1024).create_with_backend(Memory::default());
         let db = db.expect("memory does not fail");
         let storage = Self::new(db, None, None);
         let identity = storage.claim(Path::new(":memory:")).unwrap_or_else(|_| unreachable!("memory does not fail"));
