@@ -18,15 +18,11 @@ const UNLISTED: &str = "*(.text .text.unlikely.*) *libring-*(.text.*) *mimalloc*
 
 fn main() -> Result<(), Box<dyn Error>> {
     println!("cargo::rerun-if-changed={FUNCTIONS}");
-    if var("PROFILE")? != "release" {
-        return Ok(());
-    }
     let dir = PathBuf::from(var("OUT_DIR")?);
-    let script = dir.join("layout.ld");
-    fs::write(&script, script_of(&fs::read_to_string(FUNCTIONS)?))?;
-    let option = format!("-T{}", script.display());
-    if linker_takes(&option, &dir)? {
-        println!("cargo::rustc-link-arg-bins={option}");
+    if var("PROFILE")? == "release" && links_with_lld(&dir)? {
+        let script = dir.join("layout.ld");
+        fs::write(&script, script_of(&fs::read_to_string(FUNCTIONS)?))?;
+        println!("cargo::rustc-link-arg-bins=-T{}", script.display());
     }
     Ok(())
 }
@@ -42,13 +38,14 @@ fn script_of(functions: &str) -> String {
     format!("SECTIONS {{ .text.gateway : {{\n{groups}{UNLISTED} }} }} INSERT BEFORE .text;\n")
 }
 
-/// True if an empty program links with this option: not every linker reads such scripts.
-fn linker_takes(option: &str, dir: &Path) -> Result<bool, Box<dyn Error>> {
-    let source = dir.join("empty.rs");
+/// True if the linker is LLD, which writes its name into what it links. GNU ld needs minutes for so many patterns.
+fn links_with_lld(dir: &Path) -> Result<bool, Box<dyn Error>> {
+    let (source, program) = (dir.join("empty.rs"), dir.join("empty"));
     fs::write(&source, "fn main() {}")?;
     let mut rustc = Command::new(var("RUSTC")?);
-    rustc.arg(source).arg("--out-dir").arg(dir).args(["--target", &var("TARGET")?, &format!("-Clink-arg={option}")]);
+    rustc.arg(source).arg("-o").arg(&program).args(["--target", &var("TARGET")?]);
     rustc.args(var("CARGO_ENCODED_RUSTFLAGS")?.split_terminator('\x1f'));
     rustc.args(var("RUSTC_LINKER").map(|linker| format!("-Clinker={linker}")));
-    Ok(rustc.output()?.status.success())
+    let is_lld = |text: &[u8]| text.starts_with(b"Linker: ") && String::from_utf8_lossy(text).contains("LLD");
+    Ok(rustc.output()?.status.success() && fs::read(program)?.split(|byte| *byte == 0).any(is_lld))
 }
