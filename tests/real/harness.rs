@@ -15,6 +15,7 @@ use serde_json::Value;
 pub const TIMEOUT: Duration = Duration::from_secs(60);
 
 pub struct Cluster {
+    program: PathBuf,
     pub home: tempfile::TempDir,
     pub peers: Vec<String>,
     pub apis: Vec<String>,
@@ -57,7 +58,20 @@ impl Cluster {
             write!(text, "[[nodes.sources]]\nkind = \"simulated\"\ninterval = \"100ms\"\nseed = {id}\n").unwrap();
         }
         std::fs::write(home.path().join("test.toml"), text).unwrap();
-        Self { home, peers, apis }
+        Self::at(home, peers, apis)
+    }
+
+    /// One whose `test.toml` is in `home` already.
+    pub fn at(home: tempfile::TempDir, peers: Vec<String>, apis: Vec<String>) -> Self {
+        Self { program: env!("CARGO_BIN_EXE_sensorctl").into(), home, peers, apis }
+    }
+
+    /// With the program that `OPTIMIZED_SENSORCTL` names, if it names one: for commands that compute for long.
+    pub fn optimized(mut self) -> Self {
+        if let Some(program) = std::env::var_os("OPTIMIZED_SENSORCTL") {
+            self.program = program.into();
+        }
+        self
     }
 
     pub fn file(&self) -> String {
@@ -73,7 +87,7 @@ impl Cluster {
     }
 
     pub fn command(&self, args: &[&str]) -> Command {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_sensorctl"));
+        let mut command = Command::new(&self.program);
         command.args(args).env("SENSORCTL_HOME", self.home.path().join("home")).env_remove("SENSORCTL_NODE");
         command.stdin(Stdio::null());
         command

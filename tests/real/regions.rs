@@ -23,7 +23,7 @@ fn three_by_three() -> Cluster {
         write!(text, "[[nodes.sources]]\nkind = \"simulated\"\ninterval = \"200ms\"\nseed = {id}\n").unwrap();
     }
     std::fs::write(home.path().join("test.toml"), text).unwrap();
-    Cluster { home, peers, apis }
+    Cluster::at(home, peers, apis)
 }
 
 #[test]
