@@ -42,7 +42,7 @@ impl Storage {
     /// Does what stands in the journal, or begins one in a new store.
     pub(super) fn take_up_layout(&self, dir: &Path, depth: Depth) -> Result<(), Trouble> {
         let (layout, chain) = {
-            let read = self.db.begin_read().map_err(|error| trouble(dir, error))?;
+            let read = self.db().begin_read().map_err(|error| trouble(dir, error))?;
             let meta = read.open_table(tables::META).map_err(|error| trouble(dir, error))?;
             let layout = meta.get(tables::FORMAT).map_err(|error| trouble(dir, error))?;
             let chain = meta.get(tables::JOURNAL).map_err(|error| trouble(dir, error))?;

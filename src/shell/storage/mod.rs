@@ -25,13 +25,14 @@ mod unsynced;
 mod write;
 
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use redb::Database;
 
 use journal::Journal;
 use marks::Marks;
+use memory::Memory;
 
 pub use guard::abort_on_panic;
 pub use open::{Depth, OpenError, Opened};
@@ -43,11 +44,17 @@ pub use write::{WriteError, Writer};
 /// A node's store. Cheap to clone; all clones are the same store.
 #[derive(Clone)]
 pub struct Storage {
-    db: Arc<Database>,
+    medium: Arc<Medium>,
     writing: Arc<Mutex<Writing>>,
     /// Holds the directory's lock while any clone lives. `None` in memory.
     _lock: Option<Arc<std::fs::File>>,
     dir: Option<PathBuf>,
+}
+
+/// Where a store keeps its records.
+enum Medium {
+    Disk(Database),
+    Memory(Mutex<Memory>),
 }
 
 /// What a write needs besides the database.
@@ -61,9 +68,23 @@ struct Writing {
 }
 
 impl Storage {
-    fn new(db: Database, lock: Option<Arc<std::fs::File>>, dir: Option<PathBuf>) -> Self {
+    fn new(medium: Medium, lock: Option<Arc<std::fs::File>>, dir: Option<PathBuf>) -> Self {
         let writing = Writing { journal: None, depth: Depth::Disk, marks: Marks::default(), documents_kept: None };
-        Self { db: Arc::new(db), writing: Arc::new(Mutex::new(writing)), _lock: lock, dir }
+        Self { medium: Arc::new(medium), writing: Arc::new(Mutex::new(writing)), _lock: lock, dir }
+    }
+
+    /// The records, if the store is in memory.
+    fn memory(&self) -> Option<MutexGuard<'_, Memory>> {
+        let Medium::Memory(memory) = &*self.medium else { return None };
+        Some(memory.lock().expect("no holder panics"))
+    }
+
+    /// The database of a store that is not in memory.
+    fn db(&self) -> &Database {
+        let Medium::Disk(db) = &*self.medium else {
+            unreachable!("only stores on disk are opened, thinned or recovered")
+        };
+        db
     }
 
     /// Thins documents from now on that are older than this.

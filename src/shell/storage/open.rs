@@ -3,7 +3,7 @@
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use redb::{Database, DatabaseError, ReadableDatabase, ReadableTable, StorageError};
 
@@ -13,13 +13,12 @@ use crate::core::ledger::body::Body;
 use crate::core::roster::Line;
 use crate::core::state::entry::KeyedEntry;
 use crate::shell::chance;
-use crate::shell::storage::Storage;
 use crate::shell::storage::guard::guarded;
 use crate::shell::storage::journal::Journal;
 use crate::shell::storage::marks::Marks;
-use crate::shell::storage::memory::Memory;
 use crate::shell::storage::tables::{self, Corrupt, seal, unseal};
 use crate::shell::storage::unsynced::Unsynced;
+use crate::shell::storage::{Medium, Storage};
 
 /// Bytes of pages that a store keeps in memory.
 const CACHE_BYTES: usize = 4 * 1024 * 1024;
@@ -113,18 +112,15 @@ impl Storage {
 
     /// A store that lives in memory and dies with the process: for benchmarks and tests.
     pub fn in_memory() -> Opened {
-        // Without a cache, commits take twice as long.
-        let db = Database::builder().set_cache_size(256 * 1024).create_with_backend(Memory::default());
-        let db = db.expect("memory does not fail");
-        let storage = Self::new(db, None, None);
-        let identity = storage.claim(Path::new(":memory:")).unwrap_or_else(|_| unreachable!("memory does not fail"));
+        let storage = Self::new(Medium::Memory(Mutex::default()), None, None);
+        let identity = StoreIdentity { id: StoreId(chance::bits()), fresh: true };
         Opened { storage, identity, recovered: Recovered::default(), set_aside: None }
     }
 
     /// Reads the identity, or writes one into an empty store.
     fn claim(&self, dir: &Path) -> Result<StoreIdentity, Trouble> {
         let found = {
-            let read = self.db.begin_read().map_err(|error| trouble(dir, error))?;
+            let read = self.db().begin_read().map_err(|error| trouble(dir, error))?;
             match read.open_table(tables::META) {
                 Ok(meta) => {
                     let format = meta.get(tables::FORMAT).map_err(|error| trouble(dir, error))?;
@@ -144,7 +140,7 @@ impl Storage {
             return Ok(StoreIdentity { id, fresh: false });
         }
         let id = StoreId(chance::bits());
-        let write = self.db.begin_write().map_err(|error| trouble(dir, error))?;
+        let write = self.db().begin_write().map_err(|error| trouble(dir, error))?;
         {
             let mut meta = write.open_table(tables::META).map_err(|error| trouble(dir, error))?;
             for (name, value) in [(tables::FORMAT, seal(&tables::FORMAT_VERSION)), (tables::STORE_ID, seal(&id))] {
@@ -163,7 +159,7 @@ impl Storage {
 
     /// Everything a node starts on.
     fn recover(&self, dir: &Path) -> Result<Recovered, Trouble> {
-        let read = self.db.begin_read().map_err(|error| trouble(dir, error))?;
+        let read = self.db().begin_read().map_err(|error| trouble(dir, error))?;
         let mut recovered = Recovered::default();
 
         let meta = read.open_table(tables::META).map_err(|error| trouble(dir, error))?;
@@ -255,7 +251,7 @@ impl Storage {
 pub(super) fn create(dir: &Path, path: &Path, lock: Option<Arc<File>>) -> Result<Storage, OpenError> {
     let failed = |why: String| OpenError::Store { dir: dir.to_owned(), why };
     let db = Database::builder().set_cache_size(CACHE_BYTES).create(path).map_err(|error| failed(error.to_string()))?;
-    let storage = Storage::new(db, lock, Some(dir.to_owned()));
+    let storage = Storage::new(Medium::Disk(db), lock, Some(dir.to_owned()));
     match storage.claim(dir).and_then(|_| storage.take_up_layout(dir, Depth::Disk)) {
         Ok(_) => Ok(storage),
         Err(Trouble::Fatal(error)) => Err(error),
@@ -278,7 +274,7 @@ fn take_up(dir: &Path, path: &Path, depth: Depth, lock: &Arc<File>) -> Result<Op
         DatabaseError::Storage(error) => trouble(dir, error),
         error => Trouble::Fatal(OpenError::Store { dir: dir.to_owned(), why: error.to_string() }),
     })?;
-    let storage = Storage::new(db, Some(lock.clone()), Some(dir.to_owned()));
+    let storage = Storage::new(Medium::Disk(db), Some(lock.clone()), Some(dir.to_owned()));
     let identity = storage.claim(dir)?;
     storage.take_up_layout(dir, depth)?;
     let recovered = if identity.fresh { Recovered::default() } else { storage.recover(dir)? };

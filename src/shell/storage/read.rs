@@ -30,7 +30,10 @@ impl Storage {
     /// # Errors
     /// [`ReadError`] if the disk fails or the bytes are not the document's.
     pub fn document(&self, hash: &Hash) -> Result<Option<Document>, ReadError> {
-        let read = self.db.begin_read().map_err(store)?;
+        if let Some(memory) = self.memory() {
+            return Ok(memory.documents.get(hash).cloned());
+        }
+        let read = self.db().begin_read().map_err(store)?;
         let table = read.open_table(tables::DOCUMENTS).map_err(store)?;
         let Some(bytes) = table.get(&hash.as_bytes()[..]).map_err(store)? else { return Ok(None) };
         let corrupt = |why: String| ReadError::Corrupt { what: format!("document {}", hash.short()), why };
@@ -43,7 +46,10 @@ impl Storage {
     /// # Errors
     /// [`ReadError`] if the disk fails or the bytes are not the body's.
     pub fn body(&self, hash: &Hash) -> Result<Option<Body>, ReadError> {
-        let read = self.db.begin_read().map_err(store)?;
+        if let Some(memory) = self.memory() {
+            return Ok(memory.bodies.get(hash).cloned());
+        }
+        let read = self.db().begin_read().map_err(store)?;
         let table = read.open_table(tables::BODIES).map_err(store)?;
         let Some(bytes) = table.get(&hash.as_bytes()[..]).map_err(store)? else { return Ok(None) };
         let corrupt = |why: String| ReadError::Corrupt { what: format!("body {}", hash.short()), why };
@@ -55,7 +61,10 @@ impl Storage {
     /// # Errors
     /// [`ReadError::Store`] if the disk fails.
     pub fn holds_body(&self, hash: &Hash) -> Result<bool, ReadError> {
-        let read = self.db.begin_read().map_err(store)?;
+        if let Some(memory) = self.memory() {
+            return Ok(memory.bodies.contains_key(hash));
+        }
+        let read = self.db().begin_read().map_err(store)?;
         let table = read.open_table(tables::BODIES).map_err(store)?;
         Ok(table.get(&hash.as_bytes()[..]).map_err(store)?.is_some())
     }
@@ -76,7 +85,10 @@ impl Storage {
         if from > to {
             return Ok(Vec::new());
         }
-        let read = self.db.begin_read().map_err(store)?;
+        if let Some(memory) = self.memory() {
+            return Ok(memory.positions(group, from..=to).collect());
+        }
+        let read = self.db().begin_read().map_err(store)?;
         let table = read.open_table(tables::LEDGER).map_err(store)?;
         let name = group.to_string();
         let range = table.range((name.as_str(), from.get())..=(name.as_str(), to.get())).map_err(store)?;
@@ -96,7 +108,10 @@ impl Storage {
     /// # Errors
     /// [`ReadError`] if the disk fails or the entry is corrupt.
     pub fn newest(&self, group: &GroupId) -> Result<Option<Position>, ReadError> {
-        let read = self.db.begin_read().map_err(store)?;
+        if let Some(memory) = self.memory() {
+            return Ok(memory.positions(group, Index(0)..=Index(u64::MAX)).next_back());
+        }
+        let read = self.db().begin_read().map_err(store)?;
         let table = read.open_table(tables::LEDGER).map_err(store)?;
         let name = group.to_string();
         let last = table.range((name.as_str(), 0)..=(name.as_str(), u64::MAX)).map_err(store)?.next_back();

@@ -119,7 +119,7 @@ impl Storage {
     fn clock_mark(&self) -> Result<Option<crate::core::hlc::Hlc>, ReadError> {
         use redb::ReadableDatabase;
         let store = |error: redb::Error| ReadError::Store(error.to_string());
-        let read = self.db.begin_read().map_err(|error| store(error.into()))?;
+        let read = self.db().begin_read().map_err(|error| store(error.into()))?;
         let meta = read.open_table(tables::META).map_err(|error| store(error.into()))?;
         let far = meta.get(tables::CLOCK_MARK).map_err(|error| store(error.into()))?;
         let near = meta.get(tables::CLOCK_NEAR).map_err(|error| store(error.into()))?;
@@ -129,7 +129,7 @@ impl Storage {
 
     fn set_identity(&self, id: StoreId) -> Result<(), WriteError> {
         let write = || -> Result<(), redb::Error> {
-            let write = self.db.begin_write()?;
+            let write = self.db().begin_write()?;
             write.open_table(tables::META)?.insert(tables::STORE_ID, &seal(&id)[..])?;
             Ok(write.commit()?)
         };

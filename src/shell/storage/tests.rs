@@ -102,7 +102,7 @@ fn a_corrupt_hard_state_is_set_aside_and_the_node_is_somebody_else() {
     let first = Storage::open(dir.path()).unwrap();
     let mut sealed = tables::seal(&HardState::new(genesis().hash()));
     *sealed.last_mut().unwrap() ^= 1;
-    let edit = first.storage.db.begin_write().unwrap();
+    let edit = first.storage.db().begin_write().unwrap();
     edit.open_table(tables::HARD).unwrap().insert("region:main", &sealed[..]).unwrap();
     edit.commit().unwrap();
     drop(first);
@@ -125,7 +125,7 @@ fn addresses_that_are_missing_or_damaged_are_learned_anew() {
     drop(first);
     let older = Storage::open(dir.path()).unwrap();
     assert!(older.set_aside.is_none() && older.recovered.last_seen.is_empty());
-    let edit = older.storage.db.begin_write().unwrap();
+    let edit = older.storage.db().begin_write().unwrap();
     edit.open_table(tables::META).unwrap().insert(tables::LAST_SEEN, &b"rubbish!!"[..]).unwrap();
     edit.commit().unwrap();
     drop(older);
@@ -204,16 +204,23 @@ fn a_path_that_cannot_be_a_directory_is_an_error_in_words() {
 }
 
 #[test]
-fn the_ledger_is_read_by_index() {
-    let opened = Storage::in_memory();
-    let records = (0..5).map(|i| {
-        let position = Position { index: Index(i), hash: crate::core::id::Hash::of(&[i as u8]) };
-        Record::Committed(group(), position)
-    });
-    write(&opened.storage, records.collect());
-    let found = opened.storage.positions(&group(), Index(1), Index(3)).unwrap();
-    assert_eq!(found.iter().map(|p| p.index.get()).collect::<Vec<_>>(), vec![1, 2, 3]);
-    assert_eq!(opened.storage.newest(&group()).unwrap().unwrap().index, Index(4));
+fn ledgers_documents_and_bodies_are_read_alike_from_disk_and_memory() {
+    let dir = tempfile::tempdir().unwrap();
+    for Opened { storage, .. } in [Storage::open(dir.path()).unwrap(), Storage::in_memory()] {
+        let position = |i| Position { index: Index(i), hash: crate::core::id::Hash::of(&[i as u8]) };
+        write(&storage, (0..5).map(|i| Record::Committed(group(), position(i))).collect());
+        assert_eq!(storage.positions(&group(), Index(1), Index(3)).unwrap(), [1, 2, 3].map(position));
+        assert_eq!(storage.positions(&group(), Index(3), Index(1)).unwrap(), []);
+        assert_eq!([group(), GroupId::Top].map(|of| storage.newest(&of).unwrap()), [Some(position(4)), None]);
+
+        let (kept, gone) = (Body::of_text(b"kept"), Body::of_text(b"gone"));
+        write(&storage, founding());
+        write(&storage, vec![Record::Body(kept.clone()), Record::Body(gone.clone()), Record::DropBody(gone.hash())]);
+        let hashes = [kept.hash(), gone.hash()];
+        assert_eq!(hashes.map(|hash| storage.holds_body(&hash).unwrap()), [true, false]);
+        assert_eq!(hashes.map(|hash| storage.body(&hash).unwrap()), [Some(kept), None]);
+        assert_eq!(storage.document(&genesis().hash()).unwrap(), Some(genesis()));
+    }
 }
 
 /// What the disk holds of a store that is open: all that a killed process leaves.
@@ -276,7 +283,7 @@ fn a_store_of_layout_1_stays_one_until_the_upgrade_is_finished() {
     let first = Storage::open(dir.path()).unwrap();
     let mark = Hlc::new(Wall::from_millis(1_700_000_000_000), 0);
     write(&first.storage, founding());
-    let edit = first.storage.db.begin_write().unwrap();
+    let edit = first.storage.db().begin_write().unwrap();
     {
         let mut meta = edit.open_table(tables::META).unwrap();
         meta.insert(tables::FORMAT, &tables::seal(&1)[..]).unwrap();
@@ -287,7 +294,7 @@ fn a_store_of_layout_1_stays_one_until_the_upgrade_is_finished() {
     drop(first);
     std::fs::remove_file(dir.path().join("store.redb.journal")).unwrap();
     let layout = |storage: &Storage| {
-        let read = storage.db.begin_read().unwrap();
+        let read = storage.db().begin_read().unwrap();
         let meta = read.open_table(tables::META).unwrap();
         let found = tables::unseal::<u32>("layout", meta.get(tables::FORMAT).unwrap().unwrap().value()).unwrap();
         let said = std::fs::read_to_string(dir.path().join("layout")).unwrap();

@@ -79,7 +79,7 @@ impl Storage {
 
     /// How far each ledger has been thinned.
     pub(super) fn thinned(&self) -> Result<Thinned, ReadError> {
-        let read = self.db.begin_read().map_err(store)?;
+        let read = self.db().begin_read().map_err(store)?;
         let meta = read.open_table(tables::META).map_err(store)?;
         let thinned = meta.get(tables::THINNED).map_err(store)?;
         // If it cannot be read, thinning begins anew.
@@ -88,7 +88,7 @@ impl Storage {
 
     /// The first document held of each ledger. A ledger may begin with a document of another one.
     fn firsts(&self) -> Result<BTreeMap<GroupId, Hash>, ReadError> {
-        let read = self.db.begin_read().map_err(store)?;
+        let read = self.db().begin_read().map_err(store)?;
         let table = read.open_table(tables::LEDGER).map_err(store)?;
         let mut firsts = BTreeMap::new();
         let mut next = table.first().map_err(store)?.map(|(place, _)| place.value().0.to_owned());

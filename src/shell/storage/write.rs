@@ -41,17 +41,12 @@ impl Writer {
         tokio::spawn(async move {
             let mut batch = Vec::new();
             while waiting.recv_many(&mut batch, COMMIT_BATCHES_MAX).await > 0 {
-                let mut jobs = std::mem::take(&mut batch);
+                let jobs = std::mem::take(&mut batch);
                 let newest = jobs.last().expect("at least one was received").0;
                 let begun = Clock::default().now().mono;
                 let written = match storage.dir {
                     // Memory answers at once: no need for another thread.
-                    None => {
-                        // These are for the next start, which a store in memory does not live to see.
-                        let is_needed = |record: &Record| !matches!(record, Record::ClockMark(_) | Record::LastSeen(_));
-                        jobs.iter_mut().for_each(|(_, records)| records.retain(is_needed));
-                        storage.commit(jobs)
-                    }
+                    None => storage.commit(jobs),
                     Some(_) => {
                         let storage = storage.clone();
                         tokio::task::spawn_blocking(move || storage.commit(jobs)).await.unwrap_or_else(|panic| {
@@ -83,8 +78,12 @@ impl Storage {
     /// # Errors
     /// [`WriteError`] if the disk says no. Whether the batches took effect shows at the next start.
     pub fn commit(&self, batches: Vec<(PersistSeq, Vec<Record>)>) -> Result<(), WriteError> {
+        if let Some(mut memory) = self.memory() {
+            batches.into_iter().flat_map(|(_, records)| records).for_each(|record| memory.write(record));
+            return Ok(());
+        }
         self.write_down(&batches).map_err(|error| WriteError {
-            dir: self.dir.as_ref().map_or_else(|| "memory".to_owned(), |dir| dir.display().to_string()),
+            dir: self.dir.as_ref().map_or_else(String::new, |dir| dir.display().to_string()),
             hint: hint(&error),
         })
     }
@@ -140,7 +139,7 @@ impl Storage {
     /// Changes the store's own file. Without durability, the change is seen at once, and lasts once a later one is
     /// durable.
     fn apply(&self, changes: &[Change<'_>], durability: Durability) -> Result<(), redb::Error> {
-        let mut write = self.db.begin_write()?;
+        let mut write = self.db().begin_write()?;
         write.set_durability(durability)?;
         apply(&write, changes)?;
         Ok(write.commit()?)
