@@ -6,10 +6,12 @@
 //! [`drive`](mod@drive).
 
 mod changes;
+mod common;
 mod dials;
 mod drive;
 mod handle;
 mod keep;
+mod lateness;
 mod perform;
 
 use std::collections::BTreeMap;
@@ -42,6 +44,7 @@ use crate::shell::transport::{self, LinkHandle, Listener, MemoryNet, Sink};
 
 use changes::Watchers;
 pub use changes::{Change, Changes, Missed};
+use common::Common;
 pub use dials::Dials;
 use drive::{Driver, Queues, drive, give};
 pub use handle::{AskError, NodeHandle, answer};
@@ -114,6 +117,7 @@ struct Shared {
     memory: Option<MemoryNet>,
     keyring: Option<Arc<Keyring>>,
     teller: Teller,
+    common: Common,
     stopped: CancellationToken,
     /// Names the node in log lines. It is entered only to write one, since that costs as much as a short message.
     span: Span,
@@ -206,6 +210,7 @@ pub fn start(start: Start) -> (NodeHandle, JoinHandle<Result<StopReason, StopErr
         memory: listener.memory.as_ref().map(|listener| listener.net().clone()),
         keyring,
         teller,
+        common: Common::of_process(),
         stopped: stopped.clone(),
         span: span.clone(),
     });

@@ -100,12 +100,21 @@ impl Performer {
         Event::LinkUp { link, dialed, key }
     }
 
-    pub fn on_event(&mut self, event: Event) -> Event {
-        match &event {
+    pub fn on_event(&mut self, mut event: Event) -> Event {
+        match &mut event {
             Event::LinkDown { link } => {
                 self.links.remove(link);
             }
             Event::Received { message, .. } => {
+                match &mut **message {
+                    Message::Gossip(GossipMessage::SensorUpdate(update)) => {
+                        self.shared.common.share(&mut update.entries)
+                    }
+                    Message::Gossip(GossipMessage::StateUpdate(update)) => {
+                        self.shared.common.share(&mut update.entries)
+                    }
+                    _ => {}
+                }
                 self.shared.metrics.count_repaired("in", message);
                 self.show(Seen::Received(message));
             }
@@ -236,10 +245,10 @@ impl Performer {
 
     fn compute(&mut self, work: Work) {
         if work.micros() <= COMPUTED_AT_ONCE_US {
-            let done = Box::new(work.run());
+            let done = Box::new(self.shared.common.run(work));
             return self.at_once.push(Event::Computed { done });
         }
-        let inputs = self.shared.inputs.clone();
+        let (inputs, shared) = (self.shared.inputs.clone(), self.shared.clone());
         tokio::spawn(async move {
             // Many nodes may share this process: no more of them compute at a time than there are processors.
             let turn = TURNS.acquire().await.expect("it is never closed");
@@ -247,7 +256,7 @@ impl Performer {
                 return;
             }
             // What is not done is that of a process that ends: a panic has ended it already.
-            let Ok(done) = tokio::task::spawn_blocking(move || work.run()).await else { return };
+            let Ok(done) = tokio::task::spawn_blocking(move || shared.common.run(work)).await else { return };
             drop(turn);
             let done = Box::new(done);
             let _ = inputs.send(Input::Event(Event::Computed { done })).await;
