@@ -4,6 +4,7 @@
 //! beside the readings, every two seconds and once for each group of sensors, so that no reading waits for it.
 
 use std::collections::BTreeMap;
+use std::ops::Bound;
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::Duration;
 
@@ -210,9 +211,11 @@ impl Shared {
 
 /// Tells the sensors beside a battery's voltage whether that is low.
 fn note_battery(sensors: &mut BTreeMap<Channel, Sensor>, voltage: &Channel, reading: &Reading, is_low: bool) {
-    let place = |channel: &Channel| channel.as_str().rsplit_once('/').map(|(place, _)| place.to_owned());
-    let here = place(voltage);
-    for (_, sensor) in sensors.iter_mut().filter(|(other, _)| *other != voltage && place(other) == here) {
+    let place = &voltage.as_str()[..voltage.as_str().rfind('/').map_or(0, |slash| slash + 1)];
+    // The channels of a place stand together, among those of the places within it.
+    let within = sensors.range_mut::<str, _>((Bound::Included(place), Bound::Unbounded));
+    let within = within.take_while(|(other, _)| other.as_str().starts_with(place));
+    for (_, sensor) in within.filter(|(other, _)| *other != voltage && !other.as_str()[place.len()..].contains('/')) {
         sensor.diagnosis.note_battery(reading.time, is_low);
     }
 }
@@ -313,6 +316,21 @@ mod tests {
         assert!(diagnoser.0.sensors().by_channel.contains_key(&readings[0].0));
         let note = readings[1].1.note.as_deref().unwrap();
         assert_eq!(note, "range: -127 °C means that nothing was measured: a DS18B20 that does not answer");
+    }
+
+    #[tokio::test]
+    async fn a_low_battery_concerns_the_sensors_of_its_own_place() {
+        let node = node(&[]).await;
+        let (now, config) = (node.clock().now().wall, FusionConfig { battery_min: 2.4, ..FusionConfig::default() });
+        for place in ["", "a/", "a/b/"] {
+            let diagnoser = Diagnoser::new(node.clone(), Fuser::new(node.clone(), 0.0), config.clone());
+            diagnoser.mark(&mut ["temp", "a/temp", "a/b/temp", "ab/temp"].map(|name| reading(name, 20.0, "°C", now)));
+            let (voltage, low) = reading(&format!("{place}{}", config.battery_quantity), 2.0, "V", now);
+            diagnoser.mark(&mut vec![(voltage, low); 50]);
+            let faults = diagnoser.standing().into_iter().filter(|fault| fault.verdict.fault.as_str() == "battery");
+            assert_eq!(faults.map(|fault| fault.channel.to_string()).collect::<Vec<_>>(), [format!("{place}temp")]);
+        }
+        node.stop().await;
     }
 
     #[tokio::test]
