@@ -290,19 +290,19 @@ pub fn channel(name: &str) -> Channel {
     Channel::new(name).expect("system channel names keep to the alphabet")
 }
 
-/// A value, read as what its channel contains.
+/// A value, read as what its channel contains. Large ones are boxed, since one is passed along with every reading.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Meaning {
-    /// A sensor's reading.
-    Reading(Reading),
+    /// A sensor's reading of this time.
+    Reading(Wall),
     /// `@node`.
-    Node(NodeInfo),
+    Node(Box<NodeInfo>),
     /// `@suspect/<node>`.
     Suspect(NodeId, Suspicion),
     /// `@leader`.
     Leader(LeaderClaim),
     /// `@checkpoint`.
-    Checkpoint(CheckpointRef),
+    Checkpoint(Box<CheckpointRef>),
     /// `@summary`.
     Summary(Box<Summary>),
     /// `@voters`.
@@ -330,7 +330,7 @@ pub enum Meaning {
     /// `@forget/<node>`.
     Forget(NodeId, Forget),
     /// `@forget-channel/<digest>`.
-    ForgetChannel(ForgetChannel),
+    ForgetChannel(Box<ForgetChannel>),
     /// A system channel of a newer version. It is kept and passed on.
     Unknown,
 }
@@ -373,7 +373,7 @@ pub fn understand(channel: &Channel, value: &Value) -> Result<Meaning, ValueErro
                 let reading =
                     Reading::from_usual_json(value.as_str()).map_or_else(|| value.read(), Ok).map_err(json)?;
                 reading.check().map_err(|error| malformed(error.to_string()))?;
-                Meaning::Reading(reading)
+                Meaning::Reading(reading.time)
             }
         },
     })

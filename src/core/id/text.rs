@@ -2,11 +2,12 @@
 
 use std::cmp::Ordering;
 use std::hash::{Hash, Hasher};
+use std::num::NonZeroU64;
 use std::ops::Deref;
 use std::sync::Arc;
 
 /// Bytes of a text that needs no allocation.
-const SHORT_MAX: usize = 22;
+const SHORT_MAX: usize = 23;
 
 /// A text that is cheap to clone. It is ordered and hashed as a `str` is.
 #[derive(Clone, PartialEq, Eq)]
@@ -14,18 +15,37 @@ pub(super) struct Text(Held);
 
 #[derive(Clone, PartialEq, Eq)]
 enum Held {
-    /// The bytes of the text, then zeros.
-    Short { len: u8, bytes: [u8; SHORT_MAX] },
+    Short(Short),
     /// More than [`SHORT_MAX`] bytes.
     Long(Arc<str>),
 }
 
+/// The bytes of a text, then zeros, and in the last byte one more than its length.
+///
+/// They are held as words, since a processor stalls when it reads a word that was just copied in smaller pieces.
+#[derive(Clone, Copy, PartialEq, Eq)]
+#[repr(C)]
+struct Short(u64, u64, NonZeroU64);
+
+impl Short {
+    /// Numbers that are ordered as the texts are.
+    #[inline(always)]
+    fn rank(self) -> (u64, u64, u64) {
+        (u64::from_be(self.0), u64::from_be(self.1), u64::from_be(self.2.get()))
+    }
+}
+
 impl From<&str> for Text {
     fn from(text: &str) -> Self {
-        let mut bytes = [0; SHORT_MAX];
-        let Some(used) = bytes.get_mut(..text.len()) else { return Self(Held::Long(text.into())) };
-        used.copy_from_slice(text.as_bytes());
-        Self(Held::Short { len: text.len() as u8, bytes })
+        if text.len() > SHORT_MAX {
+            return Self(Held::Long(text.into()));
+        }
+        let mut words = [[0; 8]; 3];
+        let bytes = words.as_flattened_mut();
+        bytes[..text.len()].copy_from_slice(text.as_bytes());
+        bytes[SHORT_MAX] = text.len() as u8 + 1;
+        let [first, second, last] = words.map(u64::from_ne_bytes);
+        Self(Held::Short(Short(first, second, NonZeroU64::new(last).expect("its last byte is not zero"))))
     }
 }
 
@@ -35,25 +55,31 @@ impl Deref for Text {
     #[inline]
     fn deref(&self) -> &str {
         match &self.0 {
-            // SAFETY: these bytes are a copy of a whole `str`, and nothing changes them.
-            Held::Short { len, bytes } => unsafe { str::from_utf8_unchecked(&bytes[..usize::from(*len)]) },
+            Held::Short(short) => {
+                // SAFETY: three words without padding are 24 bytes.
+                let bytes = unsafe { &*std::ptr::from_ref(short).cast::<[u8; SHORT_MAX + 1]>() };
+                // SAFETY: these bytes are a copy of a whole `str`, and nothing changes them.
+                unsafe { str::from_utf8_unchecked(&bytes[..usize::from(bytes[SHORT_MAX]).wrapping_sub(1)]) }
+            }
             Held::Long(text) => text,
         }
     }
 }
 
 impl Ord for Text {
-    #[inline]
+    #[inline(always)]
     fn cmp(&self, other: &Self) -> Ordering {
-        let head = |bytes: &[u8; SHORT_MAX]| u128::from_be_bytes(*bytes.first_chunk().expect("16 of 22"));
-        let tail = |bytes: &[u8; SHORT_MAX]| u64::from_be_bytes(*bytes.last_chunk().expect("8 of 22"));
         match (&self.0, &other.0) {
-            (Held::Short { len, bytes }, Held::Short { len: other_len, bytes: other }) => {
-                head(bytes).cmp(&head(other)).then_with(|| (tail(bytes), len).cmp(&(tail(other), other_len)))
-            }
-            _ => (**self).cmp(other),
+            (Held::Short(one), Held::Short(other)) => one.rank().cmp(&other.rank()),
+            _ => compare_long(self, other),
         }
     }
+}
+
+/// Not inlined, so that the comparison of short texts can be.
+#[inline(never)]
+fn compare_long(one: &Text, other: &Text) -> Ordering {
+    (**one).cmp(other)
 }
 
 impl PartialOrd for Text {
@@ -74,6 +100,11 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+
+    #[test]
+    fn a_text_takes_three_words() {
+        assert_eq!(size_of::<Text>(), 24);
+    }
 
     proptest! {
         #[test]

@@ -16,7 +16,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use crate::core::hlc::Hlc;
 use crate::core::id::{Channel, NodeId};
 use crate::core::lookup::Lookup;
-use crate::core::replica::shelf::{Item, Place};
+use crate::core::replica::shelf::{Item, Place, Shelf, bits_of};
 use crate::core::replica::shelves::Shelves;
 use crate::core::state::entry::{Entry, EntryRefusal, Key, KeyRef, KeyedEntry, Scope};
 use crate::core::state::sketch::{self, Sketch, Symbol};
@@ -94,6 +94,8 @@ impl Hidden {
 
 /// A sketch that is not empty has at least this many symbols.
 const SYMBOLS_MIN: usize = 64;
+/// To ask the sieve of a shelf for more fingerprints than these takes longer than a look at its entries.
+const SIEVED_FOR_MAX: usize = 128;
 /// Entries expire in this many batches within `retain`, since going through all of them costs time.
 const EXPIRY_BATCHES: u64 = 256;
 
@@ -222,7 +224,16 @@ impl Replica {
     /// The entries that two nodes compare, with their fingerprints: the newest ones, origin by origin, then the global
     /// ones that stand below entries with the scope of the region.
     pub fn fingerprints(&self, share: Share) -> impl Iterator<Item = (u64, KeyRef<'_>, &Entry)> {
-        let shelves = self.shelves.unsorted().iter();
+        self.fingerprints_on(share, |_| true)
+    }
+
+    /// The same without the newest entries of some shelves.
+    fn fingerprints_on(
+        &self,
+        share: Share,
+        is_wanted: impl Fn(&Shelf) -> bool,
+    ) -> impl Iterator<Item = (u64, KeyRef<'_>, &Entry)> {
+        let shelves = self.shelves.unsorted().iter().filter(move |(_, shelf)| is_wanted(shelf));
         let items = shelves.flat_map(|(origin, shelf)| shelf.iter().map(move |item| (origin, item)));
         let newest = items.filter(move |(_, item)| share.includes(item.entry.scope)).map(|(origin, item)| {
             let (key, entry) = parts(origin, item);
@@ -231,17 +242,20 @@ impl Replica {
         newest.chain(self.last_global.iter().map(|(key, (fingerprint, entry))| (*fingerprint, key.borrowed(), entry)))
     }
 
-    /// The entries with the `wanted` fingerprints (in rising order), in key order. Looks at all entries: a table to find them by
+    /// The entries with the `wanted` fingerprints (in rising order), in key order. Looks at all shelves: a table to find them by
     /// would cost each new entry more than it saves the few repairs.
     pub fn with_fingerprints(&self, share: Share, wanted: &[u64]) -> Vec<(KeyRef<'_>, &Entry)> {
         let mut likely = [false; 256];
         wanted.iter().for_each(|print| likely[usize::from(*print as u8)] = true);
         let mut found = Vec::new();
-        self.fingerprints(share).for_each(|(print, key, entry)| {
-            if likely[usize::from(print as u8)] && wanted.binary_search(&print).is_ok() {
-                found.push((key, entry));
-            }
-        });
+        let bits: Vec<u64> = wanted.iter().copied().map(bits_of).collect();
+        self.fingerprints_on(share, |shelf| bits.len() > SIEVED_FOR_MAX || shelf.may_hold(&bits)).for_each(
+            |(print, key, entry)| {
+                if likely[usize::from(print as u8)] && wanted.binary_search(&print).is_ok() {
+                    found.push((key, entry));
+                }
+            },
+        );
         found.sort_by_key(|(key, _)| *key);
         found
     }
@@ -444,7 +458,7 @@ impl Replica {
         if key.channel.as_str().starts_with(system::FORGET_CHANNEL)
             && let Ok(Meaning::ForgetChannel(forget)) = system::understand(&key.channel, &entry.value)
         {
-            self.hide(forget, entry.stamp.wall());
+            self.hide(*forget, entry.stamp.wall());
         }
         let (scope, fingerprint) = (entry.scope, fingerprint(&key.origin, &key.channel, &entry));
         let full = key.clone();

@@ -4,6 +4,7 @@
 //! too much memory in a simulation with thousands of replicas.
 
 use std::cell::Cell;
+use std::cmp::Ordering;
 use std::iter;
 
 use smallvec::SmallVec;
@@ -26,6 +27,8 @@ pub(super) struct Shelf {
     rows: SmallVec<[Vec<Item>; 1]>,
     /// The place found last. Channels are mostly looked for in order, and the next one is near.
     last: Cell<(u32, u32)>,
+    /// Has the [`bits_of`] each item's fingerprint, and maybe more. A search passes over small shelves by it.
+    sieve: u64,
 }
 
 /// Row and index of a channel's item. `Err` if there is none, with the place where it belongs.
@@ -33,6 +36,10 @@ pub(super) type Place = Result<(usize, usize), (usize, usize)>;
 
 /// Largest number of items in a row. A new item moves at most this many others.
 const ITEMS_MAX: usize = 128;
+/// Number of items that are tried from the place found last, before a search.
+const NEAR: usize = 3;
+/// With more items than these, too many bits of a sieve are set for it to be of use.
+const SIEVED_MAX: usize = 16;
 
 impl Shelf {
     /// Number of items.
@@ -68,13 +75,25 @@ impl Shelf {
 
     /// Puts an item at the place that [`Shelf::find`] has returned. Returns the item that it replaces.
     pub fn put(&mut self, place: Place, item: Item) -> Option<Item> {
-        match place {
+        let old = match place {
             Ok((row, at)) => Some(std::mem::replace(&mut self.rows[row][at], item)),
             Err((row, at)) => {
                 self.insert_at(row, at, item);
                 None
             }
-        }
+        };
+        self.sieve = match &self.rows[..] {
+            [items] if items.len() <= SIEVED_MAX => {
+                items.iter().fold(0, |sieve, item| sieve | bits_of(item.fingerprint))
+            }
+            _ => u64::MAX,
+        };
+        old
+    }
+
+    /// False if it surely has no item whose fingerprint has any of these [`bits_of`].
+    pub fn may_hold(&self, wanted: &[u64]) -> bool {
+        wanted.iter().any(|bits| bits & !self.sieve == 0)
     }
 
     /// Removes the items for which `gone` holds, and returns them in order.
@@ -92,10 +111,17 @@ impl Shelf {
     /// Finds the place of a channel.
     pub fn find(&self, channel: &Channel) -> Place {
         let (row, at) = self.last.get();
-        let (row, next) = (row as usize, at as usize + 1);
+        let (row, near) = (row as usize, at as usize);
         if let Some(items) = self.rows.get(row) {
-            if items.get(next).is_some_and(|item| item.channel == *channel) {
-                return self.found(row, Ok(next));
+            for (at, item) in items.iter().enumerate().skip(near).take(NEAR) {
+                match item.channel.cmp(channel) {
+                    Ordering::Less => {}
+                    Ordering::Equal => return self.found(row, Ok(at)),
+                    Ordering::Greater if at > near || (at > 0 && items[at - 1].channel < *channel) => {
+                        return self.found(row, Err(at));
+                    }
+                    Ordering::Greater => break,
+                }
             }
             if items[0].channel <= *channel && self.rows.get(row + 1).is_none_or(|row| *channel < row[0].channel) {
                 return self.found(row, search(items, channel));
@@ -151,6 +177,11 @@ impl Shelf {
             self.rows[row].shrink_to_fit();
         }
     }
+}
+
+/// The bits that stand for a fingerprint in the sieve of a shelf: a Bloom filter of one word.
+pub(super) fn bits_of(fingerprint: u64) -> u64 {
+    (1 << (fingerprint % 64)) | (1 << ((fingerprint >> 6) % 64)) | (1 << ((fingerprint >> 12) % 64))
 }
 
 /// The index of a channel in a row, or where it belongs.
@@ -210,6 +241,7 @@ mod tests {
             }
             let held: Vec<_> = shelf.iter().map(|i| (i.channel.clone(), i.fingerprint)).collect();
             prop_assert_eq!(held, map.iter().map(|(c, f)| (c.clone(), *f)).collect::<Vec<_>>());
+            prop_assert!(map.values().all(|fingerprint| shelf.may_hold(&[bits_of(*fingerprint)])));
             prop_assert_eq!(shelf.len(), map.len());
             prop_assert!(shelf.rows.iter().all(|row| !row.is_empty() && row.len() <= ITEMS_MAX));
             for (channel, _) in steps.iter().take(20) {

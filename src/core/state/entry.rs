@@ -256,22 +256,21 @@ impl KeyedEntry {
     /// is JSON already.
     pub fn write_json(&self, into: &mut Vec<u8>) {
         let Self { origin, channel, stamp, scope, value, confirm, repaired } = self;
-        let (mut millis, mut counter) = (itoa::Buffer::new(), itoa::Buffer::new());
-        let parts = [
-            r#"{"origin":""#,
-            origin.as_str(),
-            r#"","channel":""#,
-            channel.as_str(),
-            r#"","stamp":["#,
-            millis.format(stamp.wall().as_millis()),
-            ",",
-            counter.format(stamp.counter()),
-            if scope.is_global() { r#"],"value":"# } else { r#"],"scope":"region","value":"# },
-            value.as_str(),
-            if *confirm { r#","confirm":true"# } else { "" },
-            if *repaired { r#","repaired":true}"# } else { "}" },
-        ];
-        parts.iter().for_each(|part| into.extend_from_slice(part.as_bytes()));
+        write_part(into, r#"{"origin":""#, origin.as_str());
+        write_part(into, r#"","channel":""#, channel.as_str());
+        write_part(into, r#"","stamp":["#, itoa::Buffer::new().format(stamp.wall().as_millis()));
+        write_part(into, ",", itoa::Buffer::new().format(stamp.counter()));
+        match scope {
+            Scope::Global => write_part(into, r#"],"value":"#, value.as_str()),
+            Scope::Region => write_part(into, r#"],"scope":"region","value":"#, value.as_str()),
+        }
+        if *confirm {
+            write_part(into, r#","confirm":"#, "true");
+        }
+        if *repaired {
+            write_part(into, r#","repaired":"#, "true");
+        }
+        into.push(b'}');
     }
 
     /// Takes key and entry apart.
@@ -284,6 +283,13 @@ impl KeyedEntry {
     pub fn stamp(&self) -> Stamp {
         Stamp { time: self.stamp, node: self.origin.clone() }
     }
+}
+
+/// Appends two texts. Inlined, since a `start` of known length is copied without a call.
+#[inline(always)]
+fn write_part(into: &mut Vec<u8>, start: &str, text: &str) {
+    into.extend_from_slice(start.as_bytes());
+    into.extend_from_slice(text.as_bytes());
 }
 
 /// Why an entry was refused.

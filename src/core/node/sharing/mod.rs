@@ -7,6 +7,7 @@ mod clock;
 mod own;
 mod fusing;
 mod health;
+mod unwritten;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -289,9 +290,7 @@ impl Sharing {
         for (channel, entry) in old {
             match system::understand(&channel, &entry.value) {
                 Ok(Meaning::Node(_)) => self.publish_self(cx, part, self.is_leaving()),
-                Ok(Meaning::Reading(reading))
-                    if reading.time.max(self.awake_since) + self.params.retain > cx.now.wall =>
-                {
+                Ok(Meaning::Reading(time)) if time.max(self.awake_since) + self.params.retain > cx.now.wall => {
                     self.publish_scoped(cx, channel, entry.value, entry.scope);
                 }
                 Ok(Meaning::Leader(_)) if part.leads => self.publish_scoped(cx, channel, entry.value, entry.scope),

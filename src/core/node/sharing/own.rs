@@ -10,6 +10,7 @@ use crate::core::hard_state::Record;
 use crate::core::hlc::Hlc;
 use crate::core::id::{Channel, LinkId, NodeId, PersistSeq};
 use crate::core::lookup::Lookup;
+use crate::core::node::sharing::unwritten::Unwritten;
 use crate::core::node::sharing::{Part, Sharing};
 use crate::core::reading::{Quality, Reading};
 use crate::core::replica::Share;
@@ -30,7 +31,7 @@ pub(super) struct Own {
     /// True once the node leaves.
     leaving: bool,
     /// Channels whose newest entry is still to be written to disk.
-    unwritten: BTreeSet<Channel>,
+    unwritten: Unwritten,
     flush_due: Mono,
     /// Values that wait for a stamp, until the clock's mark is on disk.
     unstamped: BTreeMap<Channel, (Value, Scope)>,
@@ -44,7 +45,7 @@ impl Default for Own {
             start: None,
             began: None,
             leaving: false,
-            unwritten: BTreeSet::new(),
+            unwritten: Unwritten::default(),
             flush_due: Mono::NEVER,
             unstamped: BTreeMap::new(),
             unstamped_readings: BTreeMap::new(),
@@ -424,7 +425,7 @@ impl Sharing {
     pub fn write_own(&mut self, cx: &mut Cx<'_>) -> PersistSeq {
         self.own.flush_due = Mono::NEVER;
         let mut records = Vec::new();
-        for channel in std::mem::take(&mut self.own.unwritten) {
+        for channel in self.own.unwritten.take() {
             let key = Key::new(self.me.node.clone(), channel);
             match self.replica.get(&key) {
                 Some(entry) => records.push(Record::Own(KeyedEntry::new(&key, entry))),
