@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use crate::median;
 use crate::pubsub::READERS;
-use crate::systems::Nats;
+use crate::systems::{Nats, Ours, connect};
 
 /// Values of a round.
 const VALUES: usize = 200_000;
@@ -17,23 +17,25 @@ const VALUE_BYTES: usize = 130;
 /// How long a subscriber waits for more.
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// Both in turns; a table.
+/// All in turns; a table.
 pub fn run(sensorctl: &str, rounds: Option<String>) -> Result<String, String> {
     let rounds = rounds.map_or(Ok(5), |text| text.parse::<usize>()).map_err(|_| "ROUNDS is a number".to_owned())?;
     let server = Nats::start()?;
-    let (mut ours, mut theirs) = (Vec::new(), Vec::new());
+    let (mut ours, mut posted, mut theirs) = (Vec::new(), Vec::new(), Vec::new());
     for round in 0..=rounds {
         eprintln!("round {round} of {rounds}");
-        let (gateways, nats) = (gateways(sensorctl)?, nats(&server)?);
+        let (gateways, nats, client) = (gateways(sensorctl)?, nats(&server)?, from_client(sensorctl)?);
         // The first warms up.
         if round > 0 {
             ours.push(gateways);
+            posted.push(client);
             theirs.push(nats);
         }
     }
-    let (ours, theirs) = (median(ours), median(theirs));
+    let (ours, posted, theirs) = (median(ours), median(posted), median(theirs));
     Ok(format!(
-        "| system | values a second that all three have |\n|---|---|\n| NATS | {theirs:.0} |\n| sensorctl | {ours:.0} |\n\n\
+        "| system | values a second that all three have |\n|---|---|\n| NATS | {theirs:.0} |\n| sensorctl | {ours:.0} |\n\
+         | sensorctl, from a client | {posted:.0} |\n\n\
          Medians of {rounds} rounds in turns, {VALUES} values of {VALUE_BYTES} bytes each."
     ))
 }
@@ -47,6 +49,45 @@ fn gateways(sensorctl: &str) -> Result<f64, String> {
     let report: serde_json::Value = serde_json::from_slice(&output.stdout)
         .map_err(|_| String::from_utf8_lossy(&output.stderr).trim().to_owned())?;
     report["updates_per_s"].as_f64().ok_or_else(|| "the benchmark gave no rate".to_owned())
+}
+
+/// The same on the way that users go: one HTTP stream into a new cluster, which checks for faulty sensors, keeps a history
+/// and speaks TLS.
+fn from_client(sensorctl: &str) -> Result<f64, String> {
+    let cluster = Ours::of(sensorctl);
+    let apis = cluster.apis()?;
+    let lines: String = (0..VALUES).map(|n| format!("{{\"channel\":\"room-{n}/temp\",\"value\":21.5}}\n")).collect();
+    let begun = Instant::now();
+    let answer = ask(apis[0], "POST /v1/readings/stream", &lines)?;
+    if !answer.contains(&format!("\"taken\":{VALUES},")) {
+        return Err(format!("not all readings were taken: {answer}"));
+    }
+    let all = entries_at(apis[0])?;
+    for api in &apis[1..] {
+        while entries_at(*api)? < all {
+            if begun.elapsed() > PATIENCE {
+                return Err("not all readings reached all gateways".to_owned());
+            }
+        }
+    }
+    Ok(VALUES as f64 / begun.elapsed().as_secs_f64())
+}
+
+/// Number of entries that a gateway holds.
+fn entries_at(api: u16) -> Result<usize, String> {
+    let answer = ask(api, "GET /v1/node", "")?;
+    let node = answer.split_once("\r\n\r\n").and_then(|(_, body)| body.parse::<serde_json::Value>().ok());
+    let count = node.and_then(|node| node["entries"].as_u64());
+    count.map(|count| count as usize).ok_or_else(|| format!("no number of entries in {answer}"))
+}
+
+/// The answer to an HTTP request, with its head.
+fn ask(api: u16, what: &str, body: &str) -> Result<String, String> {
+    let (mut stream, mut answer) = (connect(&format!("127.0.0.1:{api}"))?, String::new());
+    let limited = stream.set_read_timeout(Some(PATIENCE)).and(stream.set_write_timeout(Some(PATIENCE)));
+    let sent = limited.and_then(|()| write!(stream, "{what} HTTP/1.0\r\nContent-Length: {}\r\n\r\n{body}", body.len()));
+    sent.and_then(|()| stream.read_to_string(&mut answer)).map_err(|error| error.to_string())?;
+    Ok(answer)
 }
 
 /// Messages a second that all subscribers of a server get.

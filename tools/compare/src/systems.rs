@@ -247,19 +247,20 @@ fn bench(sensorctl: String) -> Result<Box<dyn System>, String> {
 }
 
 /// A cluster of three processes, written to and watched over HTTP; started when it is first needed.
-struct Ours {
+pub struct Ours {
     sensorctl: String,
     started: OnceCell<Result<[u16; 3], String>>,
     processes: RefCell<Processes>,
 }
 
 impl Ours {
-    fn of(sensorctl: &str) -> Self {
+    /// One of this program.
+    pub fn of(sensorctl: &str) -> Self {
         Self { sensorctl: sensorctl.to_owned(), started: OnceCell::new(), processes: RefCell::default() }
     }
 
     /// Ports of the three APIs.
-    fn apis(&self) -> Result<[u16; 3], String> {
+    pub fn apis(&self) -> Result<[u16; 3], String> {
         self.started.get_or_init(|| self.start()).clone()
     }
 
