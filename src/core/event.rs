@@ -1,6 +1,7 @@
 //! Everything that can happen to a node, as its driver reports it.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use crate::core::alarm::post::Letter;
 use crate::core::hlc::Hlc;
@@ -20,6 +21,8 @@ use crate::core::work::Done;
 pub enum Event {
     /// Nothing but time has passed.
     Wake,
+    /// The processor is so busy that the node is woken this much too late. Zero once that is over.
+    Behind { by: Duration },
     /// A connection stands. `dialed` names the address that a [`crate::core::effect::Effect::Dial`] asked for. The peer has
     /// proved that it holds the key with this SHA-256; over a plain connection it proves nothing.
     LinkUp { link: LinkId, dialed: Option<Addr>, key: Option<Hash> },

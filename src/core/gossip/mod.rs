@@ -129,6 +129,11 @@ impl Gossip {
         self.overlay.on_self_dialed(addr);
     }
 
+    /// The node is woken this much too late.
+    pub fn on_behind(&mut self, by: Duration) {
+        self.push.on_behind(by);
+    }
+
     /// There is room for more on a link.
     pub fn on_link_ready(&mut self, cx: &mut Cx<'_>, replica: &Replica, link: LinkId) {
         self.push.on_ready(link);

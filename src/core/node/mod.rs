@@ -164,6 +164,7 @@ impl Node {
     fn dispatch(&mut self, cx: &mut Cx<'_>, event: Event) {
         match event {
             Event::Wake => {}
+            Event::Behind { by } => self.sharing.on_behind(by),
             Event::LinkUp { link, dialed, key } => {
                 if let Some(addr) = &dialed {
                     self.sharing.on_connected(link, addr);

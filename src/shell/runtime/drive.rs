@@ -20,6 +20,7 @@ use crate::core::message::{GossipMessage, Message, SessionMessage};
 use crate::core::node::Node;
 use crate::core::time::{Mono, Now};
 use crate::shell::clock::{Clock, instant};
+use crate::shell::runtime::lateness::Lateness;
 use crate::shell::runtime::perform::Performer;
 use crate::shell::runtime::{AskError, Input, StopError};
 
@@ -38,6 +39,7 @@ pub(super) struct Driver {
     clock: Clock,
     fx: Vec<Effect>,
     alarm: Alarm,
+    lateness: Lateness,
     /// The node's task. `None` before it runs and after the end: then nobody else may feed the node.
     task: Option<Waker>,
     end: Option<Result<StopReason, StopError>>,
@@ -106,12 +108,27 @@ pub(super) async fn drive(driver: Arc<Mutex<Driver>>) -> Result<StopReason, Stop
 
 impl Driver {
     pub fn new(node: Node, performer: Performer, queues: Queues, clock: Clock) -> Self {
-        Self { node, performer, queues, clock, fx: Vec::new(), alarm: Alarm::new(), task: None, end: None }
+        Self {
+            node,
+            performer,
+            queues,
+            clock,
+            fx: Vec::new(),
+            alarm: Alarm::new(),
+            lateness: Lateness::default(),
+            task: None,
+            end: None,
+        }
     }
 
     /// Handles what waits and what is due. Gives the node's end, or `None` if it has more to do once other tasks have run.
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<StopReason, StopError>>> {
         self.task.get_or_insert_with(|| cx.waker().clone()).clone_from(cx.waker());
+        if let Some(due) = self.alarm.take_rung()
+            && let Some(by) = self.lateness.note(self.clock.now().mono.since(due))
+        {
+            self.handle(Event::Behind { by });
+        }
         let mut has_turn = true;
         while self.end.is_none() {
             let deadline = self.node.deadline();
@@ -221,6 +238,11 @@ struct Alarm {
 impl Alarm {
     fn new() -> Self {
         Self { sleep: Box::pin(tokio::time::sleep_until(instant(Mono::NEVER).into())), at: Mono::NEVER }
+    }
+
+    /// The time for which it was set, if it has rung.
+    fn take_rung(&mut self) -> Option<Mono> {
+        (self.at != Mono::NEVER && self.sleep.is_elapsed()).then(|| std::mem::replace(&mut self.at, Mono::NEVER))
     }
 
     fn poll(&mut self, cx: &mut Context<'_>, deadline: Mono) -> Poll<()> {

@@ -46,6 +46,8 @@ pub(super) struct Lane {
     /// True while a message with entries is on its way to the network.
     pub sending: bool,
     pub next_flush: Mono,
+    /// Entries of others are collected until then, since the node is behind (P15).
+    pub paused_until: Mono,
 }
 
 impl Lane {
@@ -67,6 +69,7 @@ impl Lane {
             outbox: Outbox::default(),
             sending: false,
             next_flush: Mono::ZERO,
+            paused_until: Mono::ZERO,
         }
     }
 
@@ -160,13 +163,13 @@ impl Lane {
     pub fn due(&self) -> Mono {
         match self.sending || self.outbox.is_empty() {
             true => self.wishes_due(),
-            false => self.next_flush.min(self.wishes_due()),
+            false => self.next_flush.max(self.paused_until).min(self.wishes_due()),
         }
     }
 
     /// True if entries may be sent now.
     pub fn is_due(&self, now: Mono) -> bool {
-        !self.sending && !self.outbox.is_empty() && self.next_flush <= now
+        !self.sending && !self.outbox.is_empty() && self.next_flush.max(self.paused_until) <= now
     }
 
     /// Sends GRAFT and PRUNE. Origins have numbers below `numbers`, and `name` returns the node of a number.

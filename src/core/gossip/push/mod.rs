@@ -1,4 +1,4 @@
-//! Push: sends new entries to neighbours at once, so that each node gets each entry once (rules P1 to P14 of the
+//! Push: sends new entries to neighbours at once, so that each node gets each entry once (rules P1 to P15 of the
 //! protocol page).
 //!
 //! The entries of each origin flow along a tree of links. A node has one *parent* for each origin: the link that first
@@ -37,6 +37,12 @@ const WISHES_WAIT: u32 = 5;
 /// If a peer still sends a pruned origin after this time, it has lost the PRUNE, for instance because it forgot the
 /// origin. It is sent again.
 const PRUNE_AGAIN: Duration = Duration::from_secs(5);
+/// A node that is behind pauses between two messages on a link, for this many times as long as it is behind.
+const PAUSE_FACTOR: u32 = 8;
+/// Longest such pause. Those of all hops must stay below `settle_after`, or repairs send the same entries again.
+const PAUSE_MAX: Duration = Duration::from_millis(90);
+/// No pause follows a message with this many entries: they cost more than the message does.
+const ENTRIES_ENOUGH: usize = 16;
 
 /// Trees and outboxes of one node.
 #[derive(Debug)]
@@ -53,6 +59,8 @@ pub(super) struct Push {
     /// Links with something to send. A leader has many links, and most of them have nothing most of the time.
     busy: BTreeSet<LinkId>,
     lag: Lag,
+    /// Time for which a link collects entries of others after each message; zero unless the node is behind.
+    pause: Duration,
     /// When to check the doubted parents again.
     doubts_due: Mono,
     /// No link is due before this. Kept here, since it is asked for after every event.
@@ -100,6 +108,7 @@ impl Push {
             lanes: BTreeMap::new(),
             busy: BTreeSet::new(),
             lag: Lag::new(params.gossip.settle_after),
+            pause: Duration::ZERO,
             doubts_due: Mono::NEVER,
             due: Mono::NEVER,
         }
@@ -407,12 +416,18 @@ impl Push {
             if wanted && reaches && lane.node != key.origin && !skip(*link) {
                 let was_empty = lane.outbox.is_empty();
                 lane.outbox.add(key, mark);
-                if was_empty {
+                let ends_pause = from.is_none() && std::mem::take(&mut lane.paused_until) > lane.next_flush;
+                if was_empty || ends_pause {
                     self.busy.insert(*link);
                     self.due = self.due.min(lane.due());
                 }
             }
         }
+    }
+
+    /// The node is woken this much too late. A message costs several times what an entry does, so it sends fewer (P15).
+    pub fn on_behind(&mut self, by: Duration) {
+        self.pause = by.saturating_mul(PAUSE_FACTOR).min(PAUSE_MAX);
     }
 
     /// The last message on `link` has been handed to the network.
@@ -447,6 +462,9 @@ impl Push {
                 if !entries.is_empty() {
                     lane.sending = true;
                     lane.next_flush = cx.now.mono + params.push_delay;
+                    if entries.len() < ENTRIES_ENOUGH && lane.outbox.is_empty() {
+                        lane.paused_until = cx.now.mono + self.pause;
+                    }
                     cx.send_then_notify(*link, GossipMessage::SensorUpdate(SensorUpdate { entries }));
                 }
             }

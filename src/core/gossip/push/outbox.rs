@@ -1,8 +1,7 @@
 //! The outbox of one link holds keys and not values. Sending takes the newest value of each key, so a slow neighbour
 //! costs no memory for old values (P12).
 
-use std::collections::BTreeMap;
-use std::ops::Bound;
+use std::collections::{BTreeMap, VecDeque};
 
 use crate::core::id::{Channel, NodeId};
 use crate::core::replica::Replica;
@@ -12,6 +11,8 @@ use crate::core::state::entry::{Key, KeyedEntry};
 const ENTRY_OVERHEAD: usize = 72;
 /// Room is made for this many entries at once.
 const ENTRIES_EXPECTED: usize = 64;
+/// An empty queue keeps room for this many keys.
+const ROOM_KEPT: usize = 8;
 
 /// Flags that are sent with an entry.
 #[derive(Clone, Copy, Debug, Default)]
@@ -25,57 +26,59 @@ pub(super) struct Mark {
 /// Keys whose newest entry a peer is to get. System channels go first.
 #[derive(Debug, Default)]
 pub(super) struct Outbox {
-    system: BTreeMap<Key, Mark>,
-    readings: BTreeMap<Key, Mark>,
+    system: Queue,
+    readings: Queue,
+}
+
+/// Keys that are sent in rounds, each round in key order. A key that comes again waits for the next round, so that busy
+/// channels cannot keep later ones from a slow link.
+#[derive(Debug, Default)]
+struct Queue {
+    /// The rest of this round. A key without a mark was removed.
+    round: VecDeque<(Key, Option<Mark>)>,
+    /// Keys that are not in `round`, and smaller than its last one.
+    next: BTreeMap<Key, Mark>,
+    len: usize,
 }
 
 impl Outbox {
-    fn half(&mut self, channel: &Channel) -> &mut BTreeMap<Key, Mark> {
+    fn half(&mut self, channel: &Channel) -> &mut Queue {
         if channel.is_system() { &mut self.system } else { &mut self.readings }
     }
 
     /// Adds a key.
     pub fn add(&mut self, key: &Key, mark: Mark) {
-        // Many may wait: to copy the names costs less than to look for them twice.
-        let waiting = self.half(&key.channel).entry(key.clone()).or_insert(mark);
-        *waiting = Mark { confirm: waiting.confirm || mark.confirm, ..mark };
+        self.half(&key.channel).add(key, mark);
     }
 
     /// Removes a key.
     pub fn remove(&mut self, key: &Key) {
-        let half = self.half(&key.channel);
-        if !half.is_empty() {
-            half.remove(key);
-        }
+        self.half(&key.channel).remove(key);
     }
 
     /// Removes the keys of an origin that the peer has pruned.
     pub fn drop_origin(&mut self, origin: &NodeId) {
-        // No channel has a smaller name.
-        let Ok(first) = Channel::new("%") else { return };
-        let from = Bound::Included(Key::new(origin.clone(), first));
-        for half in [&mut self.system, &mut self.readings] {
-            let of_origin = half.range((from.clone(), Bound::Unbounded)).take_while(|(key, _)| key.origin == *origin);
+        for half in [&mut self.system, &mut self.readings].into_iter().filter(|half| half.len > 0) {
             // Entries to be confirmed go to every neighbour, also to those that pruned the origin (P13).
-            let gone: Vec<Key> = of_origin.filter(|(_, mark)| !mark.confirm).map(|(key, _)| key.clone()).collect();
-            for key in gone {
-                half.remove(&key);
-            }
+            let gone: Vec<Key> =
+                half.of_origin(origin).filter(|(_, mark)| !mark.confirm).map(|(key, _)| key.clone()).collect();
+            gone.iter().for_each(|key| half.remove(key));
         }
     }
 
     /// True if nothing waits.
     pub fn is_empty(&self) -> bool {
-        self.system.is_empty() && self.readings.is_empty()
+        self.len() == 0
     }
 
     /// Takes keys with their newest entries, until these have `bytes_max` bytes; at least one.
     pub fn take(&mut self, replica: &Replica, bytes_max: usize) -> Vec<KeyedEntry> {
-        let mut entries = Vec::with_capacity((self.system.len() + self.readings.len()).min(ENTRIES_EXPECTED));
+        let mut entries = Vec::with_capacity(self.len().min(ENTRIES_EXPECTED));
         let mut bytes = 0;
         for half in [&mut self.system, &mut self.readings] {
+            let (first, is_one_round) = (entries.len(), half.next.is_empty());
             while bytes < bytes_max
-                && let Some((key, Mark { confirm, repaired })) = half.pop_first()
+                && let Some((key, Mark { confirm, repaired })) = half.pop()
             {
                 // The entry may be forgotten by now.
                 let Some(entry) = replica.held(&key) else { continue };
@@ -83,12 +86,116 @@ impl Outbox {
                 bytes += ENTRY_OVERHEAD;
                 entries.push(KeyedEntry { confirm, repaired, ..KeyedEntry::new(&key, entry) });
             }
+            if !is_one_round {
+                // The peer finds their places sooner.
+                entries[first..].sort_by(|a, b| (&a.origin, &a.channel).cmp(&(&b.origin, &b.channel)));
+            }
         }
         entries
     }
 
     /// Number of keys.
     pub fn len(&self) -> usize {
-        self.system.len() + self.readings.len()
+        self.system.len + self.readings.len
+    }
+}
+
+impl Queue {
+    fn add(&mut self, key: &Key, mark: Mark) {
+        if self.round.back().is_none_or(|(last, _)| last < key) {
+            self.len += 1;
+            return self.round.push_back((key.clone(), Some(mark)));
+        }
+        let place = self.place(key);
+        let new = || {
+            self.len += 1;
+            mark
+        };
+        let waiting = match place {
+            Some(at) => self.round[at].1.get_or_insert_with(new),
+            None => self.next.entry(key.clone()).or_insert_with(new),
+        };
+        *waiting = Mark { confirm: waiting.confirm || mark.confirm, ..mark };
+    }
+
+    fn remove(&mut self, key: &Key) {
+        if self.len == 0 {
+            return;
+        }
+        let removed = match self.place(key) {
+            Some(at) => self.round[at].1.take(),
+            None => self.next.remove(key),
+        };
+        self.len -= usize::from(removed.is_some());
+        self.tidy();
+    }
+
+    fn pop(&mut self) -> Option<(Key, Mark)> {
+        loop {
+            let (key, mark) = self.round.pop_front()?;
+            self.len -= usize::from(mark.is_some());
+            self.tidy();
+            if let Some(mark) = mark {
+                return Some((key, mark));
+            }
+        }
+    }
+
+    /// Begins the next round if this one is over, and gives back room if nothing waits.
+    fn tidy(&mut self) {
+        if self.len == 0 {
+            self.round.clear();
+            self.round.shrink_to(ROOM_KEPT);
+        } else if self.round.is_empty() {
+            self.round.extend(std::mem::take(&mut self.next).into_iter().map(|(key, mark)| (key, Some(mark))));
+        }
+    }
+
+    fn place(&self, key: &Key) -> Option<usize> {
+        self.round.binary_search_by(|(held, _)| held.cmp(key)).ok()
+    }
+
+    fn of_origin(&self, origin: &NodeId) -> impl Iterator<Item = (&Key, &Mark)> {
+        let first = Key::new(origin.clone(), Channel::new("%").expect("the smallest name of a channel"));
+        let round = self.round.range(self.round.partition_point(|(key, _)| *key < first)..);
+        let round = round.take_while(move |(key, _)| key.origin == *origin);
+        let next = self.next.range(first..).take_while(move |(key, _)| key.origin == *origin);
+        round.filter_map(|(key, mark)| Some((key, mark.as_ref()?))).chain(next)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn each_key_that_waits_is_taken_once(steps in prop::collection::vec((0..3, 0..5, 0..8), 1..120)) {
+            let (mut outbox, mut expected) = (Outbox::default(), BTreeMap::new());
+            for (origin, channel, step) in steps {
+                let key = Key::new(format!("n{origin}").parse().unwrap(), format!("c{channel}").parse().unwrap());
+                match step {
+                    0 => {
+                        outbox.remove(&key);
+                        expected.remove(&key);
+                    }
+                    1 => {
+                        outbox.drop_origin(&key.origin);
+                        expected.retain(|held: &Key, confirm| *confirm || held.origin != key.origin);
+                    }
+                    2 | 3 => match outbox.readings.pop() {
+                        Some((key, mark)) => prop_assert_eq!(expected.remove(&key), Some(mark.confirm)),
+                        None => prop_assert!(expected.is_empty()),
+                    },
+                    _ => {
+                        outbox.add(&key, Mark { confirm: step == 4, repaired: false });
+                        *expected.entry(key).or_default() |= step == 4;
+                    }
+                }
+                prop_assert_eq!(outbox.len(), expected.len());
+            }
+        }
     }
 }

@@ -753,3 +753,38 @@ fn where_push_is_late_a_parent_that_brings_news_is_kept() {
     world.now = world.now + Duration::from_secs(11);
     assert!(!world.told().contains(&(3, "GRAFT")));
 }
+
+#[test]
+fn every_channel_gets_its_turn_on_a_link_that_is_too_slow_for_all() {
+    let mut world = World::new(&["a"]);
+    world.push.params.gossip.flush_bytes = 1;
+    let mut sent = Vec::new();
+    for _ in 0..6 {
+        ["x", "y", "z"].into_iter().for_each(|channel| world.own(channel, false));
+        sent.extend(keys(&world.flush(), 1));
+        world.ready();
+    }
+    sent.sort();
+    assert_eq!(sent, ["me:x", "me:x", "me:y", "me:y", "me:z", "me:z"]);
+}
+
+#[test]
+fn a_node_that_is_behind_collects_what_it_passes_on_but_not_its_own() {
+    let mut world = World::new(&["a", "b"]);
+    world.push.on_behind(Duration::from_secs(3600));
+    let pass_on = |world: &mut World, origin| {
+        world.ready();
+        world.news(1, origin);
+        keys(&world.flush(), 2)
+    };
+    assert_eq!(pass_on(&mut world, "x"), ["x:t"], "the link was idle");
+    assert!(pass_on(&mut world, "y").is_empty());
+    world.now = world.now + PAUSE_MAX;
+    assert_eq!(pass_on(&mut world, "z"), ["y:t", "z:t"]);
+    world.ready();
+    world.own("t", false);
+    assert_eq!(keys(&world.flush(), 2), ["me:t"]);
+    world.push.on_behind(Duration::ZERO);
+    assert_eq!(pass_on(&mut world, "x"), ["x:t"]);
+    assert_eq!(pass_on(&mut world, "y"), ["y:t"]);
+}

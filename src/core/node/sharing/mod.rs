@@ -196,6 +196,11 @@ impl Sharing {
         self.gossip.on_self_dialed(addr);
     }
 
+    /// The node is woken this much too late.
+    pub fn on_behind(&mut self, by: Duration) {
+        self.gossip.on_behind(by);
+    }
+
     /// There is room for more on a link.
     pub fn on_link_ready(&mut self, cx: &mut Cx<'_>, link: LinkId) {
         self.gossip.on_link_ready(cx, &self.replica, link);
