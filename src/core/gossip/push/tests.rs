@@ -785,6 +785,8 @@ fn a_node_that_is_behind_collects_what_it_passes_on_but_not_its_own() {
     world.own("t", false);
     assert_eq!(keys(&world.flush(), 2), ["me:t"]);
     world.push.on_behind(Duration::ZERO);
+    // The pause that has begun runs out, and no other follows.
+    world.now = world.now + PAUSE_MAX;
     assert_eq!(pass_on(&mut world, "x"), ["x:t"]);
     assert_eq!(pass_on(&mut world, "y"), ["y:t"]);
 }
