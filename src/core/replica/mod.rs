@@ -94,8 +94,8 @@ impl Hidden {
 
 /// A sketch that is not empty has at least this many symbols.
 const SYMBOLS_MIN: usize = 64;
-/// To ask the sieve of a shelf for more fingerprints than these takes longer than a look at its entries.
-const SIEVED_FOR_MAX: usize = 128;
+/// To ask the filter of a shelf for more fingerprints than these takes longer than a look at its entries.
+const FILTERED_FOR_MAX: usize = 128;
 /// Entries expire in this many batches within `retain`, since going through all of them costs time.
 const EXPIRY_BATCHES: u64 = 256;
 
@@ -249,7 +249,7 @@ impl Replica {
         wanted.iter().for_each(|print| likely[usize::from(*print as u8)] = true);
         let mut found = Vec::new();
         let bits: Vec<u64> = wanted.iter().copied().map(bits_of).collect();
-        self.fingerprints_on(share, |shelf| bits.len() > SIEVED_FOR_MAX || shelf.may_hold(&bits)).for_each(
+        self.fingerprints_on(share, |shelf| bits.len() > FILTERED_FOR_MAX || shelf.may_hold(&bits)).for_each(
             |(print, key, entry)| {
                 if likely[usize::from(print as u8)] && wanted.binary_search(&print).is_ok() {
                     found.push((key, entry));

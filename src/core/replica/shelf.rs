@@ -27,8 +27,8 @@ pub(super) struct Shelf {
     rows: SmallVec<[Vec<Item>; 1]>,
     /// The place found last. Channels are mostly looked for in order, and the next one is near.
     last: Cell<(u32, u32)>,
-    /// Has the [`bits_of`] each item's fingerprint, and maybe more. A search passes over small shelves by it.
-    sieve: u64,
+    /// Bloom filter of the items' fingerprints. It lets a search for fingerprints skip most small shelves.
+    filter: u64,
 }
 
 /// Row and index of a channel's item. `Err` if there is none, with the place where it belongs.
@@ -38,8 +38,8 @@ pub(super) type Place = Result<(usize, usize), (usize, usize)>;
 const ITEMS_MAX: usize = 128;
 /// Number of items that are tried from the place found last, before a search.
 const NEAR: usize = 3;
-/// With more items than these, too many bits of a sieve are set for it to be of use.
-const SIEVED_MAX: usize = 16;
+/// Most items for which the filter is kept. More would set nearly all of its bits.
+const FILTERED_MAX: usize = 16;
 
 impl Shelf {
     /// Number of items.
@@ -82,18 +82,18 @@ impl Shelf {
                 None
             }
         };
-        self.sieve = match &self.rows[..] {
-            [items] if items.len() <= SIEVED_MAX => {
-                items.iter().fold(0, |sieve, item| sieve | bits_of(item.fingerprint))
+        self.filter = match &self.rows[..] {
+            [items] if items.len() <= FILTERED_MAX => {
+                items.iter().fold(0, |filter, item| filter | bits_of(item.fingerprint))
             }
             _ => u64::MAX,
         };
         old
     }
 
-    /// False if it surely has no item whose fingerprint has any of these [`bits_of`].
+    /// False if none of the wanted fingerprints is here. Each is given by its [`bits_of`].
     pub fn may_hold(&self, wanted: &[u64]) -> bool {
-        wanted.iter().any(|bits| bits & !self.sieve == 0)
+        wanted.iter().any(|bits| bits & !self.filter == 0)
     }
 
     /// Removes the items for which `gone` holds, and returns them in order.
@@ -179,7 +179,7 @@ impl Shelf {
     }
 }
 
-/// The bits that stand for a fingerprint in the sieve of a shelf: a Bloom filter of one word.
+/// The three bits that a fingerprint sets in the filter of a shelf.
 pub(super) fn bits_of(fingerprint: u64) -> u64 {
     (1 << (fingerprint % 64)) | (1 << ((fingerprint >> 6) % 64)) | (1 << ((fingerprint >> 12) % 64))
 }
