@@ -4,6 +4,8 @@
 //! and mends what push has missed. These three do not know each other. This file merges the entries that come, and
 //! tells the node which of them were new.
 
+#[cfg(test)]
+mod congestion_tests;
 mod overlay;
 mod push;
 mod repair;
@@ -292,7 +294,8 @@ impl Gossip {
                     } else if !own {
                         self.push.on_repaired(cx.now.mono, &origin, lag);
                     }
-                    self.forward(&key, &entry, (link, way), repaired);
+                    let is_off_the_tree = repaired || (!own && !self.push.is_parent(link, &origin));
+                    self.forward(&key, &entry, (link, way), is_off_the_tree);
                     self.facts.push(match own {
                         true => Fact::OwnOrigin { key, entry },
                         false => Fact::Accepted { from: from.clone(), key, entry, meaning },

@@ -228,7 +228,7 @@ pub struct KeyedEntry {
     /// True while the origin waits for its direct neighbours to CONFIRM; not part of the entry.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub confirm: bool,
-    /// True if a repair brought it to the sender, or to a node before, and not push alone (P14); not part of the entry.
+    /// True if it has left its tree on the way, by a repair or by a link that is no parent (P14); not part of the entry.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub repaired: bool,
 }

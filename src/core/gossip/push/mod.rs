@@ -92,7 +92,7 @@ struct Origin {
 pub(super) enum Offer {
     /// They are our own. With `confirm`, each neighbour is to confirm that it holds them.
     Own { confirm: bool },
-    /// A neighbour sent them. With `repaired`, a repair brought them here or to a node before.
+    /// A neighbour sent them. With `repaired`, they have left their tree on the way (P14).
     From { link: LinkId, repaired: bool },
 }
 
@@ -243,7 +243,13 @@ impl Push {
         }
     }
 
-    /// A copy of an entry that we hold came on `link`. With `repaired`, a repair had a part in that.
+    /// True if `link` is the parent of `origin`.
+    pub fn is_parent(&mut self, link: LinkId, origin: &NodeId) -> bool {
+        let number = self.number(origin);
+        self.origins[number as usize].parent == Some(link)
+    }
+
+    /// A copy of an entry that we hold came on `link`. With `repaired`, it has left its tree on the way (P14).
     pub fn on_duplicate(&mut self, now: Mono, link: LinkId, origin: &NodeId, repaired: bool) {
         let number = self.number_carried(now, link, origin);
         let origin = &mut self.origins[number as usize];
@@ -403,7 +409,7 @@ impl Push {
             Offer::Own { confirm } => (None, Mark { confirm, repaired: false }),
             Offer::From { link, repaired } => (Some(link), Mark { confirm: false, repaired }),
         };
-        // What a repair brought is on its way to the parent anyway (P14).
+        // What has overtaken the tree is on its way to the parent anyway (P14).
         let parent = self.origins[number as usize].parent.filter(|_| mark.repaired);
         for (link, lane) in &mut self.lanes {
             if Some(*link) == from {

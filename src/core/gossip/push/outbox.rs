@@ -19,7 +19,7 @@ const ROOM_KEPT: usize = 8;
 pub(super) struct Mark {
     /// The peer is to confirm that it holds the entry.
     pub confirm: bool,
-    /// A repair brought the entry to us, or to a node before.
+    /// The entry has left its tree on the way to us (P14).
     pub repaired: bool,
 }
 
