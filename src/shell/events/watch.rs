@@ -48,7 +48,8 @@ pub async fn watch(node: NodeHandle, fuser: Fuser, events: Events) {
         let Ok((view, now, alarms)) = node.inspect(move |node, now| (node.view(now), now, agreed(node))).await else {
             return;
         };
-        let Ok(rooms) = aside(all_rooms(&fuser)).await else { return };
+        let fusing = fuser.clone();
+        let Ok(rooms) = aside(async move { all_rooms(&fusing).await }).await else { return };
         let mut standing = of_gateways(&view);
         standing.extend(of_saving(&node, &view, now));
         standing.extend(of_sensors(&view, &node.params().fusion, &rooms));

@@ -120,7 +120,8 @@ async fn ask_peers(shared: Weak<Shared>) {
             return;
         }
         let Some(heard) = shared.heard() else { return };
-        let Ok(peers) = aside(shared.fuser.peers_of(&heard)).await else { return };
+        let fuser = shared.fuser.clone();
+        let (Ok(peers), heard) = aside(async move { (fuser.peers_of(&heard).await, heard) }).await else { return };
         let mut sensors = shared.sensors();
         for ((channel, _), peers) in heard.iter().zip(peers) {
             if let Some(sensor) = sensors.by_channel.get_mut(channel) {
