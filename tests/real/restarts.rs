@@ -139,7 +139,7 @@ fn put_loses_no_line_and_counts_each_once() {
             count
         });
         // `put` waits only for a gateway that it has reached before.
-        c.until("the first line has arrived", || c.run(&["get", "gw-1:timed"]).status.success().then_some(()));
+        c.until("the first line has arrived", || c.json(&["get", "gw-1:timed"])["readings"].get(0).cloned());
         for in_order in [true, false] {
             restart(&c, "gw-1", in_order, || {});
             c.ok(&["wait", "ready", "--node", "gw-1"]);
