@@ -2,21 +2,29 @@
 
 use std::time::Duration;
 
-/// Timers count whole milliseconds, and ring up to this late on an idle machine.
-const PUNCTUAL: Duration = Duration::from_millis(3);
+/// Alarms may be this late without the node being behind: a short burst of work is over sooner than a pause would be.
+const PUNCTUAL: Duration = Duration::from_millis(20);
+/// One alarm counts as this part of the mean (a quarter).
+const WEIGHT: u32 = 4;
 
 /// How late the last alarms were.
 #[derive(Default)]
 pub(super) struct Lateness {
     last: Duration,
-    behind: Duration,
+    mean: Duration,
 }
 
 impl Lateness {
     /// An alarm was this late. Returns how far the node is behind, if that has changed. A single late alarm does not count.
     pub fn note(&mut self, late: Duration) -> Option<Duration> {
-        let behind = late.min(std::mem::replace(&mut self.last, late)).saturating_sub(PUNCTUAL);
-        (std::mem::replace(&mut self.behind, behind) != behind).then_some(behind)
+        let before = self.behind();
+        let late = late.min(std::mem::replace(&mut self.last, late));
+        self.mean = (self.mean * (WEIGHT - 1) + late) / WEIGHT;
+        Some(self.behind()).filter(|behind| *behind != before)
+    }
+
+    fn behind(&self) -> Duration {
+        self.mean.saturating_sub(PUNCTUAL)
     }
 }
 
@@ -24,10 +32,20 @@ impl Lateness {
 mod tests {
     use super::*;
 
-    #[test]
-    fn a_node_is_behind_from_the_second_late_alarm_until_the_first_punctual_one() {
+    /// What is told after each of these alarms, in milliseconds.
+    fn told<const N: usize>(late: [u64; N]) -> [Option<u128>; N] {
         let mut lateness = Lateness::default();
-        let told = [2, 900, 1, 23, 53, 1, 2].map(|late| lateness.note(Duration::from_millis(late)));
-        assert_eq!(told.map(|by| by.map(|by| by.as_millis())), [None, None, None, None, Some(20), Some(0), None]);
+        late.map(|late| lateness.note(Duration::from_millis(late)).map(|by| by.as_millis()))
+    }
+
+    #[test]
+    fn one_stall_or_short_bursts_do_not_put_a_node_behind() {
+        assert_eq!(told([2, 900, 1, 2]), [None; 4]);
+        assert_eq!(told([18; 20]), [None; 20]);
+    }
+
+    #[test]
+    fn a_node_is_behind_while_its_alarms_are_late_on_average() {
+        assert_eq!(told([160, 160, 0, 0, 0, 0]), [None, Some(20), Some(10), Some(2), Some(0), None]);
     }
 }

@@ -39,8 +39,8 @@ const WISHES_WAIT: u32 = 5;
 const PRUNE_AGAIN: Duration = Duration::from_secs(5);
 /// A node that is behind pauses between two messages on a link, for this many times as long as it is behind.
 const PAUSE_FACTOR: u32 = 8;
-/// Longest such pause. Those of all hops must stay below `settle_after`, or repairs send the same entries again.
-const PAUSE_MAX: Duration = Duration::from_millis(90);
+/// Longest such pause. A link that carries some tens of entries a second collects several in this time.
+const PAUSE_MAX: Duration = Duration::from_millis(250);
 /// No pause follows a message with this many entries: they cost more than the message does.
 const ENTRIES_ENOUGH: usize = 16;
 
@@ -411,6 +411,8 @@ impl Push {
         };
         // What has overtaken the tree is on its way to the parent anyway (P14).
         let parent = self.origins[number as usize].parent.filter(|_| mark.repaired);
+        // An objection to a suspicion must arrive in time (L3), so system channels wait for no pause (P15).
+        let is_urgent = from.is_none() || key.channel.is_system();
         for (link, lane) in &mut self.lanes {
             if Some(*link) == from {
                 lane.outbox.remove(key);
@@ -422,7 +424,7 @@ impl Push {
             if wanted && reaches && lane.node != key.origin && !skip(*link) {
                 let was_empty = lane.outbox.is_empty();
                 lane.outbox.add(key, mark);
-                let ends_pause = from.is_none() && std::mem::take(&mut lane.paused_until) > lane.next_flush;
+                let ends_pause = is_urgent && std::mem::take(&mut lane.paused_until) > lane.next_flush;
                 if was_empty || ends_pause {
                     self.busy.insert(*link);
                     self.due = self.due.min(lane.due());

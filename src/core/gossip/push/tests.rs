@@ -790,3 +790,15 @@ fn a_node_that_is_behind_collects_what_it_passes_on_but_not_its_own() {
     assert_eq!(pass_on(&mut world, "x"), ["x:t"]);
     assert_eq!(pass_on(&mut world, "y"), ["y:t"]);
 }
+
+#[test]
+fn a_system_entry_of_another_node_ends_the_pause() {
+    let mut world = World::new(&["a", "b"]);
+    world.push.on_behind(Duration::from_secs(3600));
+    world.news(1, "x");
+    world.flush();
+    world.ready();
+    let (key, entry) = world.put("y", "@node");
+    world.push.offer(&key, entry.scope, Offer::From { link: LinkId(1), repaired: false }, |_| false);
+    assert_eq!(keys(&world.flush(), 2), ["y:@node"]);
+}
