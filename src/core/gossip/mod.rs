@@ -134,6 +134,7 @@ impl Gossip {
     /// The node is woken this much too late.
     pub fn on_behind(&mut self, by: Duration) {
         self.push.on_behind(by);
+        self.repair.on_behind(by);
     }
 
     /// There is room for more on a link.

@@ -1,4 +1,4 @@
-//! Repair: compares the replicas of two nodes, and sends each one what it lacks (rules R1 to R9 of the protocol page).
+//! Repair: compares the replicas of two nodes, and sends each one what it lacks (rules R1 to R10 of the protocol page).
 //!
 //! An exchange has these steps:
 //! 1. The opener sends the number and the sum of its fingerprints. If the other has the same, the exchange is over.
@@ -15,6 +15,7 @@
 //! neither.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::time::Duration;
 
 use crate::core::cx::Cx;
 use crate::core::id::{LinkId, NodeId};
@@ -54,12 +55,18 @@ const ANSWERS_MAX: usize = 4;
 const AFAR_EVERY: u64 = 64;
 /// An exchange is given up once the peer has been silent for this many repair intervals.
 const SILENT_INTERVALS_MAX: u32 = 5;
+/// A node that is behind puts off its next repair, by this many times as long as it is behind.
+const DELAY_FACTOR: u32 = 128;
+/// Longest such delay.
+const DELAY_MAX: Duration = Duration::from_secs(4);
 
 /// The repairs of one node.
 #[derive(Debug)]
 pub(super) struct Repair {
     params: Params,
     due: Mono,
+    /// Added to the repair interval; zero unless the node is behind.
+    delay: Duration,
     session: u64,
     rounds: u64,
     partners: BTreeMap<LinkId, Partner>,
@@ -154,6 +161,7 @@ impl Repair {
         Self {
             params: params.clone(),
             due: Mono::ZERO,
+            delay: Duration::ZERO,
             session: 0,
             rounds: 0,
             partners: BTreeMap::new(),
@@ -410,6 +418,11 @@ impl Repair {
         self.send(cx, replica, link);
     }
 
+    /// The node is woken this much too late. Repairs would mostly find what push is about to bring, so there are fewer (R10).
+    pub fn on_behind(&mut self, by: Duration) {
+        self.delay = by.saturating_mul(DELAY_FACTOR).min(DELAY_MAX);
+    }
+
     /// Opens an exchange on one of `links` if it is due. Returns true if one with a member without a link is due as
     /// well.
     pub fn on_deadline(&mut self, cx: &mut Cx<'_>, replica: &Replica, links: &[LinkId]) -> bool {
@@ -417,7 +430,7 @@ impl Repair {
         if self.due > now {
             return false;
         }
-        let interval = self.params.gossip.repair_interval;
+        let interval = self.params.gossip.repair_interval + self.delay;
         self.due = now + cx.rng.between(interval / 2, interval * 3 / 2);
         if self.partners.keys().any(|link| self.is_filled(now, *link)) {
             return false;

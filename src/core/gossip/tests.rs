@@ -310,3 +310,16 @@ fn peers_count_as_equal_by_the_last_comparison_and_as_nothing_before_one() {
         assert_eq!(gossip.converged(), Some(1.0));
     });
 }
+
+#[test]
+fn a_node_repairs_more_rarely_while_it_is_behind_but_never_stops() {
+    linked(&["eu"], |gossip, cx, replica| {
+        for (behind_s, interval_ms) in [(3600, 2500..=7500), (0, 500..=1500)] {
+            gossip.on_behind(Duration::from_secs(behind_s));
+            cx.now.mono = gossip.repair.deadline().max(cx.now.mono);
+            gossip.on_deadline(cx, replica);
+            let next = gossip.repair.deadline().since(cx.now.mono);
+            assert!(interval_ms.contains(&next.as_millis()), "{next:?} when {behind_s} s behind");
+        }
+    });
+}
