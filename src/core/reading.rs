@@ -1,6 +1,7 @@
 //! A reading: what a sensor said, how sure it is, and when it said it.
 
 pub mod json;
+pub mod usual;
 
 use std::sync::Arc;
 

@@ -12,7 +12,8 @@ use crate::core::id::{Channel, ClusterId, Hash, Index, NodeId, RegionId, StoreId
 pub use crate::core::ledger::document::Chain;
 use crate::core::ledger::document::Counts;
 use crate::core::reading::Reading;
-use crate::core::state::entry::{Key, Value, ValueError};
+use crate::core::reading::usual::Usual;
+use crate::core::state::entry::{Key, VALUE_BYTES_MAX, Value, ValueError};
 use crate::core::time::Wall;
 
 /// An address, `host:port`. Cheap to clone.
@@ -339,7 +340,18 @@ pub enum Meaning {
 ///
 /// # Errors
 /// [`ValueError`] if it is too long, or something else.
+#[inline]
 pub fn understand(channel: &Channel, value: &Value) -> Result<Meaning, ValueError> {
+    match Usual::of(value.as_str()) {
+        Some(usual) if !channel.is_system() && value.as_str().len() <= VALUE_BYTES_MAX => {
+            Ok(Meaning::Reading(usual.time))
+        }
+        _ => understand_any(channel, value),
+    }
+}
+
+#[inline(never)]
+fn understand_any(channel: &Channel, value: &Value) -> Result<Meaning, ValueError> {
     value.check()?;
     let malformed = |why: String| ValueError::Malformed { channel: channel.to_string(), why };
     let json = |error: serde_json::Error| malformed(error.to_string());
@@ -370,8 +382,7 @@ pub fn understand(channel: &Channel, value: &Value) -> Result<Meaning, ValueErro
             _ if other.starts_with(FORGET_CHANNEL) => Meaning::ForgetChannel(value.read().map_err(json)?),
             _ if channel.is_system() => Meaning::Unknown,
             _ => {
-                let reading =
-                    Reading::from_usual_json(value.as_str()).map_or_else(|| value.read(), Ok).map_err(json)?;
+                let reading: Reading = value.read().map_err(json)?;
                 reading.check().map_err(|error| malformed(error.to_string()))?;
                 Meaning::Reading(reading.time)
             }

@@ -3,9 +3,6 @@
 //! Nothing else comes as often, and a reader that must expect any JSON takes twice as long. Whatever is written in another
 //! way is left to that one, which also says what is wrong.
 
-use serde_json::Deserializer;
-use serde_json::value::RawValue;
-
 use crate::core::hlc::Hlc;
 use crate::core::message::gossip::SensorUpdate;
 use crate::core::state::entry::{KeyedEntry, Scope, Value};
@@ -52,10 +49,7 @@ fn entry(text: &str) -> Option<(KeyedEntry, &str)> {
         Some(rest) => (Scope::Region, rest),
         None => (Scope::Global, rest),
     };
-    let rest = rest.strip_prefix(r#","value":"#)?;
-    let mut values = Deserializer::from_str(rest).into_iter::<&RawValue>();
-    let value = Value::from(values.next()?.ok()?);
-    let rest = &rest[values.byte_offset()..];
+    let (value, rest) = Value::at_start(rest.strip_prefix(r#","value":"#)?)?;
     let (confirm, rest) = flag(rest, r#","confirm":true"#);
     let (repaired, rest) = flag(rest, r#","repaired":true"#);
     let stamp = Hlc::new(Wall::from_millis(millis), counter.try_into().ok()?);

@@ -12,6 +12,8 @@ use serde_json::value::RawValue;
 use crate::core::hlc::{Hlc, Stamp};
 use crate::core::id::{Channel, NodeId};
 use crate::core::reading::Reading;
+use crate::core::reading::json::write_part;
+use crate::core::reading::usual::Usual;
 
 /// The key of an entry: an origin and one of its channels. Only the origin writes it.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -98,6 +100,15 @@ impl Value {
         Self(serde_json::to_string(value).expect("our own types are JSON").into())
     }
 
+    /// The value at the start of a text, and what follows it.
+    pub fn at_start(text: &str) -> Option<(Self, &str)> {
+        let (json, rest) = text.split_at(match Usual::at_start(text) {
+            Some((_, rest)) => text.len() - rest.len(),
+            None => end_of_json(text)?,
+        });
+        Some((Self(json.trim_ascii_start().into()), rest))
+    }
+
     /// The exact text.
     pub fn as_str(&self) -> &str {
         &self.0
@@ -113,7 +124,7 @@ impl Value {
 
     /// Reads the text as a reading; `None` if it is not one.
     pub fn reading(&self) -> Option<Reading> {
-        Reading::from_usual_json(self.as_str()).or_else(|| self.read().ok())
+        Usual::of(self.as_str()).map(Reading::from).or_else(|| self.read().ok())
     }
 
     /// Checks the bounds that every value keeps.
@@ -131,6 +142,13 @@ impl Value {
         }
         Ok(())
     }
+}
+
+/// Where the JSON at the start of a text ends.
+#[inline(never)]
+fn end_of_json(text: &str) -> Option<usize> {
+    let mut values = serde_json::Deserializer::from_str(text).into_iter::<&RawValue>();
+    values.next()?.ok().map(|_| values.byte_offset())
 }
 
 impl From<&RawValue> for Value {
@@ -283,13 +301,6 @@ impl KeyedEntry {
     pub fn stamp(&self) -> Stamp {
         Stamp { time: self.stamp, node: self.origin.clone() }
     }
-}
-
-/// Appends two texts. Inlined, since a `start` of known length is copied without a call.
-#[inline(always)]
-fn write_part(into: &mut Vec<u8>, start: &str, text: &str) {
-    into.extend_from_slice(start.as_bytes());
-    into.extend_from_slice(text.as_bytes());
 }
 
 /// Why an entry was refused.

@@ -1,0 +1,160 @@
+//! Finds the fields of a reading in its JSON, without reading them.
+//!
+//! A gateway checks each reading that it passes on and shows it to watchers, and needs no numbers for either.
+
+use crate::core::reading::{DEVICE_BYTES_MAX, NOTE_BYTES_MAX, Quality, Reading, UNIT_BYTES_MAX};
+use crate::core::time::Wall;
+
+/// A number of at most this many bytes is finite, unless it has an exponent.
+const FINITE_BYTES_MAX: usize = 300;
+/// Bytes of a string that are searched for its end at once.
+const BLOCK: usize = 16;
+
+/// A valid reading of good quality, written as [`Reading::write_json`] does and without escapes. Nearly all are.
+#[derive(Clone, Copy, Debug)]
+pub struct Usual<'a> {
+    /// The JSON of a finite number.
+    pub value: &'a str,
+    /// Text that needs no escapes.
+    pub unit: Option<&'a str>,
+    /// The JSON of a finite number.
+    pub sigma: Option<&'a str>,
+    /// Text that needs no escapes.
+    pub note: Option<&'a str>,
+    /// When the sensor was read.
+    pub time: Wall,
+    step: Option<&'a str>,
+    device: Option<&'a str>,
+    machine: bool,
+}
+
+impl<'a> Usual<'a> {
+    /// The reading that is all of `json`. `None` leaves the text to `serde_json` and [`Reading::check`].
+    pub fn of(json: &'a str) -> Option<Self> {
+        Self::at_start(json).filter(|(_, rest)| rest.is_empty()).map(|(usual, _)| usual)
+    }
+
+    /// The reading at the start of any text, and what follows it.
+    pub fn at_start(text: &'a str) -> Option<(Self, &'a str)> {
+        let mut rest = Rest(text);
+        let usual = Self {
+            value: rest.field(r#"{"value":"#, finite)?,
+            unit: rest.field(r#","unit":""#, |rest| plain(rest, UNIT_BYTES_MAX)),
+            sigma: rest.field(r#","sigma":"#, unsigned),
+            note: rest.field(r#","note":""#, |rest| plain(rest, NOTE_BYTES_MAX)),
+            time: Wall::from_millis(rest.field(r#","time":"#, unsigned)?.parse().ok()?),
+            step: rest.field(r#","step":"#, unsigned),
+            device: rest.field(r#","device":""#, |rest| plain(rest, DEVICE_BYTES_MAX)),
+            machine: rest.field(r#","machine":true"#, |rest| Some(("", rest))).is_some(),
+        };
+        Some((usual, rest.0.strip_prefix('}')?))
+    }
+}
+
+impl From<Usual<'_>> for Reading {
+    fn from(Usual { value, unit, sigma, note, time, step, device, machine }: Usual<'_>) -> Self {
+        let number = |json: &str| json.parse().expect("Rust reads every number of JSON");
+        Self {
+            value: Some(number(value)),
+            unit: unit.map(Into::into),
+            sigma: sigma.map(number),
+            quality: Quality::Good,
+            note: note.map(Into::into),
+            time,
+            step: step.map(number),
+            device: device.map(Into::into),
+            machine,
+        }
+    }
+}
+
+/// What is not read yet. A field that cannot be read stays, so that the end is not reached.
+struct Rest<'a>(&'a str);
+
+/// Something at the start of a text, and what follows it.
+type Cut<'a> = Option<(&'a str, &'a str)>;
+
+impl<'a> Rest<'a> {
+    /// Inlined, since a `start` of known length is compared without a call.
+    #[inline(always)]
+    fn field(&mut self, start: &str, cut: impl FnOnce(&'a str) -> Cut<'a>) -> Option<&'a str> {
+        let (field, rest) = cut(self.0.strip_prefix(start)?)?;
+        self.0 = rest;
+        Some(field)
+    }
+}
+
+/// A finite number (RFC 8259, section 6).
+#[inline(never)]
+fn finite(text: &str) -> Cut<'_> {
+    let bytes = text.as_bytes();
+    let after_digits = |from: usize| {
+        let count = bytes[from..].iter().take_while(|byte| byte.is_ascii_digit()).count();
+        (count > 0).then_some(from + count)
+    };
+    let first = usize::from(text.starts_with('-'));
+    let mut end = if bytes.get(first) == Some(&b'0') { first + 1 } else { after_digits(first)? };
+    if bytes.get(end) == Some(&b'.') {
+        end = after_digits(end + 1)?;
+    }
+    let has_exponent = matches!(bytes.get(end), Some(b'e' | b'E'));
+    if has_exponent {
+        end = after_digits(end + 1 + usize::from(matches!(bytes.get(end + 1), Some(b'+' | b'-'))))?;
+    }
+    let (number, rest) = text.split_at(end);
+    ((!has_exponent && end <= FINITE_BYTES_MAX) || number.parse().is_ok_and(f64::is_finite)).then_some((number, rest))
+}
+
+fn unsigned(text: &str) -> Cut<'_> {
+    finite(text).filter(|_| !text.starts_with('-'))
+}
+
+/// The rest of a string without escapes, and what follows its quotation mark.
+#[inline(never)]
+fn plain(text: &str, bytes_max: usize) -> Cut<'_> {
+    let is_end = |byte: &u8| (*byte == b'"') | (*byte == b'\\') | (*byte < 0x20);
+    let bytes = &text.as_bytes()[..text.len().min(bytes_max + 1)];
+    // Without an early end, a whole block is looked at by one instruction.
+    let is_within = |block: &&[u8; BLOCK]| !block.iter().fold(false, |ends, byte| ends | is_end(byte));
+    let within = bytes.as_chunks().0.iter().take_while(is_within).count() * BLOCK;
+    let end = within + bytes[within..].iter().position(is_end)?;
+    let (plain, rest) = text.split_at(end);
+    Some((plain, rest.strip_prefix('"')?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_string_ends_at_its_quotation_mark_wherever_that_stands() {
+        for len in 0..=3 * BLOCK {
+            let [ended, escaped, broken] =
+                ['"', '\\', '\t'].map(|end| format!("{}{end}\"{}", "x".repeat(len), "y".repeat(BLOCK)));
+            assert_eq!(plain(&ended, len), Some((&ended[..len], &ended[len + 1..])));
+            assert_eq!((plain(&escaped, 99), plain(&broken, 99)), (None, None));
+            assert_eq!(plain(&format!("x{ended}"), len), None, "too long");
+        }
+    }
+
+    #[test]
+    fn a_text_that_is_written_otherwise_is_the_same_valid_reading_or_is_left_to_serde() {
+        let json = r#"{"value":-2.5,"unit":"K","sigma":1,"note":"n","time":17,"step":0.5,"device":"d","machine":true}"#;
+        assert!(Usual::of(json).is_some());
+        let long =
+            [UNIT_BYTES_MAX, DEVICE_BYTES_MAX, NOTE_BYTES_MAX, FINITE_BYTES_MAX + 9].map(|len| "9".repeat(len + 1));
+        let short = [
+            "", " ", "0", "01", "-", "-1", "+", ".", "1.", "e", "1e", "1E+2", "1e999", "null", "ü", "\"", "\\n", "\n",
+            "}",
+        ];
+        for at in 0..json.len() {
+            for new in short.into_iter().chain(["[1,2]", r#","value":1,"#]).chain(long.iter().map(String::as_str)) {
+                let changed = [&json[..at], new, &json[at + 1..]].concat();
+                if let Some(read) = Usual::of(&changed).map(Reading::from) {
+                    assert_eq!(read.check(), Ok(()), "{changed}");
+                    assert_eq!(Some(read), serde_json::from_str(&changed).ok(), "{changed}");
+                }
+            }
+        }
+    }
+}
