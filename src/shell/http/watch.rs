@@ -12,13 +12,16 @@ use futures_util::{FutureExt, stream};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
+use crate::core::id::RegionId;
 use crate::core::node::Node;
 use crate::core::pattern::Pattern;
 use crate::core::system;
 use crate::core::time::Now;
+use crate::shell::clock::Clock;
+use crate::shell::http::Api;
 use crate::shell::http::error::Failure;
 use crate::shell::http::readings::{matching, parse_pattern};
-use crate::shell::http::{Api, rows};
+use crate::shell::http::rows::RowWriter;
 use crate::shell::regions::Regions;
 use crate::shell::runtime::{Change, Changes, Missed};
 use crate::shell::waiting::Silence;
@@ -62,9 +65,11 @@ pub(super) async fn watch(
     let (initial, regions) = api.node.inspect(look).await?;
     let mut said = Vec::new();
     for row in &initial {
-        say(&mut said, |said| serde_json::to_writer(said, row).expect("a row is JSON, and memory takes all"));
+        say(&mut said, |said| serde_json::to_writer(said, row).is_ok());
     }
-    let mut watcher = Watcher { api, pattern, changes, regions, said, silence: Silence::new(SILENCE_MAX) };
+    let (clock, region) = (api.node.clock(), api.node.params().region.clone());
+    let (rows, silence) = (RowWriter::default(), Silence::new(SILENCE_MAX));
+    let mut watcher = Watcher { clock, region, pattern, changes, regions, rows, said, silence };
     let live = stream::poll_fn(move |cx| watcher.poll(cx).map(|said| Some(Ok::<_, Infallible>(said))));
     Ok(Live(Body::from_stream(live)))
 }
@@ -80,10 +85,13 @@ impl IntoResponse for Live {
 
 /// Who watches.
 struct Watcher {
-    api: Api,
+    clock: Clock,
+    /// That of gateways which have not said theirs.
+    region: RegionId,
     pattern: Pattern,
     changes: Changes,
     regions: Regions,
+    rows: RowWriter,
     /// Events to be sent.
     said: Vec<u8>,
     silence: Silence,
@@ -117,20 +125,18 @@ impl Watcher {
             self.regions.note(key, entry);
             return;
         }
-        let region = self.regions.get(&key.origin).unwrap_or(&self.api.node.params().region).as_str();
-        if self.pattern.matches_region(region)
-            && let Some(reading) = entry.value.reading()
-        {
-            let now = self.api.node.clock().now().wall;
-            say(&mut self.said, |said| rows::write_reading(said, key, entry.stamp, &reading, region, now));
+        let region = self.regions.get(&key.origin).unwrap_or(&self.region);
+        if self.pattern.matches_region(region.as_str()) {
+            say(&mut self.said, |said| self.rows.write(said, key, entry, region, self.clock.now().wall));
         }
     }
 }
 
-fn say(said: &mut Vec<u8>, write_row: impl FnOnce(&mut Vec<u8>)) {
+/// Appends an event, unless `write_row` says that there is no row.
+fn say(said: &mut Vec<u8>, write_row: impl FnOnce(&mut Vec<u8>) -> bool) {
+    let start = said.len();
     said.reserve(EVENT_BYTES);
     said.extend_from_slice(b"event: reading\ndata: ");
     // JSON has no line breaks outside of its strings, and writes those within them in another way.
-    write_row(said);
-    said.extend_from_slice(b"\n\n");
+    if write_row(said) { said.extend_from_slice(b"\n\n") } else { said.truncate(start) }
 }
