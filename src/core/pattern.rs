@@ -1,15 +1,42 @@
 //! Patterns that name readings: `[[REGION/]NODE:]CHANNEL`, each part a glob.
 
-use glob::{MatchOptions, Pattern as Glob};
+use glob::{MatchOptions, Pattern as Glob, PatternError as GlobError};
+use smol_str::SmolStr;
 
 use crate::core::spelling::written;
 
 /// A pattern. `*` stands for anything within one part of a channel, `**` for any number of parts.
 #[derive(Clone, Debug)]
 pub struct Pattern {
-    region: Option<Glob>,
-    node: Option<Glob>,
-    channel: Glob,
+    region: Option<Part>,
+    node: Option<Part>,
+    channel: Part,
+}
+
+/// A glob. Watchers try theirs on every reading, and most of them need no search.
+#[derive(Clone, Debug)]
+enum Part {
+    All,
+    Name(SmolStr),
+    Glob(Glob),
+}
+
+impl Part {
+    fn new(text: &str) -> Result<Self, GlobError> {
+        match text {
+            "**" => Ok(Self::All),
+            _ if text.contains(['*', '?', '[']) => Glob::new(text).map(Self::Glob),
+            _ => Ok(Self::Name(text.into())),
+        }
+    }
+
+    fn matches(&self, name: &str) -> bool {
+        match self {
+            Self::All => true,
+            Self::Name(own) => own == name,
+            Self::Glob(glob) => glob.matches_with(name, OPTIONS),
+        }
+    }
 }
 
 /// Why text is not a pattern.
@@ -35,7 +62,7 @@ impl Pattern {
         let error = |why: &str| PatternError { pattern: text.to_owned(), why: why.to_owned() };
         let glob = |part: &str| match part {
             "" => Err(error("a part is empty")),
-            part => Glob::new(part).map_err(|e| error(e.msg)),
+            part => Part::new(part).map_err(|e| error(e.msg)),
         };
         let (origin, channel) = match text.split_once(':') {
             Some((origin, channel)) => (Some(origin), channel),
@@ -53,7 +80,7 @@ impl Pattern {
 
     /// Whether the pattern says which region, and this is one of them.
     pub fn names_region(&self, region: &str) -> bool {
-        self.region.as_ref().is_some_and(|glob| glob.matches_with(region, OPTIONS))
+        self.region.as_ref().is_some_and(|part| part.matches(region))
     }
 
     /// Whether the pattern names this reading, whose channel is given as people write it.
@@ -68,8 +95,7 @@ impl Pattern {
 
     /// Whether node and channel match.
     pub fn matches_in_any_region(&self, node: &str, channel: &str) -> bool {
-        self.node.as_ref().is_none_or(|glob| glob.matches_with(node, OPTIONS))
-            && self.channel.matches_with(channel, OPTIONS)
+        self.node.as_ref().is_none_or(|part| part.matches(node)) && self.channel.matches(channel)
     }
 }
 
@@ -96,6 +122,15 @@ mod tests {
         }
         assert!(matches("eu/*:temp", "eu", "gw-7", "temp"));
         assert!(!matches("eu/*:temp", "us", "gw-7", "temp"));
+    }
+
+    #[test]
+    fn a_part_matches_what_its_glob_does() {
+        let texts = ["**", "*", "a", "A", "a/b", "a/", "/a", "a//b", ".a", "a]", "[a]", "?", "a!", "ü", "@node"];
+        for (pattern, name) in texts.iter().flat_map(|pattern| texts.map(|name| (pattern, name))) {
+            let expected = Glob::new(pattern).unwrap().matches_with(name, OPTIONS);
+            assert_eq!(Part::new(pattern).unwrap().matches(name), expected, "{pattern} and {name}");
+        }
     }
 
     #[test]
