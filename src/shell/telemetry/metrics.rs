@@ -1,8 +1,6 @@
 //! Counters and histograms of one node, in OpenMetrics text.
 
-use std::collections::VecDeque;
-use std::sync::Mutex;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use prometheus_client::encoding::text::encode;
@@ -15,21 +13,18 @@ use prometheus_client::registry::{Registry, Unit};
 use crate::core::message::{GossipMessage, Message};
 use crate::core::notice::Notice;
 use crate::core::view::{Liveness, Role, View};
+use crate::shell::telemetry::traffic::{Frames, Lags};
 
 type Labels = [(&'static str, &'static str); 2];
 type Label = [(&'static str, &'static str); 1];
-
-/// Arrivals that the shown lag is the median of.
-const LAGS_KEPT: usize = 512;
 
 /// What one node counts.
 pub struct Metrics {
     registry: Registry,
     frames: Family<Labels, Counter>,
     bytes: Family<Labels, Counter>,
-    /// Those counters by place in [`Message::TYPES`], of what came and of what went: looking one up by its labels costs
-    /// more than sending a short frame does.
-    counted: [Vec<(Counter, Counter)>; 2],
+    /// What those two are set to when somebody asks.
+    counted: Frames,
     rejected: Counter,
     refused_entries: Counter,
     elections: Counter,
@@ -41,7 +36,7 @@ pub struct Metrics {
     http: Counter,
     told_estimates: Family<Label, Counter>,
     told_readings: Family<Label, Counter>,
-    lag: Histogram,
+    lags: Lags,
     fsync: Histogram,
     entries: Gauge,
     readings: Gauge,
@@ -50,7 +45,6 @@ pub struct Metrics {
     leader: Gauge,
     checkpoint_index: Gauge,
     converged: Gauge<f64, AtomicU64>,
-    lags_ms: Mutex<VecDeque<u64>>,
 }
 
 impl Default for Metrics {
@@ -59,7 +53,7 @@ impl Default for Metrics {
             registry: Registry::with_prefix("sensorctl"),
             frames: Family::default(),
             bytes: Family::default(),
-            counted: Default::default(),
+            counted: Frames::default(),
             rejected: Counter::default(),
             refused_entries: Counter::default(),
             elections: Counter::default(),
@@ -71,7 +65,7 @@ impl Default for Metrics {
             http: Counter::default(),
             told_estimates: Family::default(),
             told_readings: Family::default(),
-            lag: Histogram::new(exponential_buckets(0.001, 2.0, 16)),
+            lags: Lags::default(),
             fsync: Histogram::new(exponential_buckets(0.0001, 2.0, 16)),
             entries: Gauge::default(),
             readings: Gauge::default(),
@@ -80,12 +74,7 @@ impl Default for Metrics {
             leader: Gauge::default(),
             checkpoint_index: Gauge::default(),
             converged: Gauge::default(),
-            lags_ms: Mutex::new(VecDeque::with_capacity(LAGS_KEPT)),
         };
-        metrics.counted = ["in", "out"].map(|direction| {
-            let labels = Message::TYPES.iter().map(|kind| [("type", *kind), ("direction", direction)]);
-            labels.map(|of| (metrics.frames.get_or_create_owned(&of), metrics.bytes.get_or_create_owned(&of))).collect()
-        });
         metrics.register();
         metrics
     }
@@ -111,7 +100,7 @@ impl Metrics {
             self.told_estimates.clone(),
         );
         r.register("told_readings", "Readings sent to databases, by what became of them", self.told_readings.clone());
-        let (lag, fsync) = (self.lag.clone(), self.fsync.clone());
+        let (lag, fsync) = (self.lags.histogram.clone(), self.fsync.clone());
         r.register_with_unit("propagation_lag", "From an entry's stamp to its arrival here", Unit::Seconds, lag);
         r.register_with_unit("fsync", "Time to make a batch of writes durable", Unit::Seconds, fsync);
         r.register("entries", "Entries held", self.entries.clone());
@@ -125,21 +114,14 @@ impl Metrics {
     }
 
     /// A frame came (`in`) or went (`out`).
+    #[inline]
     pub fn count_frame(&self, direction: &'static str, kind: &'static str, bytes: usize) {
-        if let Some((frames, sum)) = self.counted(direction, kind) {
-            frames.inc();
-            sum.inc_by(bytes as u64);
-        }
+        self.counted.add(direction, kind, bytes);
     }
 
     /// Frames of a type so far in one direction, and their bytes.
     pub fn frames(&self, direction: &'static str, kind: &'static str) -> (u64, u64) {
-        self.counted(direction, kind).map_or((0, 0), |(frames, bytes)| (frames.get(), bytes.get()))
-    }
-
-    fn counted(&self, direction: &str, kind: &str) -> Option<&(Counter, Counter)> {
-        let place = Message::TYPES.iter().position(|known| *known == kind)?;
-        self.counted[usize::from(direction == "out")].get(place)
+        self.counted.get(direction, kind)
     }
 
     /// A message of a repair carried entries in (`in`) or out (`out`).
@@ -156,12 +138,7 @@ impl Metrics {
 
     /// A foreign entry arrived this long after its stamp.
     pub fn observe_lag(&self, lag_ms: u64) {
-        self.lag.observe(lag_ms as f64 / 1000.0);
-        let mut lags = self.lags_ms.lock().expect("no holder panics");
-        if lags.len() == LAGS_KEPT {
-            lags.pop_front();
-        }
-        lags.push_back(lag_ms);
+        self.lags.add(lag_ms);
     }
 
     /// A request was served.
@@ -181,9 +158,7 @@ impl Metrics {
 
     /// Median lag of the last arrivals, in milliseconds.
     pub fn lag_ms(&self) -> Option<f64> {
-        let mut lags: Vec<u64> = self.lags_ms.lock().expect("no holder panics").iter().copied().collect();
-        lags.sort_unstable();
-        lags.get(lags.len() / 2).map(|lag| *lag as f64)
+        self.lags.median().map(f64::from)
     }
 
     /// A notice may be a number as well.
@@ -202,6 +177,12 @@ impl Metrics {
 
     /// The OpenMetrics text, with gauges as of `view`.
     pub fn text(&self, view: &View) -> String {
+        for (kind, direction) in Message::TYPES.iter().flat_map(|kind| [(*kind, "in"), (*kind, "out")]) {
+            let ((frames, bytes), labels) = (self.frames(direction, kind), [("type", kind), ("direction", direction)]);
+            self.frames.get_or_create(&labels).inner().fetch_max(frames, Ordering::Relaxed);
+            self.bytes.get_or_create(&labels).inner().fetch_max(bytes, Ordering::Relaxed);
+        }
+        self.lags.catch_up();
         self.entries.set(view.entries as i64);
         self.readings.set(view.readings as i64);
         for state in [Liveness::Alive, Liveness::Suspect, Liveness::Dead, Liveness::Left] {

@@ -5,6 +5,7 @@ pub mod fusion;
 mod metrics;
 pub mod readings;
 mod repeats;
+mod traffic;
 
 pub use logs::{LogFormat, init};
 pub use metrics::Metrics;
