@@ -12,6 +12,7 @@ use tokio::time::MissedTickBehavior;
 
 use crate::core::fusion::diagnosis::{Diagnosis, Heard, Limits, Peers, Verdict};
 use crate::core::fusion::groups::quantity;
+use crate::core::fusion::kind::Kind;
 use crate::core::id::Channel;
 use crate::core::node::Node;
 use crate::core::reading::{NOTE_BYTES_MAX, Quality, Reading};
@@ -45,10 +46,21 @@ struct Sensors {
 struct Sensor {
     diagnosis: Diagnosis,
     limits: Limits,
+    /// What rules, name and unit say of it.
+    setup: Setup,
     /// When its last reading came.
     read_at: Mono,
     /// What its peers say, if there are enough of them.
     peers: Option<Peers>,
+}
+
+/// What is looked up again only if a sensor changes its unit.
+#[derive(Clone, Copy)]
+struct Setup {
+    kind: Kind,
+    /// Those of readings that state no uncertainty.
+    limits: Limits,
+    is_battery: bool,
 }
 
 /// A fault of an own sensor that stands.
@@ -170,14 +182,16 @@ impl Shared {
         value: f64,
         now: Now,
     ) -> Option<Verdict> {
-        if quantity(channel) == self.config.battery_quantity && self.config.battery_min > 0.0 {
+        let known = sensors.get(channel).filter(|sensor| sensor.diagnosis.unit() == reading.unit.as_deref());
+        let setup = known.map_or_else(|| self.setup(channel, reading.unit.as_deref()), |sensor| sensor.setup);
+        if setup.is_battery {
             note_battery(sensors, channel, reading, value < self.config.battery_min);
         }
-        let limits = self.limits(channel, reading);
-        let params = self.node.params();
+        let limits =
+            Limits { sigma: reading.sigma.filter(|sigma| *sigma > 0.0).or(setup.limits.sigma), ..setup.limits };
         let heard = Heard {
             channel: channel.as_str(),
-            kind: params.fusion.kind(&params.region, &params.node, channel, reading.unit.as_deref()),
+            kind: setup.kind,
             unit: reading.unit.as_deref(),
             value,
             time: reading.time,
@@ -185,9 +199,9 @@ impl Shared {
         };
         let sensor = sensors.entry(channel.clone()).or_insert_with(|| {
             let diagnosis = Diagnosis::new(&heard);
-            Sensor { diagnosis, limits, read_at: now.mono, peers: None }
+            Sensor { diagnosis, limits, setup, read_at: now.mono, peers: None }
         });
-        (sensor.limits, sensor.read_at) = (limits, now.mono);
+        (sensor.limits, sensor.setup, sensor.read_at) = (limits, setup, now.mono);
         let verdict = sensor.diagnosis.observe(&heard, &limits, sensor.peers);
         if reading.sigma.is_none() {
             reading.step = reading.step.or_else(|| sensor.diagnosis.step());
@@ -195,17 +209,20 @@ impl Shared {
         verdict
     }
 
-    fn limits(&self, channel: &Channel, reading: &Reading) -> Limits {
+    #[inline(never)]
+    fn setup(&self, channel: &Channel, unit: Option<&str>) -> Setup {
         let params = self.node.params();
         let known = params.fusion.sensor(&params.region, &params.node, channel);
-        Limits {
-            sigma: reading.sigma.filter(|sigma| *sigma > 0.0).or_else(|| known.and_then(|rule| rule.sigma)),
+        let limits = Limits {
+            sigma: known.and_then(|rule| rule.sigma),
             spread: known.and_then(|rule| rule.spread).unwrap_or(0.0),
             min: known.and_then(|rule| rule.min),
             max: known.and_then(|rule| rule.max),
             drift_after_ms: self.config.drift_after.as_millis() as u64,
             silent_after_ms: params.fusion.params().ttl_ms.saturating_mul(3),
-        }
+        };
+        let is_battery = self.config.battery_min > 0.0 && quantity(channel) == self.config.battery_quantity;
+        Setup { kind: params.fusion.kind(&params.region, &params.node, channel, unit), limits, is_battery }
     }
 }
 

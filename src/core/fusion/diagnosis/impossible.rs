@@ -28,18 +28,9 @@ const NEAR: f64 = 0.05;
 pub fn judge(value: f64, nature: Nature, believed: Option<f64>) -> Option<Impossible> {
     let far = |from: f64| (value - from).abs() > (NEAR * value.abs()).max(nature.smallest_leap(value));
     let leapt = believed.is_some_and(far);
-    let nothing = match nature {
-        Nature::Temperature(to_celsius) => thermometer(to_celsius.value(value))
-            .or(register(value))
-            .or(missing(value).filter(|_| outside(value, -99.0))),
-        Nature::Humidity => register(value).or(missing(value)),
-        // 999 hPa and 65535 lx are true values; a sudden 65535 ppm is none.
-        Nature::Steady => register(value).filter(|_| leapt).or(missing(value).filter(|_| value <= -888.0)),
-        Nature::Leaps { signed: false } => register(value).or(missing(value)).filter(|_| value < 0.0),
-        Nature::Leaps { signed: true } => register(value).filter(|_| value.abs() > 1e9),
-        Nature::Direction { .. } => None,
-    };
-    if let Some(who) = nothing.filter(|_| leapt || believed.is_none()) {
+    if (leapt || believed.is_none())
+        && let Some(who) = nothing_measured(value, nature, leapt)
+    {
         return Some(Impossible::NothingMeasured(who));
     }
     match nature {
@@ -49,6 +40,22 @@ pub fn judge(value: f64, nature: Nature, believed: Option<f64>) -> Option<Imposs
         Nature::Humidity if !HUMIDITY.contains(&value) => Some(Impossible::Humidity),
         Nature::Direction { turn } if value.abs() > turn => Some(Impossible::Angle),
         _ => None,
+    }
+}
+
+/// Who writes this number if nothing was measured.
+#[inline(never)]
+fn nothing_measured(value: f64, nature: Nature, leapt: bool) -> Option<&'static str> {
+    match nature {
+        Nature::Temperature(to_celsius) => thermometer(to_celsius.value(value))
+            .or(register(value))
+            .or(missing(value).filter(|_| outside(value, -99.0))),
+        Nature::Humidity => register(value).or(missing(value)),
+        // 999 hPa and 65535 lx are true values; a sudden 65535 ppm is none.
+        Nature::Steady => register(value).filter(|_| leapt).or(missing(value).filter(|_| value <= -888.0)),
+        Nature::Leaps { signed: false } => register(value).or(missing(value)).filter(|_| value < 0.0),
+        Nature::Leaps { signed: true } => register(value).filter(|_| value.abs() > 1e9),
+        Nature::Direction { .. } => None,
     }
 }
 

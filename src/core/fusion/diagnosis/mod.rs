@@ -222,7 +222,7 @@ impl Diagnosis {
 
     /// The smallest difference between values that the sensor has shown, once it is known, to three digits.
     pub fn step(&self) -> Option<f64> {
-        format!("{:.2e}", self.steps.known()?).parse().ok()
+        self.steps.known().and_then(runs::three_digits)
     }
 
     fn out_of_range(&self, value: f64, limits: &Limits) -> Option<Reason> {

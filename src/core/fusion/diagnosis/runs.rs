@@ -102,3 +102,32 @@ impl Runs {
         self.length as f32 > RUN_MIN + RUN_LONGER * self.longest && self.moved(peers).abs() > enough
     }
 }
+
+/// A step rounded to three digits. Every reading needs it, so it goes through text only where computing could differ from that.
+pub fn three_digits(step: f64) -> Option<f64> {
+    // Powers of ten are exact this far.
+    let mut scale = 1.0;
+    while step * scale < 100.0 && scale < 1e22 {
+        scale *= 10.0;
+    }
+    let (scaled, rounded) = (step * scale, f64::from((step * scale + 0.5) as u32));
+    if (100.0..1000.0).contains(&scaled) && (scaled - rounded).abs() < 0.499 {
+        return Some(rounded / scale);
+    }
+    format!("{step:.2e}").parse().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn steps_are_rounded_as_their_text_is() {
+        for digits in 1..12_000 {
+            for unit in [1e-30, 1e-9, 1e-4, 1e-3, 1.0 / 32.0, 0.1, 1.0, 1e20] {
+                let step = f64::from(digits) * unit;
+                assert_eq!(three_digits(step), format!("{step:.2e}").parse().ok(), "{step}");
+            }
+        }
+    }
+}
