@@ -3,14 +3,13 @@
 //! A client proves who it is by a token, a browser by the one in its cookie, and a gateway by its key. Without either it counts where a request comes from:
 //! programs on this machine and those elsewhere each have the roles that the configuration gives them.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use axum::body::Body;
-use axum::extract::{ConnectInfo, Request, State};
+use axum::extract::{Request, State};
 use axum::http::header::{AUTHORIZATION, EXPECT, RETRY_AFTER, WWW_AUTHENTICATE};
-use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
@@ -50,9 +49,15 @@ pub(super) struct Secured {
     pub key: Option<Hash>,
 }
 
-/// The address of this machine that a connection was made to.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Called(pub IpAddr);
+/// The connection on which a request came.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Connection {
+    /// The client's address.
+    pub peer: Option<IpAddr>,
+    /// The address of this machine that the client has called.
+    pub own: Option<IpAddr>,
+    pub secured: Option<Secured>,
+}
 
 /// Who sent a request, as far as its connection and its head tell without any token.
 #[derive(Clone, Debug)]
@@ -117,12 +122,11 @@ impl Access {
 }
 
 impl Caller {
-    /// Who sent the request with this head, which the gate has let through.
-    pub fn new(access: &Arc<Access>, at: Now, head: &Parts) -> Self {
-        let peer = head.extensions.get().map(|ConnectInfo(peer): &ConnectInfo<SocketAddr>| peer.ip().to_canonical());
-        let own = head.extensions.get().map(|Called(own): &Called| own.to_canonical());
-        let secured = head.extensions.get().copied();
-        Self { access: access.clone(), at, peer, own, is_proxied: is_proxied(&head.headers), secured }
+    /// Who sent the request with these headers, which the gate has let through.
+    pub fn new(access: &Arc<Access>, at: Now, connection: Connection, headers: &HeaderMap) -> Self {
+        let Connection { peer, own, secured } = connection;
+        let (peer, own) = (peer.map(|peer| peer.to_canonical()), own.map(|own| own.to_canonical()));
+        Self { access: access.clone(), at, peer, own, is_proxied: is_proxied(headers), secured }
     }
 
     /// The body of a request that needs this role, if its sender has that.

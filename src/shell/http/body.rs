@@ -1,5 +1,6 @@
 //! Bodies of requests: read whole before their handler runs, or thrown away with a refusal.
 
+use std::pin::pin;
 use std::time::Duration;
 
 use axum::body::{Body, Bytes};
@@ -7,7 +8,7 @@ use axum::extract::Request;
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
-use futures_util::StreamExt;
+use futures_util::{FutureExt, StreamExt};
 use hyper::body::Body as _;
 
 use crate::shell::http::error::Failure;
@@ -41,7 +42,13 @@ pub(super) async fn bytes_of(headers: &HeaderMap, body: Body) -> Result<Bytes, F
     if body.size_hint().lower() > BYTES_MAX as u64 {
         return Err(too_long(body));
     }
-    match tokio::time::timeout(TIMEOUT, read(body)).await {
+    let mut reading = pin!(read(body));
+    // A short body has come with its head, and needs no timer.
+    let outcome = match reading.as_mut().now_or_never() {
+        Some(outcome) => Ok(outcome),
+        None => tokio::time::timeout(TIMEOUT, reading).await,
+    };
+    match outcome {
         Ok(Ok(bytes)) => Ok(bytes),
         Ok(Err(Unread::TooLong(rest))) => Err(too_long(rest)),
         Ok(Err(Unread::Broken(error))) => Err(Failure::bad_request(format!("the request body broke off: {error}"))),

@@ -14,10 +14,10 @@
 //!
 //! Sources: Fetch Metadata Request Headers (W3C); the Fetch Standard on `Origin` and on forbidden request headers.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 
 use axum::body::Body;
-use axum::extract::{ConnectInfo, Request, State};
+use axum::extract::{Request, State};
 use axum::http::header::{ACCEPT_LANGUAGE, EXPECT, FORWARDED, HOST, HeaderName, ORIGIN, REFERER, VIA};
 use axum::http::request::Parts;
 use axum::http::uri::{Authority, Uri};
@@ -28,7 +28,7 @@ use glob::Pattern;
 use tracing::debug;
 
 use crate::shell::http::Api;
-use crate::shell::http::access::Caller;
+use crate::shell::http::access::{Caller, Connection};
 use crate::shell::http::body::discard;
 use crate::shell::http::error::Failure;
 
@@ -68,7 +68,7 @@ struct Refused {
 /// Passes on what may be answered, and refuses the rest before anybody reads its body.
 pub(super) async fn guard(State(api): State<Api>, request: Request, next: Next) -> Response {
     let (mut head, body) = request.into_parts();
-    match pass(&api, &head, body) {
+    match pass(&api, head.extensions.get().copied().unwrap_or_default(), &head, body) {
         Ok((caller, body)) => {
             head.extensions.insert(caller);
             next.run(Request::from_parts(head, body)).await
@@ -81,10 +81,14 @@ pub(super) async fn guard(State(api): State<Api>, request: Request, next: Next) 
 ///
 /// # Errors
 /// The answer if not.
-pub(super) fn pass(api: &Api, head: &Parts, body: Body) -> Result<(Caller, Body), Box<Response>> {
-    let peer = head.extensions.get().map(|ConnectInfo(peer): &ConnectInfo<SocketAddr>| peer.ip());
-    match api.gate.judge(head, peer) {
-        Ok(()) => Ok((Caller::new(&api.access, api.node.clock().now(), head), body)),
+pub(super) fn pass(
+    api: &Api,
+    connection: Connection,
+    head: &Parts,
+    body: Body,
+) -> Result<(Caller, Body), Box<Response>> {
+    match api.gate.judge(head, connection.peer) {
+        Ok(()) => Ok((Caller::new(&api.access, api.node.clock().now(), connection, &head.headers), body)),
         Err(refused) => {
             debug!(header = %refused.header, value = refused.value, path = head.uri.path(), "refused a request");
             discard(head.headers.contains_key(EXPECT), body);
@@ -142,6 +146,11 @@ impl Gate {
 
     /// Whether a host is an address, or a name that no stranger can own or that is this machine's.
     fn knows(&self, host: &str) -> bool {
+        // What programs mostly send needs no parser: a name without a domain, or an address.
+        let is_plain = |byte: u8| byte.is_ascii_digit() || matches!(byte, b'.' | b':');
+        if host.bytes().all(|byte| byte != b'.') || host.bytes().all(is_plain) {
+            return true;
+        }
         // A host that does not parse is compared as it stands, and so matches no name.
         let host = host.parse::<Authority>().map_or_else(|_| host.to_owned(), |authority| name_of(&authority));
         let last = host.rsplit('.').next().unwrap_or_default();

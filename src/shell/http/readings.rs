@@ -93,7 +93,7 @@ fn liveness(node: &Node, origin: &NodeId) -> Option<String> {
     life.map(|life| life.as_str().to_owned())
 }
 
-#[derive(Deserialize, JsonSchema)]
+#[derive(Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct PushQuery {
     ack: Option<String>,

@@ -3,12 +3,11 @@
 use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::pin::Pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Once};
 use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
 
-use axum::extract::ConnectInfo;
 use futures_util::task::AtomicWaker;
 use hyper::Request;
 use hyper::body::Incoming;
@@ -21,7 +20,7 @@ use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
 
-use crate::shell::http::access::Called;
+use crate::shell::http::access::Connection;
 use crate::shell::http::posted::Desk;
 use crate::shell::http::tls::Tls;
 use crate::shell::http::{Api, Door};
@@ -44,7 +43,7 @@ const HEAD_BYTES_MAX: usize = 16 * 1024;
 pub async fn serve(listener: TcpListener, api: Api, stop: CancellationToken) {
     let room = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     let door = api.door.clone();
-    let (tls, desk) = (api.tls.clone(), Desk::new(api));
+    let (tls, desk) = (api.tls.clone(), Arc::new(Desk::new(api)));
     loop {
         let permit = tokio::select! {
             permit = room.clone().acquire_owned() => permit.expect("the semaphore is never closed"),
@@ -82,8 +81,15 @@ pub async fn serve(listener: TcpListener, api: Api, stop: CancellationToken) {
 }
 
 /// Answers the requests of one connection until it ends or is too slow.
-async fn converse(stream: TcpStream, peer: SocketAddr, tls: &Tls, desk: Desk, places: Arc<Semaphore>, door: &Door) {
-    let own = stream.local_addr().map(|own| Called(own.ip()));
+async fn converse(
+    stream: TcpStream,
+    peer: SocketAddr,
+    tls: &Tls,
+    desk: Arc<Desk>,
+    places: Arc<Semaphore>,
+    door: &Door,
+) {
+    let own = stream.local_addr().ok().map(|own| own.ip());
     let (stream, secured) = match tokio::time::timeout(HEAD_TIMEOUT, tls.open(stream)).await {
         Ok(Ok(opened)) => opened,
         Ok(Err(error)) => return debug!(%peer, err = %error, "a connection to the API did not open"),
@@ -92,16 +98,11 @@ async fn converse(stream: TcpStream, peer: SocketAddr, tls: &Tls, desk: Desk, pl
     // Cancelled by the first request.
     let asked = CancellationToken::new();
     let is_asked = asked.clone();
-    let service = service_fn(move |mut request: Request<Incoming>| {
-        is_asked.cancel();
-        request.extensions_mut().insert(ConnectInfo(peer));
-        if let Ok(own) = own {
-            request.extensions_mut().insert(own);
-        }
-        if let Some(secured) = secured {
-            request.extensions_mut().insert(secured);
-        }
-        let (answer, places) = (desk.clone().answer(request), places.clone());
+    let connection = Connection { peer: Some(peer.ip()), own, secured };
+    let first = Once::new();
+    let service = service_fn(move |request: Request<Incoming>| {
+        first.call_once(|| is_asked.cancel());
+        let (answer, places) = (desk.clone().answer(connection, request), places.clone());
         async move {
             let mut answer = answer.await?;
             if places.available_permits() < FREE_PLACES_MIN {
