@@ -18,6 +18,7 @@ const PEERS_TOLD: usize = 5;
 
 impl Node {
     /// Refuses a peer that is not who it says.
+    #[inline(never)]
     pub(super) fn on_hello(&mut self, cx: &mut Cx<'_>, link: LinkId, hello: Hello) {
         // A stranger has been hung up on already, and is told nothing.
         if !self.access.knows(link) {

@@ -21,6 +21,7 @@ use crate::core::work::{Done, Work};
 
 impl Node {
     /// Hands a message to its group, if it comes from the node that it names.
+    #[inline(never)]
     pub(super) fn on_agreement_message(&mut self, cx: &mut Cx<'_>, link: LinkId, message: AgreementMessage) {
         let Some(sender) = self.sender_on(link) else { return };
         let is_ours = match message.group() {
@@ -41,6 +42,7 @@ impl Node {
         }
     }
 
+    #[inline(never)]
     pub(super) fn on_group_fact(&mut self, cx: &mut Cx<'_>, fact: consensus::Fact) {
         match fact {
             consensus::Fact::Send { to, message } => self.send_wanted(cx, &to, message),
@@ -74,6 +76,7 @@ impl Node {
         }
     }
 
+    #[inline(never)]
     pub(super) fn on_archive_fact(&mut self, cx: &mut Cx<'_>, fact: archive::Fact) {
         match fact {
             archive::Fact::Forked { group, ours, theirs } => {
@@ -152,6 +155,7 @@ impl Node {
         }
     }
 
+    #[inline(never)]
     pub(super) fn on_computed(&mut self, cx: &mut Cx<'_>, done: Done) {
         match done {
             Done::Checkpoint(made) => {

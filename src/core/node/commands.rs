@@ -35,6 +35,8 @@ impl Node {
         }
     }
 
+    /// Not inlined, so that it does not lie among the rare commands.
+    #[inline(never)]
     fn on_put(&mut self, cx: &mut Cx<'_>, request: RequestId, readings: Vec<(Channel, Reading)>, ack: Ack) {
         if let Some(why) = self.objection(&readings, ack) {
             return refuse(cx, request, why);

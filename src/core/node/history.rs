@@ -24,6 +24,7 @@ impl Node {
         valid.for_each(|(channel, reading)| history.take(cx, channel, reading));
     }
 
+    #[inline(never)]
     pub(super) fn on_history_message(&mut self, cx: &mut Cx<'_>, link: LinkId, message: HistoryMessage) {
         let Some(from) = self.sender_on(link) else { return };
         if let Some(history) = &mut self.history {

@@ -65,6 +65,7 @@ impl Node {
         }
     }
 
+    #[inline(never)]
     pub(super) fn on_session_fact(&mut self, cx: &mut Cx<'_>, fact: session::Fact) {
         match fact {
             session::Fact::Up(peer) => self.on_peer_up(cx, peer),

@@ -6,6 +6,8 @@
 //! - [`clients`]: requests that wait for an answer.
 //! - [`joining`]: the cluster and groups that it is about to join.
 //!
+//! Large handlers that no reading passes are never inlined: they would spread a reading's way over many pages of code.
+//!
 //! The other files pass facts between them: [`agreement`] those of groups and archive, [`spreading`] those of gossip,
 //! [`access`] those of the roster, [`history`] those of the past, [`alarms`] what people are told, [`alone`] the same while nobody leads, [`top`] those of the top level, [`turns`] who may restart. [`commands`] carries out what clients ask, and [`viewing`] makes what is shown.
 
@@ -255,6 +257,7 @@ impl Node {
         parts.into_iter().fold(self.leave_due, Mono::min)
     }
 
+    #[inline(never)]
     fn on_deadline(&mut self, cx: &mut Cx<'_>) {
         self.sharing.keep_time(cx);
         self.sessions.on_deadline(cx);
@@ -292,6 +295,7 @@ impl Node {
         }
     }
 
+    #[inline(never)]
     fn on_persisted(&mut self, cx: &mut Cx<'_>, seq: PersistSeq) {
         cx.writes.on_persisted(seq);
         if let Some(start) = self.sharing.on_persisted(cx, self.region.part()) {

@@ -67,6 +67,16 @@ impl Node {
 
     /// A new entry of another node was merged.
     fn on_accepted(&mut self, cx: &mut Cx<'_>, from: &NodeId, key: Key, entry: Entry, meaning: Meaning) {
+        match meaning {
+            Meaning::Reading(_) if self.replica().hides(key.borrowed(), &entry) => return,
+            Meaning::Reading(_) => {}
+            _ => self.on_system_entry(cx, from, &key, &entry, meaning),
+        }
+        cx.fx.push(Effect::Changed { key, entry });
+    }
+
+    #[inline(never)]
+    fn on_system_entry(&mut self, cx: &mut Cx<'_>, from: &NodeId, key: &Key, entry: &Entry, meaning: Meaning) {
         match &meaning {
             Meaning::Node(info) => self.sharing.on_member(cx, &key.origin, info, entry.stamp),
             Meaning::Leader(claim) => {
@@ -92,7 +102,6 @@ impl Node {
             Meaning::Suspect(node, suspicion) => {
                 self.sharing.on_suspicion(cx, &key.origin, entry.stamp, node, suspicion);
             }
-            Meaning::Reading(_) if self.replica().hides(key.borrowed(), &entry) => return,
             Meaning::Reading(_) | Meaning::Summary(_) | Meaning::Health(_) => {}
             // The leader looks for them when it judges.
             Meaning::Alarms(_) | Meaning::Told(_) | Meaning::Tell(_) | Meaning::Unknown => {}
@@ -101,7 +110,6 @@ impl Node {
             // So do those who wait for one, and who give them.
             Meaning::Turn(_) => {}
         }
-        cx.fx.push(Effect::Changed { key, entry });
     }
 
     /// A neighbour has sent its wall clock. If ours turns out to have been ahead, its entries from the future are taken

@@ -33,6 +33,7 @@ impl Node {
         hear(cx, top, &mut self.archive, message);
     }
 
+    #[inline(never)]
     pub(super) fn on_relay_message(&mut self, cx: &mut Cx<'_>, link: LinkId, message: RelayMessage) {
         let Some(sender) = self.sender_on(link) else { return };
         let Some(hierarchy) = &mut self.hierarchy else { return };
@@ -95,6 +96,7 @@ impl Node {
         }
     }
 
+    #[inline(never)]
     fn on_top_fact(&mut self, cx: &mut Cx<'_>, fact: consensus::Fact) {
         match fact {
             consensus::Fact::Send { .. } | consensus::Fact::Ask { .. } => {

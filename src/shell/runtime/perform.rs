@@ -1,7 +1,7 @@
 //! Performing a node's effects, in order.
 
 use std::cell::OnceCell;
-use std::collections::BTreeMap;
+use std::collections::VecDeque;
 use std::num::NonZero;
 use std::sync::{Arc, LazyLock};
 
@@ -50,7 +50,8 @@ pub(super) struct Performer {
     links: Links,
     /// What the node is to hear of at once: links that have taken all, and work that was soon done.
     at_once: Vec<Event>,
-    answers: BTreeMap<RequestId, oneshot::Sender<Reply>>,
+    /// Who waits for an answer, in the order of asking.
+    answers: VecDeque<(RequestId, oneshot::Sender<Reply>)>,
     next_request: u64,
     observer: Option<Observer>,
 }
@@ -84,7 +85,7 @@ impl Performer {
             changed: Vec::new(),
             links: Links::default(),
             at_once: Vec::new(),
-            answers: BTreeMap::new(),
+            answers: VecDeque::new(),
             next_request: 0,
             observer,
         }
@@ -143,8 +144,8 @@ impl Performer {
         self.next_request += 1;
         let request = RequestId(self.next_request);
         // Whoever stopped waiting is forgotten.
-        self.answers.retain(|_, answer| !answer.is_closed());
-        self.answers.insert(request, answer);
+        self.answers.retain(|(_, answer)| !answer.is_closed());
+        self.answers.push_back((request, answer));
         request
     }
 
@@ -168,7 +169,8 @@ impl Performer {
                 Effect::Compute { work } => self.compute(work),
                 Effect::Tell { letter } => self.tell(letter),
                 Effect::Reply { request, reply } => {
-                    if let Some(answer) = self.answers.remove(&request) {
+                    let place = self.answers.binary_search_by_key(&request, |(request, _)| *request);
+                    if let Some((_, answer)) = place.ok().and_then(|at| self.answers.remove(at)) {
                         let _ = answer.send(reply);
                     }
                 }
@@ -236,6 +238,7 @@ impl Performer {
         };
     }
 
+    #[cold]
     fn refuse_to_send(&self, link: LinkId, message: &Message, bytes: usize) {
         // The node cuts what it sends to size; a frame beyond it would be refused by the peer anyway.
         error!(parent: &self.shared.span, kind = message.type_name(), bytes, "a message is larger than frame_bytes_max and is not sent");
@@ -243,6 +246,7 @@ impl Performer {
         self.shared.metrics.count_notice(&notice);
     }
 
+    #[inline(never)]
     fn compute(&mut self, work: Work) {
         if work.micros() <= COMPUTED_AT_ONCE_US {
             let done = Box::new(self.shared.common.run(work));
@@ -264,6 +268,7 @@ impl Performer {
     }
 
     /// Tells somebody of an alarm, which may take an hour.
+    #[inline(never)]
     fn tell(&self, letter: Box<Letter>) {
         let shared = self.shared.clone();
         tokio::spawn(async move {
@@ -276,6 +281,7 @@ impl Performer {
         });
     }
 
+    #[inline(never)]
     fn load(&self, content: Content, hash: Hash) {
         let (storage, inputs) = (self.storage.clone(), self.shared.inputs.clone());
         tokio::task::spawn_blocking(move || {

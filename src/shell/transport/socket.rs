@@ -111,7 +111,11 @@ impl Write for Now<'_> {
     }
 
     fn write_vectored(&mut self, parts: &[IoSlice<'_>]) -> io::Result<usize> {
-        self.0.try_write_vectored(parts)
+        match parts {
+            // The kernel takes a shorter way for `send` than for `writev`.
+            [bytes] => self.0.try_write(bytes),
+            _ => self.0.try_write_vectored(parts),
+        }
     }
 
     fn flush(&mut self) -> io::Result<()> {

@@ -323,6 +323,7 @@ impl Sharing {
     }
 
     /// Handles a fact of liveness.
+    #[inline(never)]
     pub fn on_watched(&mut self, cx: &mut Cx<'_>, fact: liveness::Fact, part: Part) {
         match fact {
             liveness::Fact::Changed { node, state, why } => self.on_life(cx, &node, state, why),
