@@ -10,6 +10,7 @@
 //! except for messages on their way; `prune_uncertain` holds the origins for which that is in doubt.
 
 mod bits;
+mod busy;
 mod lag;
 mod lane;
 mod outbox;
@@ -19,6 +20,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::core::cx::Cx;
+use crate::core::gossip::push::busy::Busy;
 use crate::core::gossip::push::lag::Lag;
 use crate::core::gossip::push::lane::Lane;
 use crate::core::gossip::push::outbox::Mark;
@@ -37,11 +39,11 @@ const WISHES_WAIT: u32 = 5;
 /// If a peer still sends a pruned origin after this time, it has lost the PRUNE, for instance because it forgot the
 /// origin. It is sent again.
 const PRUNE_AGAIN: Duration = Duration::from_secs(5);
-/// A node that is behind pauses between two messages on a link, for this many times as long as it is behind.
+/// A node that is behind pauses after it has sent entries, for this many times as long as it is behind.
 const PAUSE_FACTOR: u32 = 8;
 /// Longest such pause. A link that carries some tens of entries a second collects several in this time.
 const PAUSE_MAX: Duration = Duration::from_millis(250);
-/// No pause follows a message with this many entries: they cost more than the message does.
+/// This many entries wait for no pause: they cost more than their message does.
 const ENTRIES_ENOUGH: usize = 16;
 
 /// Trees and outboxes of one node.
@@ -57,10 +59,12 @@ pub(super) struct Push {
     free: Vec<u32>,
     lanes: BTreeMap<LinkId, Lane>,
     /// Links with something to send. A leader has many links, and most of them have nothing most of the time.
-    busy: BTreeSet<LinkId>,
+    busy: Busy,
     lag: Lag,
-    /// Time for which a link collects entries of others after each message; zero unless the node is behind.
+    /// Time for which entries of others are collected after each message; zero unless the node is behind.
     pause: Duration,
+    /// End of the last pause. It is the same for all links, so that the node is woken once for them.
+    paused_until: Mono,
     /// When to check the doubted parents again.
     doubts_due: Mono,
     /// No link is due before this. Kept here, since it is asked for after every event.
@@ -106,9 +110,10 @@ impl Push {
             origins: Vec::new(),
             free: Vec::new(),
             lanes: BTreeMap::new(),
-            busy: BTreeSet::new(),
+            busy: Busy::default(),
             lag: Lag::new(params.gossip.settle_after),
             pause: Duration::ZERO,
+            paused_until: Mono::ZERO,
             doubts_due: Mono::NEVER,
             due: Mono::NEVER,
         }
@@ -211,7 +216,7 @@ impl Push {
     /// any, returns the link on which a repair is to begin at once.
     pub fn on_link_down(&mut self, now: Mono, link: LinkId) -> Option<LinkId> {
         let gone = self.lanes.remove(&link)?;
-        self.busy.remove(&link);
+        self.busy.retain(|busy| *busy != link);
         self.look_for_lost(now, link, gone.foreign)
     }
 
@@ -424,7 +429,11 @@ impl Push {
             if wanted && reaches && lane.node != key.origin && !skip(*link) {
                 let was_empty = lane.outbox.is_empty();
                 lane.outbox.add(key, mark);
-                let ends_pause = is_urgent && std::mem::take(&mut lane.paused_until) > lane.next_flush;
+                if was_empty {
+                    lane.paused_until = self.paused_until;
+                }
+                let is_enough = is_urgent || lane.outbox.len() >= ENTRIES_ENOUGH;
+                let ends_pause = is_enough && std::mem::take(&mut lane.paused_until) > lane.next_flush;
                 if was_empty || ends_pause {
                     self.busy.insert(*link);
                     self.due = self.due.min(lane.due());
@@ -470,8 +479,8 @@ impl Push {
                 if !entries.is_empty() {
                     lane.sending = true;
                     lane.next_flush = cx.now.mono + params.push_delay;
-                    if entries.len() < ENTRIES_ENOUGH && lane.outbox.is_empty() {
-                        lane.paused_until = cx.now.mono + self.pause;
+                    if self.paused_until <= cx.now.mono {
+                        self.paused_until = cx.now.mono + self.pause;
                     }
                     cx.send_then_notify(*link, GossipMessage::SensorUpdate(SensorUpdate { entries }));
                 }

@@ -792,6 +792,23 @@ fn a_node_that_is_behind_collects_what_it_passes_on_but_not_its_own() {
 }
 
 #[test]
+fn all_links_pause_until_the_same_time_unless_many_entries_wait() {
+    let mut world = World::new(&["a", "b"]);
+    world.push.on_behind(Duration::from_secs(3600));
+    let end = world.now + PAUSE_MAX;
+    world.news(1, "x");
+    world.flush();
+    world.ready();
+    world.news(2, "y");
+    assert!(keys(&world.flush(), 1).is_empty(), "this link has sent nothing yet, and pauses with the other");
+    world.news(1, "z");
+    assert_eq!(world.push.deadline(), end);
+    (1..ENTRIES_ENOUGH).for_each(|number| world.news(1, &format!("n{number}")));
+    let sent = world.flush();
+    assert_eq!((keys(&sent, 1).len(), keys(&sent, 2).len()), (0, ENTRIES_ENOUGH));
+}
+
+#[test]
 fn a_system_entry_of_another_node_ends_the_pause() {
     let mut world = World::new(&["a", "b"]);
     world.push.on_behind(Duration::from_secs(3600));
