@@ -13,7 +13,7 @@ pub struct Pattern {
     channel: Part,
 }
 
-/// A glob. Watchers try theirs on every reading, and most of them need no search.
+/// Region, node or channel of a pattern. `**` and plain names are matched without a glob, since watchers match every reading.
 #[derive(Clone, Debug)]
 enum Part {
     All,

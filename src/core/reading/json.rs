@@ -28,7 +28,7 @@ impl Reading {
 
 /// Appends `start` and then a value as JSON, if there is one.
 #[inline(always)]
-pub fn write_field<T: Serialize + ?Sized>(into: &mut Vec<u8>, start: &str, value: Option<&T>) {
+fn write_field<T: Serialize + ?Sized>(into: &mut Vec<u8>, start: &str, value: Option<&T>) {
     if let Some(value) = value {
         into.extend_from_slice(start.as_bytes());
         serde_json::to_writer(into, value).expect("numbers and texts are JSON, and memory takes all");

@@ -54,11 +54,11 @@ struct Sensor {
     peers: Option<Peers>,
 }
 
-/// What is looked up again only if a sensor changes its unit.
+/// Kind and limits of a sensor. They are kept between readings, since they change only with its unit.
 #[derive(Clone, Copy)]
 struct Setup {
     kind: Kind,
-    /// Those of readings that state no uncertainty.
+    /// The limits for readings that state no uncertainty of their own.
     limits: Limits,
     is_battery: bool,
 }

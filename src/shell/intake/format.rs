@@ -283,10 +283,7 @@ fn json(bytes: &[u8]) -> Result<Cow<'_, str>, String> {
     if bytes.starts_with(b"\xFF\xFE") || bytes.starts_with(b"\xFE\xFF") {
         return Err("it is UTF-16: save UTF-16 text as UTF-8".to_owned());
     }
-    // `contains` looks at many bytes at once.
-    if bytes.contains(&0)
-        && let Some(zero) = bytes.iter().position(|byte| *byte == 0)
-    {
+    if let Some(zero) = bytes.iter().position(|byte| *byte == 0) {
         let is_trailing = zero > 1 && bytes[zero..].iter().all(|byte| *byte == 0);
         let said = if is_trailing {
             "it has trailing zero bytes: send a string without the zero that ends it in C; a file may be torn by a power cut"
@@ -297,8 +294,7 @@ fn json(bytes: &[u8]) -> Result<Cow<'_, str>, String> {
     }
     let text = std::str::from_utf8(bytes).map_err(|error| format!("it is not UTF-8 text: {error}"))?;
     let text = text.trim_start_matches('\u{FEFF}').trim();
-    let may_hold = |word: &str| text.as_bytes().contains(&word.as_bytes()[0]) && text.contains(word);
-    if !NOT_FINITE.into_iter().any(may_hold) {
+    if !NOT_FINITE.iter().any(|word| text.contains(word)) {
         return Ok(text.into());
     }
     let mut quoted = String::with_capacity(text.len() + 2);

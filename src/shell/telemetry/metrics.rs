@@ -23,7 +23,7 @@ pub struct Metrics {
     registry: Registry,
     frames: Family<Labels, Counter>,
     bytes: Family<Labels, Counter>,
-    /// What those two are set to when somebody asks.
+    /// The counts of frames and bytes. They are copied into `frames` and `bytes` at each scrape.
     counted: Frames,
     rejected: Counter,
     refused_entries: Counter,

@@ -43,7 +43,7 @@ pub fn judge(value: f64, nature: Nature, believed: Option<f64>) -> Option<Imposs
     }
 }
 
-/// Who writes this number if nothing was measured.
+/// The device that writes this number when it has measured nothing, if there is one.
 #[inline(never)]
 fn nothing_measured(value: f64, nature: Nature, leapt: bool) -> Option<&'static str> {
     match nature {

@@ -103,7 +103,7 @@ impl Runs {
     }
 }
 
-/// A step rounded to three digits. Every reading needs it, so it goes through text only where computing could differ from that.
+/// Rounds a step to three digits. Printing and parsing is exact but slow, so it is used only near a tie and for extreme steps.
 pub fn three_digits(step: f64) -> Option<f64> {
     // Powers of ten are exact this far.
     let mut scale = 1.0;

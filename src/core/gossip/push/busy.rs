@@ -4,8 +4,7 @@ use smallvec::SmallVec;
 
 use crate::core::id::LinkId;
 
-/// A set of links in rising order. Each entry that is passed on puts some in and takes them out again, which costs several
-/// times as much in a tree.
+/// A sorted list of links. It changes with every entry that is passed on, and that costs less than in a `BTreeSet`.
 #[derive(Debug, Default)]
 pub(super) struct Busy(SmallVec<[LinkId; 8]>);
 

@@ -43,7 +43,7 @@ const PRUNE_AGAIN: Duration = Duration::from_secs(5);
 const PAUSE_FACTOR: u32 = 8;
 /// Longest such pause. A link that carries some tens of entries a second collects several in this time.
 const PAUSE_MAX: Duration = Duration::from_millis(250);
-/// This many entries wait for no pause: they cost more than their message does.
+/// Number of waiting entries that end the pause of their link. More would save little, since they cost more than a message.
 const ENTRIES_ENOUGH: usize = 16;
 
 /// Trees and outboxes of one node.
@@ -432,8 +432,8 @@ impl Push {
                 if was_empty {
                     lane.paused_until = self.paused_until;
                 }
-                let is_enough = is_urgent || lane.outbox.len() >= ENTRIES_ENOUGH;
-                let ends_pause = is_enough && std::mem::take(&mut lane.paused_until) > lane.next_flush;
+                let may_not_wait = is_urgent || lane.outbox.len() >= ENTRIES_ENOUGH;
+                let ends_pause = may_not_wait && std::mem::take(&mut lane.paused_until) > lane.next_flush;
                 if was_empty || ends_pause {
                     self.busy.insert(*link);
                     self.due = self.due.min(lane.due());
