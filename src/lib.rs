@@ -4,13 +4,24 @@
 //! `shell` performs what the core decides, on real sockets, disks and clocks; `cli` is the program `sensorctl`, and `lab`
 //! those of its verbs that measure, load, simulate and hurt clusters.
 
-#[cfg(feature = "gateway")]
-pub mod cli;
-pub mod core;
 pub mod docs;
-#[cfg(feature = "lab")]
-mod lab;
 #[cfg(feature = "gateway")]
-pub mod shell;
+mod program;
+
+pub use sensorctl_core as core;
 #[cfg(feature = "sim")]
-pub mod sim;
+pub use sensorctl_sim as sim;
+
+/// The command line.
+#[cfg(feature = "gateway")]
+pub mod cli {
+    pub use crate::program::{Cli, main};
+    pub use sensorctl_cli::{Context, error, output};
+}
+
+/// Clocks, sockets, files, sensors and HTTP around one or many nodes.
+#[cfg(feature = "gateway")]
+pub mod shell {
+    pub use sensorctl_runtime::{runner as runtime, *};
+    pub use sensorctl_shell::*;
+}

@@ -69,14 +69,14 @@ fn imports_of_the_core_point_down_only() {
     for path in sources(&root) {
         let inside = path.strip_prefix(&root).expect("it is inside");
         let own = inside.iter().next().and_then(|first| first.to_str()).expect("a name").trim_end_matches(".rs");
-        if own == "mod" || inside.ends_with("tests.rs") {
+        if own == "lib" || inside.ends_with("tests.rs") {
             continue;
         }
         let Some(own_floor) = floor(own) else {
             wrong.push(format!("{}: module {own} stands on no floor", inside.display()));
             continue;
         };
-        for other in named(&code(&path), "crate::core::") {
+        for other in named(&code(&path), "crate::") {
             let Some(other_floor) = floor(other) else { continue };
             checked += 1;
             let machines = own_floor >= 3 && other_floor == own_floor && other != own;
@@ -99,7 +99,7 @@ fn modules_of_the_core_never_import_each_other_in_a_circle() {
         let text = code(path);
         // Links in comments may point anywhere.
         let lines = text.lines().filter(|line| !line.trim_start().starts_with("//"));
-        let others = lines.flat_map(|line| named(line, "crate::core::")).filter(|other| *other != own);
+        let others = lines.flat_map(|line| named(line, "crate::")).filter(|other| *other != own);
         imports.entry(own.to_owned()).or_default().extend(others.map(str::to_owned));
     }
     // Takes away modules that import none of the rest. Those that stay form circles, or import one.
@@ -111,7 +111,7 @@ fn modules_of_the_core_never_import_each_other_in_a_circle() {
 }
 
 #[test]
-fn the_core_and_the_simulator_never_import_the_shell() {
+fn the_core_and_the_simulator_use_no_io_and_no_hash_order() {
     let src = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
     for folder in ["core", "sim"] {
         for path in sources(&src.join(folder)) {
@@ -132,12 +132,9 @@ fn the_core_and_the_simulator_never_import_the_shell() {
                 "RandomState",
             ];
             let banned: &[&str] = if hashed { &order } else { &["HashMap", "HashSet", "RandomState"] };
-            for word in ["crate::shell", "crate::cli", "tokio::", "std::net", "std::fs"].iter().chain(banned) {
+            for word in ["std::net", "std::fs"].iter().chain(banned) {
                 assert!(!text.contains(word), "{} names {word}", path.display());
             }
         }
-    }
-    for path in sources(&src.join("shell")) {
-        assert!(!code(&path).contains("crate::sim"), "{} imports the simulator", path.display());
     }
 }

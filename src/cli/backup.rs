@@ -9,15 +9,14 @@ use std::time::Duration;
 use clap::Args;
 use serde::Serialize;
 
-use crate::cli::Context;
-use crate::cli::cluster::{Named, recover};
-use crate::cli::error::CliError;
-use crate::cli::output::{self, Column, number, text};
-use crate::cli::values;
-use crate::core::id::Hash;
-use crate::core::ledger::body::Body;
-use crate::core::ledger::document::Document;
-use crate::shell::http::model::Latest;
+use crate::cluster::{Named, recover};
+use crate::error::CliError;
+use crate::output::{Column, number, text};
+use crate::{Context, output, values};
+use sensorctl_core::id::Hash;
+use sensorctl_core::ledger::body::Body;
+use sensorctl_core::ledger::document::Document;
+use sensorctl_shell::http::model::Latest;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -132,7 +131,7 @@ mod tests {
     use std::collections::BTreeMap;
 
     use super::*;
-    use crate::core::id::{NodeId, RegionId, StoreId, Voter};
+    use sensorctl_core::id::{NodeId, RegionId, StoreId, Voter};
 
     /// A checkpoint that names these readings.
     fn document(readings: &str) -> String {

@@ -5,13 +5,13 @@ use std::time::Duration;
 use clap::Args;
 use jiff::Timestamp;
 
-use crate::cli::client::Client;
-use crate::cli::error::{CliError, Kind};
-use crate::cli::fuse::{estimate_text, interval, notes};
-use crate::cli::get::encode;
-use crate::cli::output::{self, Column, Format, number, or_dash, say, text};
-use crate::cli::{fields, flat, when};
-use crate::shell::http::model::{PastEstimate, PastEstimates};
+use crate::client::Client;
+use crate::error::{CliError, Kind};
+use crate::fuse::{estimate_text, interval, notes};
+use crate::get::encode;
+use crate::output::{Column, Format, number, or_dash, say, text};
+use crate::{fields, flat, output, when};
+use sensorctl_shell::http::model::{PastEstimate, PastEstimates};
 
 /// Long times are read from disk.
 const TIMEOUT: Duration = Duration::from_secs(120);

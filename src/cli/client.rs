@@ -11,12 +11,13 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::OnceCell;
 
-use crate::cli::error::{CliError, Kind, chain};
-use crate::cli::home::Home;
-use crate::cli::pass::Pass;
-use crate::shell::config::address;
-use crate::shell::http::model::{ApiErrorBody, Status};
-use crate::shell::http::tls::{self, UnknownKey};
+use crate::error::{CliError, Kind, chain};
+use crate::home::Home;
+use crate::pass::Pass;
+use sensorctl_shell::config::address;
+use sensorctl_shell::http::model::{ApiErrorBody, Status};
+use sensorctl_shell::http::tls;
+use sensorctl_shell::http::tls::UnknownKey;
 
 /// Where `cluster start` puts the API of its first node.
 pub const DEFAULT_API: &str = "127.0.0.1:7501";

@@ -3,39 +3,15 @@
 use std::ffi::OsStr;
 use std::time::Duration;
 
-use clap::CommandFactory;
 use clap_complete::engine::CompletionCandidate;
-use clap_complete::env::{CompleteEnv, Shells};
 
-use crate::cli::client::Client;
-use crate::cli::error::CliError;
-use crate::cli::home::Home;
-use crate::cli::{Cli, wait_for};
-use crate::shell::http::model::{Readings, Status};
+use crate::client::Client;
+use crate::home::Home;
+use crate::wait_for;
+use sensorctl_shell::http::model::{Readings, Status};
 
-/// Set by the script of `sensorctl completions` when it asks. It is no setting of a gateway, so it has another beginning.
-const VARIABLE: &str = "_SENSORCTL_COMPLETE";
 /// How long a gateway may take: somebody is waiting for the key.
 const TIMEOUT: Duration = Duration::from_millis(500);
-
-/// Answers the shell and ends the program, if it is the shell that asks.
-pub fn answer() {
-    CompleteEnv::with_factory(Cli::command).var(VARIABLE).complete();
-}
-
-/// The script that makes this shell ask.
-///
-/// # Errors
-/// If the shell is not known.
-pub fn script(shell: &str) -> Result<Vec<u8>, CliError> {
-    let shells = Shells::builtins();
-    let Some(shell) = shells.completer(shell) else {
-        return Err(CliError::usage(format!("there are no completions for {shell}")));
-    };
-    let mut script = Vec::new();
-    shell.write_registration(VARIABLE, "sensorctl", "sensorctl", "sensorctl", &mut script)?;
-    Ok(script)
-}
 
 /// Names of gateways: of the cluster on this machine, else as a gateway elsewhere tells.
 pub fn gateways(current: &OsStr) -> Vec<CompletionCandidate> {
@@ -96,13 +72,5 @@ mod tests {
         let names = ["temp", "lobby/temp", "temp", "tem\x07p", "humidity"].map(str::to_owned).to_vec();
         let proposed: Vec<_> = beginning(OsStr::new("te"), names).iter().map(|c| c.get_value().to_owned()).collect();
         assert_eq!(proposed, ["temp"]);
-    }
-
-    #[test]
-    fn the_script_of_every_shell_asks_the_program() {
-        for shell in ["bash", "zsh", "fish", "elvish", "powershell"] {
-            let script = String::from_utf8(script(shell).unwrap()).unwrap();
-            assert!(script.contains(VARIABLE) && script.contains("sensorctl"), "{shell}: {script}");
-        }
     }
 }

@@ -4,12 +4,10 @@ use clap::{Args, Subcommand};
 use clap_complete::engine::ArgValueCompleter;
 use serde::Serialize;
 
-use crate::cli::Context;
-use crate::cli::complete;
-use crate::cli::error::CliError;
-use crate::cli::output::{self, Column, text};
-use crate::cli::pass;
-use crate::shell::config::address;
+use crate::error::CliError;
+use crate::output::{Column, text};
+use crate::{Context, complete, output, pass};
+use sensorctl_shell::config::address;
 
 #[derive(Args)]
 pub struct ContextArgs {

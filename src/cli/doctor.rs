@@ -6,11 +6,10 @@ use std::time::Duration;
 use clap::Args;
 use serde::Serialize;
 
-use crate::cli::Context;
-use crate::cli::error::{CliError, Kind};
-use crate::cli::output::{self, Column, text};
-use crate::cli::{open_files, status, when};
-use crate::shell::http::model::{DiskUse, Estimates, HistoryUse, Status};
+use crate::error::{CliError, Kind};
+use crate::output::{Column, text};
+use crate::{Context, open_files, output, status, when};
+use sensorctl_shell::http::model::{DiskUse, Estimates, HistoryUse, Status};
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 const HOUR_MS: u64 = 3_600_000;

@@ -3,8 +3,8 @@
 use std::error::Error;
 use std::fmt::Write as _;
 
-use crate::shell::storage::OpenError;
-pub use crate::shell::text::chain;
+use sensorctl_runtime::storage::OpenError;
+pub use sensorctl_shell::text::chain;
 
 /// What kind of failure: the exit code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

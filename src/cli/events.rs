@@ -6,13 +6,12 @@ use std::time::Duration;
 use clap::Args;
 use jiff::Timestamp;
 
-use crate::cli::Context;
-use crate::cli::client::Client;
-use crate::cli::error::CliError;
-use crate::cli::output::{self, Column, Format, json_line, or_dash, printable, text, wide};
-use crate::cli::{flat, when};
-use crate::shell::events::Event;
-use crate::shell::http::events::EventList;
+use crate::client::Client;
+use crate::error::CliError;
+use crate::output::{Column, Format, json_line, or_dash, printable, text, wide};
+use crate::{Context, flat, output, when};
+use sensorctl_shell::events::Event;
+use sensorctl_shell::http::events::EventList;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// How often a gateway is asked for new events.

@@ -107,8 +107,10 @@ mod tests {
     use serde::de::DeserializeOwned;
 
     use super::*;
-    use crate::cli::flat;
-    use crate::shell::http::model::{CheckpointRow, EstimateRow, NodeStatus, ReadingRow, RegionStatus, SourceStatus};
+    use crate::flat;
+    use sensorctl_shell::http::model::{
+        CheckpointRow, EstimateRow, NodeStatus, ReadingRow, RegionStatus, SourceStatus,
+    };
 
     /// The fields of a row that has them all.
     fn of<T: Serialize + DeserializeOwned>(full: &str) -> BTreeSet<String> {

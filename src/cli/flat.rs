@@ -12,7 +12,7 @@ use serde::Serialize;
 use serde::de::{Deserialize, Deserializer, MapAccess, Visitor};
 use serde_json::value::RawValue;
 
-use crate::cli::safe;
+use crate::safe;
 
 /// Writes items below `fields`, and these fields of them alone. Without items there is still the header.
 ///

@@ -6,10 +6,9 @@ use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
 use reqwest::Method;
 
-use crate::cli::Context;
-use crate::cli::complete;
-use crate::cli::error::CliError;
-use crate::cli::get::encode;
+use crate::error::CliError;
+use crate::get::encode;
+use crate::{Context, complete};
 
 const TIMEOUT: Duration = Duration::from_secs(15);
 

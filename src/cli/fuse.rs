@@ -7,18 +7,15 @@ use clap_complete::engine::ArgValueCompleter;
 use futures_util::StreamExt;
 use serde::Serialize;
 
-use crate::cli::Context;
-use crate::cli::band::{self, BandArgs};
-use crate::cli::client::Client;
-use crate::cli::complete;
-use crate::cli::error::{CliError, Kind, chain};
-use crate::cli::fields;
-use crate::cli::flat;
-use crate::cli::get::encode;
-use crate::cli::output::{
-    self, Column, Format, duration_ms, json_line, number, or_dash, range_text, text, two_digits, value_text, wide,
+use crate::band::BandArgs;
+use crate::client::Client;
+use crate::error::{CliError, Kind, chain};
+use crate::get::encode;
+use crate::output::{
+    Column, Format, duration_ms, json_line, number, or_dash, range_text, text, two_digits, value_text, wide,
 };
-use crate::shell::http::model::{ContributionRow, EstimateRow, Estimates};
+use crate::{Context, band, complete, fields, flat, output};
+use sensorctl_shell::http::model::{ContributionRow, EstimateRow, Estimates};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -342,7 +339,7 @@ fn explained(estimates: &Estimates) -> Result<(), CliError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::shell::http::model::{FromRow, RejectedRow};
+    use sensorctl_shell::http::model::{FromRow, RejectedRow};
 
     fn temp() -> EstimateRow {
         EstimateRow {

@@ -5,15 +5,12 @@ use std::time::Duration;
 use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
 
-use crate::cli::Context;
-use crate::cli::complete;
-use crate::cli::error::{CliError, Kind};
-use crate::cli::fields;
-use crate::cli::order::natural;
-use crate::cli::output::{self, Column, duration_ms, number, or_dash, say, text, value_text, wide};
-use crate::cli::past::{self, PastArgs};
-use crate::cli::when;
-use crate::shell::http::model::{ReadingRow, Readings};
+use crate::error::{CliError, Kind};
+use crate::order::natural;
+use crate::output::{Column, duration_ms, number, or_dash, say, text, value_text, wide};
+use crate::past::PastArgs;
+use crate::{Context, complete, fields, output, past, when};
+use sensorctl_shell::http::model::{ReadingRow, Readings};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -69,7 +66,7 @@ pub async fn run(cx: &Context, args: GetArgs) -> Result<(), CliError> {
     Ok(())
 }
 
-pub use crate::core::spelling::encode;
+pub use sensorctl_core::spelling::encode;
 
 /// Columns of readings.
 pub const COLUMNS: &[Column<ReadingRow>] = &[

@@ -9,9 +9,9 @@ use std::path::{Path, PathBuf};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::cli::error::CliError;
-use crate::cli::pass::Kept;
-use crate::shell::config::paths;
+use crate::error::CliError;
+use crate::pass::Kept;
+use sensorctl_shell::config::paths;
 
 /// Permissions of a file that holds no secrets, before the user's mask.
 const FOR_ALL: u32 = 0o666;

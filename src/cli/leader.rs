@@ -3,10 +3,9 @@
 use clap::Args;
 use serde::Serialize;
 
-use crate::cli::Context;
-use crate::cli::error::{CliError, Kind};
-use crate::cli::output::{self, Column, number, or_dash, text};
-use crate::cli::status;
+use crate::error::{CliError, Kind};
+use crate::output::{Column, number, or_dash, text};
+use crate::{Context, output, status};
 
 #[derive(Args)]
 pub struct LeaderArgs {}

@@ -6,14 +6,15 @@ use std::path::PathBuf;
 use clap::Args;
 use tracing::{error, info, warn};
 
-use crate::cli::Context;
-use crate::cli::enter::first;
-use crate::cli::error::{CliError, Kind, chain};
-use crate::shell::config::{NodeConfig, Overrides};
-use crate::shell::gateway::{Gateway, StartError};
-use crate::shell::manager::Manager;
-use crate::shell::program::{self, Program};
-use crate::shell::telemetry;
+use crate::Context;
+use crate::enter::first;
+use crate::error::{CliError, Kind, chain};
+use sensorctl_runtime::telemetry;
+use sensorctl_shell::config::{NodeConfig, Overrides};
+use sensorctl_shell::gateway::{Gateway, StartError};
+use sensorctl_shell::manager::Manager;
+use sensorctl_shell::program;
+use sensorctl_shell::program::Program;
 
 #[derive(Args)]
 pub struct NodeArgs {
@@ -35,7 +36,7 @@ enum End {
 
 /// The settings that win over the file: environment, then flags.
 pub fn overrides(flags: &[String]) -> Result<Overrides, CliError> {
-    let config = |error: crate::shell::config::ConfigError| CliError::new(Kind::Config, error.to_string());
+    let config = |error: sensorctl_shell::config::ConfigError| CliError::new(Kind::Config, error.to_string());
     let mut overrides = Overrides::from_env(environment()?.into_iter()).map_err(config)?;
     for flag in flags {
         overrides.add_flag(flag).map_err(config)?;

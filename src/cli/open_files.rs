@@ -1,6 +1,6 @@
 //! How many files and connections this process may have open at once.
 
-use crate::cli::error::CliError;
+use crate::error::CliError;
 
 /// The limit that holds now and the highest one that this process may set; `None` if the system does not tell.
 pub fn limits() -> Option<(u64, u64)> {

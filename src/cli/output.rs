@@ -7,11 +7,10 @@ use clap::ValueEnum;
 use comfy_table::{CellAlignment, Table, presets};
 use serde::Serialize;
 
-use crate::cli::error::CliError;
-use crate::cli::flat;
-use crate::cli::safe;
-pub use crate::cli::safe::printable;
-use crate::shell::text::duration;
+use crate::error::CliError;
+pub use crate::safe::printable;
+use crate::{flat, safe};
+use sensorctl_shell::text::duration;
 
 /// Formats of `-o`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]

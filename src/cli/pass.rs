@@ -9,13 +9,13 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use tokio::sync::OnceCell;
 
-use crate::cli::client::{Client, Target};
-use crate::cli::error::{CliError, Kind};
-use crate::cli::home::Home;
-use crate::core::id::Hash;
-use crate::shell::access::{Kind as TokenKind, Token};
-use crate::shell::http::model::GatewayKeys;
-use crate::shell::http::tls;
+use crate::client::{Client, Target};
+use crate::error::{CliError, Kind};
+use crate::home::Home;
+use sensorctl_core::id::Hash;
+use sensorctl_runtime::access::{Kind as TokenKind, Token};
+use sensorctl_shell::http::model::GatewayKeys;
+use sensorctl_shell::http::tls;
 
 /// Where scripts put a token.
 const VARIABLE: &str = "SENSORCTL_TOKEN";
@@ -155,9 +155,9 @@ pub async fn keep(text: &str, mut addrs: Vec<String>) -> Result<(Kept, Vec<Strin
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::roster::Role;
-    use crate::shell::http::model::NodeStatus;
-    use crate::shell::http::tests::closed;
+    use sensorctl_core::roster::Role;
+    use sensorctl_shell::http::model::NodeStatus;
+    use sensorctl_shell::testing::closed;
 
     const SECONDS: Duration = Duration::from_secs(10);
 

@@ -6,13 +6,12 @@ use std::time::Duration;
 use clap::Args;
 use jiff::Timestamp;
 
-use crate::cli::Context;
-use crate::cli::client::Client;
-use crate::cli::error::{CliError, Kind};
-use crate::cli::get::encode;
-use crate::cli::output::{self, Column, Format, number, or_dash, say, text, value_text, wide};
-use crate::cli::{fields, flat, when};
-use crate::shell::http::model::{HistoryPage, HistoryRow};
+use crate::client::Client;
+use crate::error::{CliError, Kind};
+use crate::get::encode;
+use crate::output::{Column, Format, number, or_dash, say, text, value_text, wide};
+use crate::{Context, fields, flat, output, when};
+use sensorctl_shell::http::model::{HistoryPage, HistoryRow};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 

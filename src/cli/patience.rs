@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
-use crate::cli::error::{CliError, Kind};
-use crate::cli::output::say;
+use crate::error::{CliError, Kind};
+use crate::output::say;
 
 /// How long a gateway may be away.
 const AWAY_MAX: Duration = Duration::from_secs(60);

@@ -14,20 +14,18 @@ use ratatui::symbols::Marker;
 use ratatui::widgets::{Axis, Chart, Dataset, GraphType, Widget};
 use serde::Serialize;
 
-use crate::cli::Context;
-use crate::cli::band::{self, BandArgs};
-use crate::cli::client::Client;
-use crate::cli::complete;
-use crate::cli::error::CliError;
-use crate::cli::get::encode;
-use crate::cli::output::{self, printable, value_text};
-use crate::cli::past::{Pages, PastArgs};
-use crate::cli::values::seconds;
-use crate::cli::watch::{Events, Watched};
-use crate::cli::when;
-use crate::core::time::Wall;
-use crate::shell::http::model::{Checkpoints, PastEstimate, ReadingRow, Readings};
-use crate::shell::http::rfc3339;
+use crate::band::BandArgs;
+use crate::client::Client;
+use crate::error::CliError;
+use crate::get::encode;
+use crate::output::{printable, value_text};
+use crate::past::{Pages, PastArgs};
+use crate::values::seconds;
+use crate::watch::{Events, Watched};
+use crate::{Context, band, complete, output, when};
+use sensorctl_core::time::Wall;
+use sensorctl_shell::http::model::{Checkpoints, PastEstimate, ReadingRow, Readings};
+use sensorctl_shell::http::rfc3339;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// More lines than this cannot be told apart.

@@ -3,12 +3,10 @@
 use clap::Args;
 use serde::Serialize;
 
-use crate::cli::Context;
-use crate::cli::error::CliError;
-use crate::cli::fields;
-use crate::cli::output::{self, Column, duration_ms, number, or_dash, text, wide};
-use crate::cli::status;
-use crate::shell::http::model::RegionStatus;
+use crate::error::CliError;
+use crate::output::{Column, duration_ms, number, or_dash, text, wide};
+use crate::{Context, fields, output, status};
+use sensorctl_shell::http::model::RegionStatus;
 
 #[derive(Args)]
 pub struct RegionsArgs {}

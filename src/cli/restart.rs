@@ -5,12 +5,12 @@ use std::time::Duration;
 use clap::Args;
 use reqwest::Method;
 
-use crate::cli::Context;
-use crate::cli::error::CliError;
-use crate::cli::output::say;
-use crate::cli::progress::Progress;
-use crate::cli::wait::until_ready;
-use crate::shell::http::model::NodeStatus;
+use crate::Context;
+use crate::error::CliError;
+use crate::output::say;
+use crate::progress::Progress;
+use crate::wait::until_ready;
+use sensorctl_shell::http::model::NodeStatus;
 
 /// In a large region many others come first. The gateway refuses if nobody gets a turn.
 pub const TURN_TIMEOUT: Duration = Duration::from_secs(24 * 3600);

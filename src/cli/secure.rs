@@ -7,11 +7,11 @@ use clap::{Args, Subcommand};
 use reqwest::Method;
 use serde::Serialize;
 
-use crate::cli::client::Client;
-use crate::cli::error::CliError;
-use crate::cli::output::{self, Column, say, text};
-use crate::cli::{Context, status};
-use crate::shell::http::model::{AccessState, KeyRow, Status, WantedAccess};
+use crate::client::Client;
+use crate::error::CliError;
+use crate::output::{Column, say, text};
+use crate::{Context, output, status};
+use sensorctl_shell::http::model::{AccessState, KeyRow, Status, WantedAccess};
 
 const TIMEOUT: Duration = Duration::from_secs(15);
 /// How long all gateways may take to follow.

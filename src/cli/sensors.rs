@@ -5,14 +5,12 @@ use std::time::Duration;
 use clap::Args;
 use serde::Serialize;
 
-use crate::cli::Context;
-use crate::cli::client::Client;
-use crate::cli::error::CliError;
-use crate::cli::fields;
-use crate::cli::order::natural;
-use crate::cli::output::{self, Column, duration_ms, number, or_dash, printable, text, wide};
-use crate::cli::when;
-use crate::shell::http::model::{NodeStatus, SourceStatus, Sources, Status};
+use crate::client::Client;
+use crate::error::CliError;
+use crate::order::natural;
+use crate::output::{Column, duration_ms, number, or_dash, printable, text, wide};
+use crate::{Context, fields, output, when};
+use sensorctl_shell::http::model::{NodeStatus, SourceStatus, Sources, Status};
 
 const TIMEOUT: Duration = Duration::from_secs(3);
 

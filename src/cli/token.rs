@@ -5,15 +5,14 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use reqwest::Method;
 
-use crate::cli::Context;
-use crate::cli::client::Client;
-use crate::cli::error::CliError;
-use crate::cli::output::{self, Column, say, text};
-use crate::cli::when;
-use crate::core::id::{NodeId, RegionId};
-use crate::core::spelling::encode;
-use crate::shell::config::Span;
-use crate::shell::http::model::{MadeToken, TokenRow, Tokens, WantedToken};
+use crate::client::Client;
+use crate::error::CliError;
+use crate::output::{Column, say, text};
+use crate::{Context, output, when};
+use sensorctl_core::id::{NodeId, RegionId};
+use sensorctl_core::spelling::encode;
+use sensorctl_shell::config::Span;
+use sensorctl_shell::http::model::{MadeToken, TokenRow, Tokens, WantedToken};
 
 const TIMEOUT: Duration = Duration::from_secs(15);
 

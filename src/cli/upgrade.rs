@@ -5,9 +5,9 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use reqwest::Method;
 
-use crate::cli::Context;
-use crate::cli::error::CliError;
-use crate::cli::output::say;
+use crate::Context;
+use crate::error::CliError;
+use crate::output::say;
 
 const TIMEOUT: Duration = Duration::from_secs(15);
 

@@ -5,8 +5,9 @@ use std::path::PathBuf;
 
 use clap::builder::{OsStringValueParser, TypedValueParser};
 
-use crate::shell::config::{Span, paths};
-use crate::shell::intake::value::{self, Said};
+use sensorctl_shell::config::{Span, paths};
+use sensorctl_shell::intake::value;
+use sensorctl_shell::intake::value::Said;
 
 /// Writes `-5,5` and `-5°C` with a minus sign that is no hyphen: no option begins with a digit, but the parser of options
 /// knows plain numbers alone.
@@ -84,8 +85,6 @@ pub fn path() -> impl TypedValueParser<Value = PathBuf> {
 
 #[cfg(test)]
 mod tests {
-    use clap::Parser as _;
-
     use super::*;
 
     #[test]
@@ -107,18 +106,6 @@ mod tests {
             assert!(said.contains("must be a finite number") && said.contains("--quality bad"), "{text}: {said}");
         }
         assert_eq!((number("0,2"), number("0.2 K").is_err()), (Ok(0.2), true));
-    }
-
-    #[test]
-    fn a_negative_value_is_no_option() {
-        let put = |value: &str| {
-            let line = ["sensorctl", "put", "lobby/temp", value].map(|word| not_an_option(word.into()));
-            crate::cli::Cli::try_parse_from(line).map(|_| ()).map_err(|error| error.to_string())
-        };
-        for value in ["-5.5", "-5,5", "-5°C", "-1e3"] {
-            assert_eq!(put(value), Ok(()), "{value}");
-        }
-        assert!(put("--qualty").unwrap_err().contains("'--quality'"), "the option that was meant is named");
     }
 
     #[test]

@@ -5,13 +5,11 @@ use std::time::Duration;
 use clap::{Args, ValueEnum};
 use serde::Serialize;
 
-use crate::cli::Context;
-use crate::cli::client::Client;
-use crate::cli::error::CliError;
-use crate::cli::output;
-use crate::cli::status;
-use crate::cli::values::seconds;
-use crate::shell::http::model::Status;
+use crate::client::Client;
+use crate::error::CliError;
+use crate::values::seconds;
+use crate::{Context, output, status};
+use sensorctl_shell::http::model::Status;
 
 #[derive(Args)]
 pub struct WaitArgs {
@@ -126,7 +124,7 @@ fn missing(what: Condition, index: u64, status: &Status) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::shell::http::model::{CheckpointAge, ClusterRef};
+    use sensorctl_shell::http::model::{CheckpointAge, ClusterRef};
 
     #[test]
     fn what_is_missing_is_said() {

@@ -8,16 +8,13 @@ use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
 use futures_util::StreamExt;
 
-use crate::cli::Context;
-use crate::cli::client::Client;
-use crate::cli::complete;
-use crate::cli::error::CliError;
-use crate::cli::flat;
-use crate::cli::get::encode;
-use crate::cli::output::{Format, json_line, or_dash, printable, say, value_text};
-use crate::cli::patience::{Patience, is_away};
-use crate::cli::when;
-use crate::shell::http::model::{ReadingRow, Readings};
+use crate::client::Client;
+use crate::error::CliError;
+use crate::get::encode;
+use crate::output::{Format, json_line, or_dash, printable, say, value_text};
+use crate::patience::{Patience, is_away};
+use crate::{Context, complete, flat, when};
+use sensorctl_shell::http::model::{ReadingRow, Readings};
 
 /// How long the readings that are there may take.
 const TIMEOUT: Duration = Duration::from_secs(10);

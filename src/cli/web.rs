@@ -20,13 +20,12 @@ use axum::{Json, Router};
 use clap::Args;
 use tokio::net::TcpListener;
 
-use crate::cli::Context;
-use crate::cli::client::Client;
-use crate::cli::error::CliError;
-use crate::cli::output::say;
-use crate::cli::when;
-use crate::shell::http::model::{ApiError, ApiErrorBody, Invitation};
-use crate::shell::http::{Gate, page};
+use crate::client::Client;
+use crate::error::CliError;
+use crate::output::say;
+use crate::{Context, when};
+use sensorctl_shell::http::model::{ApiError, ApiErrorBody, Invitation};
+use sensorctl_shell::http::{Gate, page};
 
 /// How long a gateway may take to make a link.
 const TIMEOUT: Duration = Duration::from_secs(10);

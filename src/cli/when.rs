@@ -7,7 +7,7 @@ use jiff::civil::{DateTime, Time};
 use jiff::tz::TimeZone;
 use jiff::{Timestamp, Zoned};
 
-use crate::shell::config::Span;
+use sensorctl_shell::config::Span;
 
 /// Where the user's clock is.
 static ZONE: OnceLock<TimeZone> = OnceLock::new();

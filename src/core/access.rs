@@ -11,16 +11,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::core::cx::Cx;
-use crate::core::effect::Effect;
-use crate::core::event::{RefusedCommand, Reply};
-use crate::core::hard_state::Record;
-use crate::core::id::{Hash, LinkId, NodeId, PersistSeq, RequestId};
-use crate::core::message::AccessMessage;
-use crate::core::message::access::Roster as RosterMessage;
-use crate::core::message::session::Hello;
-use crate::core::roster::{Change, Grant, Roster};
-use crate::core::time::Mono;
+use crate::cx::Cx;
+use crate::effect::Effect;
+use crate::event::{RefusedCommand, Reply};
+use crate::hard_state::Record;
+use crate::id::{Hash, LinkId, NodeId, PersistSeq, RequestId};
+use crate::message::AccessMessage;
+use crate::message::access::Roster as RosterMessage;
+use crate::message::session::Hello;
+use crate::roster::{Change, Grant, Roster};
+use crate::time::Mono;
 
 /// Lines in one message, so that it fits a frame many times over. A line counts once more for each use of its token.
 const LINES_SENT: usize = 2000;

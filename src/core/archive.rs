@@ -21,15 +21,15 @@ mod tests;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::core::cx::Cx;
-use crate::core::hard_state::{HeldBody, Position};
-use crate::core::id::{GroupId, Hash, NodeId, RegionId};
-use crate::core::ledger::body::Body;
-use crate::core::ledger::document::Document;
-use crate::core::message::ContentMessage;
-use crate::core::message::content::Content;
-use crate::core::system::CheckpointRef;
-use crate::core::view::Footprint;
+use crate::cx::Cx;
+use crate::hard_state::{HeldBody, Position};
+use crate::id::{GroupId, Hash, NodeId, RegionId};
+use crate::ledger::body::Body;
+use crate::ledger::document::Document;
+use crate::message::ContentMessage;
+use crate::message::content::Content;
+use crate::system::CheckpointRef;
+use crate::view::Footprint;
 
 use cache::Cache;
 use differences::Differences;

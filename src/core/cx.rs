@@ -1,14 +1,14 @@
 //! The context of a call. Every part of the node gets it as its first argument: time, random numbers, the state of
 //! writes, and the list of effects.
 
-use crate::core::effect::Effect;
-use crate::core::hard_state::Record;
-use crate::core::id::{LinkId, PersistSeq};
-use crate::core::message::Message;
-use crate::core::notice::Notice;
-use crate::core::rng::Rng;
-use crate::core::time::{Now, Wall};
-use crate::core::writes::Writes;
+use crate::effect::Effect;
+use crate::hard_state::Record;
+use crate::id::{LinkId, PersistSeq};
+use crate::message::Message;
+use crate::notice::Notice;
+use crate::rng::Rng;
+use crate::time::{Now, Wall};
+use crate::writes::Writes;
 
 /// The context of one call.
 pub struct Cx<'a> {

@@ -1,18 +1,18 @@
 //! Everything that a node asks its driver to do. Effects are carried out in order.
 
-use crate::core::alarm::post::Letter;
-use crate::core::event::Reply;
-use crate::core::hard_state::Record;
-use crate::core::id::{Hash, LinkId, PersistSeq, RequestId, Voter};
-use crate::core::keeping::Keep;
-use crate::core::message::Message;
-use crate::core::message::content::Content;
-use crate::core::notice::Notice;
-use crate::core::roster::Change;
-use crate::core::state::entry::{Entry, Key};
-use crate::core::system::Addr;
-use crate::core::time::Wall;
-use crate::core::work::Work;
+use crate::alarm::post::Letter;
+use crate::event::Reply;
+use crate::hard_state::Record;
+use crate::id::{Hash, LinkId, PersistSeq, RequestId, Voter};
+use crate::keeping::Keep;
+use crate::message::Message;
+use crate::message::content::Content;
+use crate::notice::Notice;
+use crate::roster::Change;
+use crate::state::entry::{Entry, Key};
+use crate::system::Addr;
+use crate::time::Wall;
+use crate::work::Work;
 
 /// Something that the driver is to do.
 ///
@@ -35,7 +35,7 @@ pub enum Effect {
     Keep { seq: u64, items: Vec<Keep> },
     /// Read a block of a chain; answered by `BlockRead`.
     ReadBlock { chain: Voter, number: u64 },
-    /// Sum up what is due of this store's own chain: see [`due`](crate::core::series::due). Answered by `SummedUp`.
+    /// Sum up what is due of this store's own chain: see [`due`](crate::series::due). Answered by `SummedUp`.
     SumUp { now: Wall },
     /// Do this work on another thread; answered by `Computed`.
     Compute { work: Work },

@@ -3,18 +3,18 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::core::alarm::post::Letter;
-use crate::core::hlc::Hlc;
-use crate::core::id::{Channel, Hash, LinkId, NodeId, PersistSeq, RegionId, RequestId, Voter};
-use crate::core::keeping::Block;
-use crate::core::message::Message;
-use crate::core::message::content::Content;
-use crate::core::reading::Reading;
-use crate::core::roster::{Closed, Grant, Newcomer, NotAdmitted, Welcome};
-use crate::core::series::Sealed;
-use crate::core::state::entry::Key;
-use crate::core::system::{Addr, Serving};
-use crate::core::work::Done;
+use crate::alarm::post::Letter;
+use crate::hlc::Hlc;
+use crate::id::{Channel, Hash, LinkId, NodeId, PersistSeq, RegionId, RequestId, Voter};
+use crate::keeping::Block;
+use crate::message::Message;
+use crate::message::content::Content;
+use crate::reading::Reading;
+use crate::roster::{Closed, Grant, Newcomer, NotAdmitted, Welcome};
+use crate::series::Sealed;
+use crate::state::entry::Key;
+use crate::system::{Addr, Serving};
+use crate::work::Done;
 
 /// Something that happened.
 #[derive(Clone, Debug)]
@@ -23,7 +23,7 @@ pub enum Event {
     Wake,
     /// The processor is so busy that the node is woken this much too late. Zero once that is over.
     Behind { by: Duration },
-    /// A connection stands. `dialed` names the address that a [`crate::core::effect::Effect::Dial`] asked for. The peer has
+    /// A connection stands. `dialed` names the address that a [`crate::effect::Effect::Dial`] asked for. The peer has
     /// proved that it holds the key with this SHA-256; over a plain connection it proves nothing.
     LinkUp { link: LinkId, dialed: Option<Addr>, key: Option<Hash> },
     /// A connection is gone.
@@ -36,19 +36,19 @@ pub enum Event {
     Received { link: LinkId, message: Box<Message> },
     /// All writes up to and including this one are durable.
     Persisted { seq: PersistSeq },
-    /// What a [`crate::core::effect::Effect::Load`] asked for; `None` if it is not held.
+    /// What a [`crate::effect::Effect::Load`] asked for; `None` if it is not held.
     Loaded { content: Content, hash: Hash, bytes: Option<Vec<u8>> },
-    /// What a [`crate::core::effect::Effect::Keep`] asked for is durable, or could not be kept, and why.
+    /// What a [`crate::effect::Effect::Keep`] asked for is durable, or could not be kept, and why.
     Kept { seq: u64, outcome: Result<(), String> },
-    /// What a [`crate::core::effect::Effect::ReadBlock`] asked for; `None` if it is not held.
+    /// What a [`crate::effect::Effect::ReadBlock`] asked for; `None` if it is not held.
     BlockRead { chain: Voter, number: u64, block: Option<Arc<Block>> },
     /// The payload of a block that was durable is damaged. This was the block.
     BlockDamaged { chain: Voter, number: u64, id: Hash },
-    /// What a [`crate::core::effect::Effect::SumUp`] asked for; `None` if nothing is due.
+    /// What a [`crate::effect::Effect::SumUp`] asked for; `None` if nothing is due.
     SummedUp { sums: Option<Sealed> },
-    /// What a [`crate::core::effect::Effect::Compute`] asked for.
+    /// What a [`crate::effect::Effect::Compute`] asked for.
     Computed { done: Box<Done> },
-    /// What a [`crate::core::effect::Effect::Tell`] asked for is done, or was given up, and why.
+    /// What a [`crate::effect::Effect::Tell`] asked for is done, or was given up, and why.
     Told { letter: Box<Letter>, outcome: Result<(), String> },
     /// Readings of the local sensors.
     Sensed { readings: Vec<(Channel, Reading)> },
@@ -119,7 +119,7 @@ pub enum Reply {
     /// Written, with the stamps in the order of the readings.
     Put { stamps: Vec<Hlc> },
     /// The newest committed checkpoint, if there is one.
-    Latest { latest: Option<crate::core::hard_state::Position> },
+    Latest { latest: Option<crate::hard_state::Position> },
     /// The gateway is let in, and this is what it needs to know.
     Admitted(Box<Welcome>),
     /// Done.

@@ -4,15 +4,15 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::core::hlc::Hlc;
-use crate::core::id::{Channel, ClusterId, GroupId, Hash, Index, NodeId, StoreId, Term, Voter};
-use crate::core::keeping::Found;
-use crate::core::ledger::body::Body;
-use crate::core::ledger::document::Document;
-use crate::core::roster::{Line, Roster};
-use crate::core::state::entry::KeyedEntry;
-use crate::core::system::Addr;
-use crate::core::time::Wall;
+use crate::hlc::Hlc;
+use crate::id::{Channel, ClusterId, GroupId, Hash, Index, NodeId, StoreId, Term, Voter};
+use crate::keeping::Found;
+use crate::ledger::body::Body;
+use crate::ledger::document::Document;
+use crate::roster::{Line, Roster};
+use crate::state::entry::KeyedEntry;
+use crate::system::Addr;
+use crate::time::Wall;
 
 /// The newest layout of what stands on disk. A store of an older one gets it once an upgrade is finished.
 pub const LAYOUT: u32 = 2;

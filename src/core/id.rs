@@ -11,8 +11,8 @@ use std::str::FromStr;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use sha2::{Digest, Sha256};
 
-use crate::core::id::text::Text;
-use crate::core::spelling::{spelled, written};
+use crate::id::text::Text;
+use crate::spelling::{spelled, written};
 
 /// Why a name was refused. Nothing was changed; whoever wrote the name must correct it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -8,11 +8,11 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::core::base64_bytes;
-use crate::core::hlc::Hlc;
-use crate::core::id::{Hash, Voter};
-use crate::core::series::{self, Header, Kind, Mark, Sealed, Series, Source, Span, Table};
-use crate::core::time::Wall;
+use crate::hlc::Hlc;
+use crate::id::{Hash, Voter};
+use crate::series::{Header, Kind, Mark, Sealed, Series, Source, Span, Table};
+use crate::time::Wall;
+use crate::{base64_bytes, series};
 
 /// A place in a tail: in which life of its gateway, and how many pieces of that life came before. A gateway that
 /// crashed may have forgotten its last pieces, and begins a new life after each start.
@@ -36,7 +36,7 @@ impl Place {
 pub struct Piece {
     /// Its place in the tail.
     pub place: Place,
-    /// The samples: see [`unpack`](crate::core::series::unpack).
+    /// The samples: see [`unpack`](crate::series::unpack).
     #[serde(with = "base64_bytes")]
     pub samples: Vec<u8>,
 }

@@ -10,20 +10,21 @@ use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::core::cx::Cx;
-use crate::core::effect::Effect;
-use crate::core::hlc::Hlc;
-use crate::core::id::{Channel, LinkId, NodeId};
-use crate::core::lookup::Lookup;
-use crate::core::message::SessionMessage;
-use crate::core::message::session::Keepalive;
-use crate::core::notice::SuspicionCause;
-use crate::core::params::Params;
-use crate::core::session::Peer;
-use crate::core::state::entry::Value;
-use crate::core::system::{self, NodeInfo, Suspicion};
-use crate::core::time::Mono;
-use crate::core::view::{Footprint, Liveness as Life};
+use crate::cx::Cx;
+use crate::effect::Effect;
+use crate::hlc::Hlc;
+use crate::id::{Channel, LinkId, NodeId};
+use crate::lookup::Lookup;
+use crate::message::SessionMessage;
+use crate::message::session::Keepalive;
+use crate::notice::SuspicionCause;
+use crate::params::Params;
+use crate::session::Peer;
+use crate::state::entry::Value;
+use crate::system;
+use crate::system::{NodeInfo, Suspicion};
+use crate::time::Mono;
+use crate::view::{Footprint, Liveness as Life};
 
 /// Something that the node has to act on.
 #[derive(Clone, Debug, PartialEq)]

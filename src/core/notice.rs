@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use crate::core::hard_state::Position;
-use crate::core::id::{ClusterId, GroupId, Hash, LinkId, NodeId, StoreId, Term, Voter};
-use crate::core::message::agreement::Refusal;
-use crate::core::state::entry::{EntryRefusal, Key};
-use crate::core::system::Addr;
+use crate::hard_state::Position;
+use crate::id::{ClusterId, GroupId, Hash, LinkId, NodeId, StoreId, Term, Voter};
+use crate::message::agreement::Refusal;
+use crate::state::entry::{EntryRefusal, Key};
+use crate::system::Addr;
 
 /// Something for the log.
 #[derive(Clone, Debug, PartialEq)]

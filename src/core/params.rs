@@ -5,12 +5,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::core::alarm::rule::Rule;
-use crate::core::fusion::params::Rules;
-use crate::core::id::{Hash, NodeId, RegionId};
-use crate::core::ledger::document::PROTOCOL_VERSION;
-use crate::core::state::entry::Scope;
-use crate::core::system::Addr;
+use crate::alarm::rule::Rule;
+use crate::fusion::params::Rules;
+use crate::id::{Hash, NodeId, RegionId};
+use crate::ledger::document::PROTOCOL_VERSION;
+use crate::state::entry::Scope;
+use crate::system::Addr;
 
 /// Up to this many nodes on one machine keep the usual timeouts.
 pub const CROWD: usize = 100;

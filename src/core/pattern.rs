@@ -3,7 +3,7 @@
 use glob::{MatchOptions, Pattern as Glob, PatternError as GlobError};
 use smol_str::SmolStr;
 
-use crate::core::spelling::written;
+use crate::spelling::written;
 
 /// A pattern. `*` stands for anything within one part of a channel, `**` for any number of parts.
 #[derive(Clone, Debug)]

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::core::time::Wall;
+use crate::time::Wall;
 
 /// The latest word of one channel.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

@@ -12,8 +12,8 @@ use std::sync::OnceLock;
 
 use serde::{Deserialize, Serialize};
 
-use crate::core::id::{Hash, NodeId, RegionId};
-use crate::core::time::Wall;
+use crate::id::{Hash, NodeId, RegionId};
+use crate::time::Wall;
 
 /// Most lines of a roster. A thousand gateways with ten tokens each need a tenth of it.
 pub const LINES_MAX: usize = 100_000;

@@ -12,16 +12,16 @@ mod refusals;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::core::cx::Cx;
-use crate::core::effect::{Effect, StopReason};
-use crate::core::hlc::Hlc;
-use crate::core::id::{ClusterId, LinkId, NodeId, RegionId, StoreId, Voter};
-use crate::core::message::SessionMessage;
-use crate::core::message::session::{ErrorCode, ErrorMessage, Hello};
-use crate::core::notice::Notice;
-use crate::core::params::Params;
-use crate::core::system::Addr;
-use crate::core::time::Mono;
+use crate::cx::Cx;
+use crate::effect::{Effect, StopReason};
+use crate::hlc::Hlc;
+use crate::id::{ClusterId, LinkId, NodeId, RegionId, StoreId, Voter};
+use crate::message::SessionMessage;
+use crate::message::session::{ErrorCode, ErrorMessage, Hello};
+use crate::notice::Notice;
+use crate::params::Params;
+use crate::system::Addr;
+use crate::time::Mono;
 
 use breaks::Breaks;
 use refusals::Refusals;

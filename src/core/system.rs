@@ -5,16 +5,16 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::core::alarm::post::{Letters, Marks, Said};
-use crate::core::fusion::document::Summary;
-use crate::core::hlc::Hlc;
-use crate::core::id::{Channel, ClusterId, Hash, Index, NodeId, RegionId, StoreId, Term, Voter};
-pub use crate::core::ledger::document::Chain;
-use crate::core::ledger::document::Counts;
-use crate::core::reading::Reading;
-use crate::core::reading::usual::Usual;
-use crate::core::state::entry::{Key, VALUE_BYTES_MAX, Value, ValueError};
-use crate::core::time::Wall;
+use crate::alarm::post::{Letters, Marks, Said};
+use crate::fusion::document::Summary;
+use crate::hlc::Hlc;
+use crate::id::{Channel, ClusterId, Hash, Index, NodeId, RegionId, StoreId, Term, Voter};
+pub use crate::ledger::document::Chain;
+use crate::ledger::document::Counts;
+use crate::reading::Reading;
+use crate::reading::usual::Usual;
+use crate::state::entry::{Key, VALUE_BYTES_MAX, Value, ValueError};
+use crate::time::Wall;
 
 /// An address, `host:port`. Cheap to clone.
 pub type Addr = Arc<str>;

@@ -3,14 +3,14 @@
 
 use std::time::Duration;
 
-use crate::core::hard_state::{Fork, Position};
-use crate::core::id::{ClusterId, GroupId, Hash, NodeId, RegionId, StoreId, Term, Voter};
-use crate::core::ledger::document::Counts;
-use crate::core::message::Message;
-use crate::core::notice::Notice;
-use crate::core::state::entry::{Entry, Key};
-use crate::core::system::Addr;
-use crate::core::time::Wall;
+use crate::hard_state::{Fork, Position};
+use crate::id::{ClusterId, GroupId, Hash, NodeId, RegionId, StoreId, Term, Voter};
+use crate::ledger::document::Counts;
+use crate::message::Message;
+use crate::notice::Notice;
+use crate::state::entry::{Entry, Key};
+use crate::system::Addr;
+use crate::time::Wall;
 
 /// A node's view of its cluster.
 #[derive(Clone, Debug, PartialEq)]

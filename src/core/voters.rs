@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::core::id::{NodeId, RegionId, Voter};
+use crate::id::{NodeId, RegionId, Voter};
 
 /// The voters of a document, by region. At least one region, none of them empty, no node twice. Cheap to clone: at the
 /// top there may be thousands.
@@ -153,7 +153,7 @@ fn is_majority(voters: &BTreeSet<Voter>, says: impl Fn(&Voter) -> bool) -> bool 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::id::StoreId;
+    use crate::id::StoreId;
 
     fn voter(name: &str) -> Voter {
         Voter { node: NodeId::new(name).unwrap(), store: StoreId(1) }

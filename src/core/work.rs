@@ -6,19 +6,20 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
-use crate::core::alarm::look::{Findings, Scene, look};
-use crate::core::alarm::rule::Checked;
-use crate::core::fusion::document::{Chosen, Fused, Summary, fuse_region, summarize};
-use crate::core::fusion::params::Rules;
-use crate::core::hlc::Hlc;
-use crate::core::id::{Channel, Hash, Index, NodeId, RegionId};
-use crate::core::keeping::Piece;
-use crate::core::ledger::body::{Body, BodyError, text_len};
-use crate::core::ledger::difference;
-use crate::core::ledger::document::Counts;
-use crate::core::series::{self, Kind, Sealed, Series};
-use crate::core::state::entry::{Entry, Key};
-use crate::core::time::Wall;
+use crate::alarm::look::{Findings, Scene, look};
+use crate::alarm::rule::Checked;
+use crate::fusion::document::{Chosen, Fused, Summary, fuse_region, summarize};
+use crate::fusion::params::Rules;
+use crate::hlc::Hlc;
+use crate::id::{Channel, Hash, Index, NodeId, RegionId};
+use crate::keeping::Piece;
+use crate::ledger::body::{Body, BodyError, text_len};
+use crate::ledger::difference;
+use crate::ledger::document::Counts;
+use crate::series;
+use crate::series::{Kind, Sealed, Series};
+use crate::state::entry::{Entry, Key};
+use crate::time::Wall;
 
 /// One piece of work.
 #[derive(Clone, Debug, PartialEq)]
@@ -246,7 +247,7 @@ impl Source {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::state::entry::{Scope, Value};
+    use crate::state::entry::{Scope, Value};
 
     fn readings(entries: usize, rules: Option<Rules>) -> Work {
         let name = |n: usize| Key::new(NodeId::new(&format!("n{n}")).unwrap(), Channel::new("t").unwrap());

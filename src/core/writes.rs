@@ -5,8 +5,8 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use crate::core::id::PersistSeq;
-use crate::core::time::Mono;
+use crate::id::PersistSeq;
+use crate::time::Mono;
 
 /// All writes of one node, in one order.
 #[derive(Clone, Debug, Default)]
@@ -17,7 +17,7 @@ pub struct Writes {
 }
 
 impl Writes {
-    /// Numbers a write that is asked for now (see [`Cx::write`](crate::core::cx::Cx::write)).
+    /// Numbers a write that is asked for now (see [`Cx::write`](crate::cx::Cx::write)).
     pub fn ask(&mut self, now: Mono) -> PersistSeq {
         self.last = self.last.next();
         self.unanswered.push_back((self.last, now));

@@ -20,12 +20,12 @@ macro_rules! pages {
             "[scale]: crate::docs::scale\n",
             "[verification]: crate::docs::verification\n",
             "[wire]: crate::docs::wire\n",
-            "[core]: crate::core\n",
-            "[core::fusion]: crate::core::fusion\n",
-            "[Fact]: crate::core::gossip::Fact\n",
-            "[Group]: crate::core::consensus::Group\n",
-            "[Hierarchy]: crate::core::hierarchy::Hierarchy\n",
-            "[sim]: crate::sim\n\n",
+            "[core]: sensorctl_core\n",
+            "[core::fusion]: sensorctl_core::fusion\n",
+            "[Fact]: sensorctl_core::gossip::Fact\n",
+            "[Group]: sensorctl_core::consensus::Group\n",
+            "[Hierarchy]: sensorctl_core::hierarchy::Hierarchy\n",
+            "[sim]: sensorctl_sim\n\n",
             include_str!(concat!(stringify!($page), ".md")),
         )]
         pub mod $page {}

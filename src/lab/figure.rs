@@ -1,9 +1,9 @@
 //! Figures of a measurement. Each is described once: its name, its unit and where it comes from. Tables, pages and
 //! `--threshold` all use this description.
 
-use crate::cli::error::CliError;
-use crate::cli::output::{NONE, duration_us};
-use crate::lab::threshold::{Threshold, verdict};
+use crate::threshold::{Threshold, verdict};
+use sensorctl_cli::error::CliError;
+use sensorctl_cli::output::{NONE, duration_us};
 
 /// A figure of a result of type `T`.
 pub struct Figure<T> {

@@ -1,6 +1,6 @@
 //! Waiting for an exact moment.
 
-use crate::shell::clock::machine_micros;
+use sensorctl_runtime::clock::machine_micros;
 
 /// Blocks this thread until a moment of the machine's monotonic clock. Returns at once if the moment has passed.
 ///

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-use crate::cli::error::{CliError, Kind};
+use sensorctl_cli::error::{CliError, Kind};
 
 /// A limit for one figure.
 #[derive(Clone, Debug, PartialEq)]

@@ -6,6 +6,7 @@ mod web;
 use std::process::Stdio;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use serde::Serialize;
 use tokio::io::AsyncWriteExt as _;
 use tokio::process::Command;
@@ -13,12 +14,13 @@ use tokio::sync::OnceCell;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
 
-use crate::core::alarm::about::{About, Cause};
-use crate::core::alarm::judge::{Alarm, State};
-use crate::core::alarm::post::Letter;
-use crate::core::time::Wall;
-use crate::shell::config::SendConfig;
-use crate::shell::http::rfc3339;
+use crate::config::SendConfig;
+use crate::http::rfc3339;
+use sensorctl_core::alarm::about::{About, Cause};
+use sensorctl_core::alarm::judge::{Alarm, State};
+use sensorctl_core::alarm::post::Letter;
+use sensorctl_core::time::Wall;
+use sensorctl_runtime::runner::Notify;
 
 pub use names::Names;
 pub use web::{authorities, client};
@@ -157,6 +159,12 @@ impl Teller {
             over: time(alarm.over),
             page: self.page.as_deref(),
         }
+    }
+}
+
+impl Notify for Teller {
+    fn notify<'a>(&'a self, letter: &'a Letter) -> BoxFuture<'a, Result<(), String>> {
+        Box::pin(self.tell(letter))
     }
 }
 

@@ -9,20 +9,20 @@ use std::time::Duration;
 
 use tokio::sync::Mutex as AsyncMutex;
 
-use crate::core::fusion::diagnosis::Peers;
-use crate::core::fusion::estimate::{Contribution, Estimate, Status, Subject};
-use crate::core::fusion::groups::{GroupKey, Groups, is_meant};
-use crate::core::fusion::params::Rules;
-use crate::core::fusion::partial::Sensor;
-use crate::core::fusion::smooth::Smoother;
-use crate::core::id::{Channel, RegionId};
-use crate::core::node::Node;
-use crate::core::reading::Reading;
-use crate::core::state::entry::{Entry, Key};
-use crate::core::system;
-use crate::core::time::{Mono, Wall};
-use crate::shell::regions::Regions;
-use crate::shell::runtime::{AskError, Change, Changes, NodeHandle};
+use crate::regions::Regions;
+use sensorctl_core::fusion::diagnosis::Peers;
+use sensorctl_core::fusion::estimate::{Contribution, Estimate, Status, Subject};
+use sensorctl_core::fusion::groups::{GroupKey, Groups, is_meant};
+use sensorctl_core::fusion::params::Rules;
+use sensorctl_core::fusion::partial::Sensor;
+use sensorctl_core::fusion::smooth::Smoother;
+use sensorctl_core::id::{Channel, RegionId};
+use sensorctl_core::node::Node;
+use sensorctl_core::reading::Reading;
+use sensorctl_core::state::entry::{Entry, Key};
+use sensorctl_core::system;
+use sensorctl_core::time::{Mono, Wall};
+use sensorctl_runtime::runner::{AskError, Change, Changes, NodeHandle};
 
 /// After this long without a question a fuser stops following.
 const IDLE_MAX: Duration = Duration::from_secs(60);

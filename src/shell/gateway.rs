@@ -11,29 +11,28 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
-use crate::core::effect::StopReason;
-use crate::core::id::Voter;
-use crate::core::params::Params;
-use crate::shell::access::{Identity, IdentityError, Keyring, seed};
-use crate::shell::alarms::{Names, Teller};
-use crate::shell::chance;
-use crate::shell::clock::Clock;
-use crate::shell::config::NodeConfig;
-use crate::shell::events::{self, Events};
-use crate::shell::fusion::Fuser;
-use crate::shell::health::{Health, SourcesStatus};
-use crate::shell::history::{self, History};
-use crate::shell::http::{self, Api, Door, Entrance, Gate};
-use crate::shell::intake::Intake;
-use crate::shell::intake::diagnosis::Diagnoser;
-use crate::shell::outputs::{self, Troubles};
-use crate::shell::ports;
-use crate::shell::program::Program;
-use crate::shell::rekey;
-use crate::shell::runtime::{self, NodeHandle, Start, StopError};
-use crate::shell::sensors::{self, Places};
-use crate::shell::storage::{Depth, OpenError, Storage};
-use crate::shell::transport::{ListenError, Listener, MemoryNet, listen};
+use crate::alarms::{Names, Teller};
+use crate::config::NodeConfig;
+use crate::events::Events;
+use crate::fusion::Fuser;
+use crate::health::{Health, SourcesStatus};
+use crate::http::{Api, Door, Entrance, Gate};
+use crate::intake::Intake;
+use crate::intake::diagnosis::Diagnoser;
+use crate::outputs::Troubles;
+use crate::program::Program;
+use crate::sensors::Places;
+use crate::{events, http, outputs, ports, rekey, sensors};
+use sensorctl_core::effect::StopReason;
+use sensorctl_core::id::Voter;
+use sensorctl_core::params::Params;
+use sensorctl_runtime::access::{Identity, IdentityError, Keyring, seed};
+use sensorctl_runtime::clock::Clock;
+use sensorctl_runtime::history::History;
+use sensorctl_runtime::runner::{NodeHandle, Start, StopError};
+use sensorctl_runtime::storage::{Depth, OpenError, Storage};
+use sensorctl_runtime::transport::{ListenError, Listener, MemoryNet, listen};
+use sensorctl_runtime::{chance, history, runner};
 
 /// Batches of readings that may wait for the node.
 const SENSED_MAX: usize = 1024;
@@ -142,7 +141,7 @@ impl Gateway {
         let scheme = if closed.api { "https" } else { "http" };
         let page = config.params.api.as_ref().map(|api| format!("{scheme}://{api}/"));
         let teller = Teller::new(config.sends, Names::of(&config.params), page);
-        let (node, task) = runtime::start(Start {
+        let (node, task) = runner::start(Start {
             params: config.params,
             clock,
             listener,
@@ -150,7 +149,7 @@ impl Gateway {
             opened,
             history,
             seed: chance::seed(),
-            teller,
+            notifier: Some(Box::new(teller)),
             observer: None,
         });
         if let Some(old) = old_key {

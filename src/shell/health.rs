@@ -5,13 +5,13 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use crate::core::time::{Mono, Now};
-use crate::core::view::Condition;
-use crate::shell::http::model::SourceStatus;
-use crate::shell::intake::Intake;
-use crate::shell::outputs::Troubles;
-use crate::shell::runtime::NodeHandle;
-use crate::shell::text::duration;
+use crate::http::model::SourceStatus;
+use crate::intake::Intake;
+use crate::outputs::Troubles;
+use crate::text::duration;
+use sensorctl_core::time::{Mono, Now};
+use sensorctl_core::view::Condition;
+use sensorctl_runtime::runner::NodeHandle;
 
 /// How often a gateway looks at itself to tell the others.
 const TOLD_EVERY: Duration = Duration::from_secs(2);

@@ -18,8 +18,8 @@ use rustix::cmsg_space;
 use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags, sendmsg};
 use tracing::{debug, warn};
 
-use crate::shell::http::reasons;
-use crate::shell::runtime::NodeHandle;
+use crate::http::reasons;
+use sensorctl_runtime::runner::NodeHandle;
 
 /// Time between looks at a gateway that is not ready yet.
 const LOOK: Duration = Duration::from_millis(100);

@@ -14,7 +14,7 @@ use tokio::sync::Notify;
 use tokio::task::{JoinError, spawn_blocking};
 use tracing::Span;
 
-use crate::shell::ports;
+use crate::ports;
 
 /// Where this process's program lies, and what lay there when it was asked.
 pub struct Program {

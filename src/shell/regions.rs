@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use crate::core::id::{NodeId, RegionId};
-use crate::core::node::Node;
-use crate::core::state::entry::{Entry, Key};
-use crate::core::system::{self, Meaning};
+use sensorctl_core::id::{NodeId, RegionId};
+use sensorctl_core::node::Node;
+use sensorctl_core::state::entry::{Entry, Key};
+use sensorctl_core::system;
+use sensorctl_core::system::Meaning;
 
 /// The regions of all gateways that have said theirs.
 #[derive(Clone, Debug, Default)]

@@ -12,11 +12,11 @@ use std::time::Duration;
 
 use tracing::{info, warn};
 
-use crate::core::event::{Command, Reply};
-use crate::core::id::Hash;
-use crate::core::roster::Roster;
-use crate::shell::access::{Identity, IdentityError, Keyring};
-use crate::shell::runtime::NodeHandle;
+use sensorctl_core::event::{Command, Reply};
+use sensorctl_core::id::Hash;
+use sensorctl_core::roster::Roster;
+use sensorctl_runtime::access::{Identity, IdentityError, Keyring};
+use sensorctl_runtime::runner::NodeHandle;
 
 /// Time between looks for a link.
 const LOOK: Duration = Duration::from_millis(200);
@@ -69,9 +69,9 @@ pub async fn finish(node: NodeHandle, keyring: Arc<Keyring>, old: Old) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::id::NodeId;
-    use crate::core::roster::{Grant, Line, Place};
-    use crate::core::time::Wall;
+    use sensorctl_core::id::NodeId;
+    use sensorctl_core::roster::{Grant, Line, Place};
+    use sensorctl_core::time::Wall;
 
     #[test]
     fn wherever_it_stops_a_gateway_shows_a_key_that_is_on_the_roster() {

@@ -1,6 +1,6 @@
 //! Very many full gateways in virtual time and without faults, to measure how updates spread.
 //!
-//! To be small and quick, it has no oracles; [`crate::sim::cluster`] checks the rules with fewer gateways. Handling a
+//! To be small and quick, it has no oracles; [`crate::cluster`] checks the rules with fewer gateways. Handling a
 //! message takes no time: the results show what the links and the protocol cost, not the processors. Links behave as
 //! TCP does: they keep the order, and a lost message arrives late and delays those behind it.
 //!
@@ -8,21 +8,21 @@
 
 use std::collections::BTreeMap;
 
-use crate::core::effect::Effect;
-use crate::core::event::Event;
-use crate::core::hard_state::{Record, Recovered, StoreIdentity};
-use crate::core::id::{Channel, Hash, LinkId, NodeId, PersistSeq, RegionId, StoreId};
-use crate::core::message::Message;
-use crate::core::message::content::Content;
-use crate::core::node::Node;
-use crate::core::params::Params;
-use crate::core::reading::Reading;
-use crate::core::rng::Rng;
-use crate::core::system::Addr;
-use crate::core::time::{Mono, Now, Wall};
-use crate::core::view::Seen;
-use crate::core::work::Done;
-use crate::sim::queue::Queue;
+use crate::queue::Queue;
+use sensorctl_core::effect::Effect;
+use sensorctl_core::event::Event;
+use sensorctl_core::hard_state::{Record, Recovered, StoreIdentity};
+use sensorctl_core::id::{Channel, Hash, LinkId, NodeId, PersistSeq, RegionId, StoreId};
+use sensorctl_core::message::Message;
+use sensorctl_core::message::content::Content;
+use sensorctl_core::node::Node;
+use sensorctl_core::params::Params;
+use sensorctl_core::reading::Reading;
+use sensorctl_core::rng::Rng;
+use sensorctl_core::system::Addr;
+use sensorctl_core::time::{Mono, Now, Wall};
+use sensorctl_core::view::Seen;
+use sensorctl_core::work::Done;
 
 /// How links behave.
 #[derive(Clone, Copy, Debug, PartialEq)]

@@ -6,17 +6,17 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use crate::core::hard_state::{HardState, HeldBody, Position, Record, Recovered, StoreIdentity};
-use crate::core::hlc::Hlc;
-use crate::core::id::{Channel, ClusterId, GroupId, Hash, Index, NodeId, PersistSeq, StoreId, Voter};
-use crate::core::keeping::{Keep, Past};
-use crate::core::ledger::body::Body;
-use crate::core::ledger::document::Document;
-use crate::core::message::content::Content;
-use crate::core::rng::Rng;
-use crate::core::roster::{Change, Roster};
-use crate::core::state::entry::KeyedEntry;
-use crate::core::system::Addr;
+use sensorctl_core::hard_state::{HardState, HeldBody, Position, Record, Recovered, StoreIdentity};
+use sensorctl_core::hlc::Hlc;
+use sensorctl_core::id::{Channel, ClusterId, GroupId, Hash, Index, NodeId, PersistSeq, StoreId, Voter};
+use sensorctl_core::keeping::{Keep, Past};
+use sensorctl_core::ledger::body::Body;
+use sensorctl_core::ledger::document::Document;
+use sensorctl_core::message::content::Content;
+use sensorctl_core::rng::Rng;
+use sensorctl_core::roster::{Change, Roster};
+use sensorctl_core::state::entry::KeyedEntry;
+use sensorctl_core::system::Addr;
 
 /// What a disk holds.
 #[derive(Clone, Debug, Default)]
@@ -344,7 +344,7 @@ impl Disk {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::time::Wall;
+    use sensorctl_core::time::Wall;
 
     fn mark(millis: u64) -> Vec<Record> {
         vec![Record::ClockMark(Hlc::new(Wall::from_millis(millis), 0))]
@@ -367,8 +367,8 @@ mod tests {
 
     #[test]
     fn a_flipped_bit_is_found_where_it_is_read() {
-        let genesis = crate::sim::oracles::samples::document(0, None, "abc");
-        let old = crate::sim::oracles::samples::document(1, Some(&genesis), "ab");
+        let genesis = crate::oracles::samples::document(0, None, "abc");
+        let old = crate::oracles::samples::document(1, Some(&genesis), "ab");
         let group = genesis.header().group.clone();
         let hard = HardState::new(genesis.hash());
         let records = vec![Record::Document(genesis.clone()), Record::Document(old.clone()), Record::Hard(group, hard)];

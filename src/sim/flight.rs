@@ -1,9 +1,9 @@
 //! Messages on their way through a connection. They are kept in as little memory as possible, since a large cluster has
 //! millions of them.
 
-use crate::core::message::gossip::SensorUpdate;
-use crate::core::message::{GossipMessage, Message};
-use crate::core::state::entry::KeyedEntry;
+use sensorctl_core::message::gossip::SensorUpdate;
+use sensorctl_core::message::{GossipMessage, Message};
+use sensorctl_core::state::entry::KeyedEntry;
 
 /// A message on its way, or the end of the connection.
 #[derive(Debug)]
@@ -45,10 +45,10 @@ impl From<Message> for Flight {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::hlc::Hlc;
-    use crate::core::id::{Channel, NodeId};
-    use crate::core::message::gossip::Prune;
-    use crate::core::state::entry::{Entry, Key, Scope, Value};
+    use sensorctl_core::hlc::Hlc;
+    use sensorctl_core::id::{Channel, NodeId};
+    use sensorctl_core::message::gossip::Prune;
+    use sensorctl_core::state::entry::{Entry, Key, Scope, Value};
 
     #[test]
     fn what_lands_is_what_was_sent() {

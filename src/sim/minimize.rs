@@ -1,10 +1,10 @@
 //! Makes a failing run smaller: fewer faults, then a shorter run, as long as the same rule breaks.
 
-use crate::sim::cluster::{RunReport, run};
-use crate::sim::fault::Fault;
-use crate::sim::scenario::Scenario;
-use crate::sim::swarm::{Cut, Plan};
-use crate::sim::trace::Trace;
+use crate::cluster::{RunReport, run};
+use crate::fault::Fault;
+use crate::scenario::Scenario;
+use crate::swarm::{Cut, Plan};
+use crate::trace::Trace;
 
 /// Shares of its length to which a run is tried to be cut.
 const SHORTER: [f64; 4] = [0.25, 0.5, 0.75, 0.9];
@@ -51,7 +51,7 @@ mod tests {
     use std::collections::BTreeMap;
 
     use super::*;
-    use crate::sim::scenario::{Expect, Timing};
+    use crate::scenario::{Expect, Timing};
 
     /// Checkpoints come an hour apart, so that a whole quorum does not commit, whatever has gone wrong before.
     fn late() -> Scenario {

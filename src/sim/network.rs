@@ -7,12 +7,12 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use crate::core::id::LinkId;
-use crate::core::message::Message;
-use crate::core::rng::Rng;
-use crate::sim::flight::Flight;
-use crate::sim::queue::{Queue, SimEvent};
-use crate::sim::scenario::Distance;
+use crate::flight::Flight;
+use crate::queue::{Queue, SimEvent};
+use crate::scenario::Distance;
+use sensorctl_core::id::LinkId;
+use sensorctl_core::message::Message;
+use sensorctl_core::rng::Rng;
 
 /// Time after which a system gives up a connection on which nothing is acknowledged, in microseconds: the default of
 /// Linux (`tcp_retries2`).
@@ -516,8 +516,8 @@ fn is_agreement(message: &Message) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::message::SessionMessage;
-    use crate::core::message::session::Keepalive;
+    use sensorctl_core::message::SessionMessage;
+    use sensorctl_core::message::session::Keepalive;
 
     fn pair() -> (Network, Queue, usize) {
         let mut net = Network::new(Rng::new(1));

@@ -4,15 +4,15 @@
 use std::cmp::Ordering;
 use std::collections::BinaryHeap;
 
-use crate::core::alarm::post::Letter;
-use crate::core::event::Command;
-use crate::core::id::{Hash, PersistSeq, Voter};
-use crate::core::message::Message;
-use crate::core::message::content::Content;
-use crate::core::system::Addr;
-use crate::core::time::Wall;
-use crate::core::work::Done;
-use crate::sim::fault::Fault;
+use crate::fault::Fault;
+use sensorctl_core::alarm::post::Letter;
+use sensorctl_core::event::Command;
+use sensorctl_core::id::{Hash, PersistSeq, Voter};
+use sensorctl_core::message::Message;
+use sensorctl_core::message::content::Content;
+use sensorctl_core::system::Addr;
+use sensorctl_core::time::Wall;
+use sensorctl_core::work::Done;
 
 /// An event of the simulation. Members (the simulated gateways) and connections are given by their numbers. `life` is
 /// the number of the process that the event is for: if another process runs by then, the event is dropped.

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::core::state::entry::Scope;
-use crate::sim::fault::Fault;
+use crate::fault::Fault;
+use sensorctl_core::state::entry::Scope;
 
 /// Everything that defines a run, except the seed.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

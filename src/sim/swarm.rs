@@ -4,9 +4,9 @@
 //! With all faults on in every run, some errors would never show, for instance those that need a long time without a
 //! crash.
 
-use crate::core::rng::Rng;
-use crate::sim::fault::{Fault, PerFault};
-use crate::sim::scenario::Scenario;
+use crate::fault::{Fault, PerFault};
+use crate::scenario::Scenario;
+use sensorctl_core::rng::Rng;
 
 /// A scenario with everything that its seed has drawn.
 #[derive(Clone, Debug)]

@@ -5,12 +5,12 @@ use std::fmt::{self, Write as _};
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use crate::core::effect::Effect;
-use crate::core::event::Event;
-use crate::core::hard_state::Record;
-use crate::core::message::{AgreementMessage, GossipMessage, Message, SessionMessage};
-use crate::core::state::entry::KeyedEntry;
-use crate::core::work::Work;
+use sensorctl_core::effect::Effect;
+use sensorctl_core::event::Event;
+use sensorctl_core::hard_state::Record;
+use sensorctl_core::message::{AgreementMessage, GossipMessage, Message, SessionMessage};
+use sensorctl_core::state::entry::KeyedEntry;
+use sensorctl_core::work::Work;
 
 /// Receives each line of the trace as text.
 pub type Listener = Box<dyn FnMut(&str)>;
@@ -204,7 +204,7 @@ impl Trace {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::id::LinkId;
+    use sensorctl_core::id::LinkId;
 
     #[test]
     fn a_trace_depends_on_everything_in_its_order() {

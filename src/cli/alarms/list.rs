@@ -6,13 +6,12 @@ use clap::Args;
 use jiff::Timestamp;
 use reqwest::Method;
 
-use crate::cli::Context;
-use crate::cli::error::{CliError, Kind};
-use crate::cli::output::{self, Column, NONE, duration_ms, or_dash, say, text, value_text, wide};
-use crate::cli::when;
-use crate::core::alarm::judge::State;
-use crate::core::spelling::encode;
-use crate::shell::http::model::{AlarmList, AlarmRow, ToldRow};
+use crate::error::{CliError, Kind};
+use crate::output::{Column, NONE, duration_ms, or_dash, say, text, value_text, wide};
+use crate::{Context, output, when};
+use sensorctl_core::alarm::judge::State;
+use sensorctl_core::spelling::encode;
+use sensorctl_shell::http::model::{AlarmList, AlarmRow, ToldRow};
 
 const TIMEOUT: Duration = Duration::from_secs(15);
 

@@ -6,8 +6,8 @@ mod replay;
 
 use clap::{Args, Subcommand};
 
-use crate::cli::Context;
-use crate::cli::error::CliError;
+use crate::Context;
+use crate::error::CliError;
 
 #[derive(Args)]
 pub struct AlarmsArgs {

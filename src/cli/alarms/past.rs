@@ -8,22 +8,22 @@ use clap::Args;
 use jiff::Timestamp;
 use serde::Serialize;
 
-use crate::cli::alarms::replay::{Rang, Replay};
-use crate::cli::client::Client;
-use crate::cli::error::{CliError, Kind};
-use crate::cli::output::{self, Column, duration_ms, say, text, value_text};
-use crate::cli::past::{Pages, PastArgs};
-use crate::cli::{Context, when};
-use crate::core::alarm::rule::Checked;
-use crate::core::fusion::params::Rules;
-use crate::core::id::{Channel, NodeId, RegionId};
-use crate::core::ledger::document::Document;
-use crate::core::reading::{Quality, Reading};
-use crate::core::state::entry::Key;
-use crate::core::time::Wall;
-use crate::shell::config::{Span, alarms};
-use crate::shell::http::model::{HistoryRow, Latest};
-use crate::shell::http::rfc3339;
+use crate::alarms::replay::{Rang, Replay};
+use crate::client::Client;
+use crate::error::{CliError, Kind};
+use crate::output::{Column, duration_ms, say, text, value_text};
+use crate::past::{Pages, PastArgs};
+use crate::{Context, output, when};
+use sensorctl_core::alarm::rule::Checked;
+use sensorctl_core::fusion::params::Rules;
+use sensorctl_core::id::{Channel, NodeId, RegionId};
+use sensorctl_core::ledger::document::Document;
+use sensorctl_core::reading::{Quality, Reading};
+use sensorctl_core::state::entry::Key;
+use sensorctl_core::time::Wall;
+use sensorctl_shell::config::{Span, alarms};
+use sensorctl_shell::http::model::{HistoryRow, Latest};
+use sensorctl_shell::http::rfc3339;
 
 const TIMEOUT: Duration = Duration::from_secs(15);
 /// The past is looked at in steps of a minute, or of this where it is short.

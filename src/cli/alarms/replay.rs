@@ -3,15 +3,15 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::core::alarm::about::{About, Sight};
-use crate::core::alarm::judge::{Alarms, State};
-use crate::core::alarm::look::{Scene, look};
-use crate::core::alarm::rule::Checked;
-use crate::core::fusion::params::Rules;
-use crate::core::id::RegionId;
-use crate::core::reading::Reading;
-use crate::core::state::entry::Key;
-use crate::core::time::Wall;
+use sensorctl_core::alarm::about::{About, Sight};
+use sensorctl_core::alarm::judge::{Alarms, State};
+use sensorctl_core::alarm::look::{Scene, look};
+use sensorctl_core::alarm::rule::Checked;
+use sensorctl_core::fusion::params::Rules;
+use sensorctl_core::id::RegionId;
+use sensorctl_core::reading::Reading;
+use sensorctl_core::state::entry::Key;
+use sensorctl_core::time::Wall;
 
 /// The past of one region.
 pub struct Replay<'a> {
@@ -96,8 +96,8 @@ impl<'a> Replay<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::alarm::rule::Rule;
-    use crate::core::id::{Channel, NodeId};
+    use sensorctl_core::alarm::rule::Rule;
+    use sensorctl_core::id::{Channel, NodeId};
 
     #[test]
     fn a_past_with_two_warm_hours_and_a_silence_rings_three_times() {

@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use clap::Args;
 use serde::Serialize;
 
-use crate::cli::Context;
-use crate::cli::checkpoint::TIMEOUT;
-use crate::cli::client::Client;
-use crate::cli::error::CliError;
-use crate::cli::output::{self, Column, number, or_dash, text, value_text};
-use crate::shell::http::model::{ReadingRow, Readings};
+use crate::checkpoint::TIMEOUT;
+use crate::client::Client;
+use crate::error::CliError;
+use crate::output::{Column, number, or_dash, text, value_text};
+use crate::{Context, output};
+use sensorctl_shell::http::model::{ReadingRow, Readings};
 
 #[derive(Args)]
 pub struct DiffArgs {

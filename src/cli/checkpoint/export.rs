@@ -5,10 +5,9 @@ use std::path::PathBuf;
 
 use clap::Args;
 
-use crate::cli::Context;
-use crate::cli::checkpoint::{Group, TIMEOUT, document};
-use crate::cli::error::CliError;
-use crate::cli::values;
+use crate::checkpoint::{Group, TIMEOUT, document};
+use crate::error::CliError;
+use crate::{Context, values};
 
 #[derive(Args)]
 pub struct ExportArgs {

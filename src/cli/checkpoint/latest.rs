@@ -3,12 +3,10 @@
 use clap::Args;
 use reqwest::Method;
 
-use crate::cli::Context;
-use crate::cli::checkpoint::{Group, TIMEOUT, ls};
-use crate::cli::error::CliError;
-use crate::cli::fields;
-use crate::cli::output;
-use crate::shell::http::model::Latest;
+use crate::checkpoint::{Group, TIMEOUT, ls};
+use crate::error::CliError;
+use crate::{Context, fields, output};
+use sensorctl_shell::http::model::Latest;
 
 #[derive(Args)]
 pub struct LatestArgs {

@@ -2,12 +2,11 @@
 
 use clap::Args;
 
-use crate::cli::Context;
-use crate::cli::checkpoint::{Group, TIMEOUT, taken_at};
-use crate::cli::error::CliError;
-use crate::cli::fields;
-use crate::cli::output::{self, Column, number, or_dash, text, wide};
-use crate::shell::http::model::{CheckpointRow, Checkpoints};
+use crate::checkpoint::{Group, TIMEOUT, taken_at};
+use crate::error::CliError;
+use crate::output::{Column, number, or_dash, text, wide};
+use crate::{Context, fields, output};
+use sensorctl_shell::http::model::{CheckpointRow, Checkpoints};
 
 #[derive(Args)]
 pub struct LsArgs {

@@ -14,14 +14,13 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 
-use crate::cli::Context;
-use crate::cli::client::Client;
-use crate::cli::error::CliError;
-use crate::cli::get::encode;
-use crate::cli::output::NONE;
-use crate::cli::when;
-use crate::core::ledger::document::Document;
-use crate::shell::http::model::{Latest, Status};
+use crate::client::Client;
+use crate::error::CliError;
+use crate::get::encode;
+use crate::output::NONE;
+use crate::{Context, when};
+use sensorctl_core::ledger::document::Document;
+use sensorctl_shell::http::model::{Latest, Status};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 

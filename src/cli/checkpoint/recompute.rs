@@ -2,14 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::cli::checkpoint::{TIMEOUT, asking_region};
-use crate::cli::client::Client;
-use crate::cli::error::{CliError, Kind};
-use crate::core::fusion::document::{Fused, Summary, summarize_again, verify};
-use crate::core::id::{GroupId, Hash, Index, RegionId};
-use crate::core::ledger::document::{Document, Header};
-use crate::core::state::entry::{Entry, Key, KeyedEntry};
-use crate::shell::http::model::Status;
+use crate::checkpoint::{TIMEOUT, asking_region};
+use crate::client::Client;
+use crate::error::{CliError, Kind};
+use sensorctl_core::fusion::document::{Fused, Summary, summarize_again, verify};
+use sensorctl_core::id::{GroupId, Hash, Index, RegionId};
+use sensorctl_core::ledger::document::{Document, Header};
+use sensorctl_core::state::entry::{Entry, Key, KeyedEntry};
+use sensorctl_shell::http::model::Status;
 
 /// Nodes of a region that are asked for readings: some came later, and never held them.
 const TRIES: usize = 3;

@@ -3,13 +3,12 @@
 use clap::Args;
 use serde::Serialize;
 
-use crate::cli::Context;
-use crate::cli::checkpoint::{Group, document, taken_at};
-use crate::cli::error::CliError;
-use crate::cli::output::{self, Column, duration_ms, or_dash, text};
-use crate::cli::when;
-use crate::core::ledger::document::Header;
-use crate::shell::http::rfc3339;
+use crate::checkpoint::{Group, document, taken_at};
+use crate::error::CliError;
+use crate::output::{Column, duration_ms, or_dash, text};
+use crate::{Context, output, when};
+use sensorctl_core::ledger::document::Header;
+use sensorctl_shell::http::rfc3339;
 
 #[derive(Args)]
 pub struct ShowArgs {

@@ -6,18 +6,19 @@ use std::path::PathBuf;
 use clap::Args;
 use serde::Serialize;
 
-use crate::cli::Context;
-use crate::cli::checkpoint::recompute::{Regions, estimates};
-use crate::cli::checkpoint::{Group, TIMEOUT};
-use crate::cli::client::Client;
-use crate::cli::error::{CliError, Kind};
-use crate::cli::output::{self, Column, number, or_dash, text};
-use crate::cli::progress::{Progress, bar};
-use crate::core::fusion::document::verify_global;
-use crate::core::id::{GroupId, Hash, Index, RegionId};
-use crate::core::ledger::document::{self, Document};
-use crate::shell::http::model::{CheckpointRow, Checkpoints};
-use crate::shell::http::rfc3339;
+use crate::checkpoint::recompute::{Regions, estimates};
+use crate::checkpoint::{Group, TIMEOUT};
+use crate::client::Client;
+use crate::error::{CliError, Kind};
+use crate::output::{Column, number, or_dash, text};
+use crate::progress::{Progress, bar};
+use crate::{Context, output};
+use sensorctl_core::fusion::document::verify_global;
+use sensorctl_core::id::{GroupId, Hash, Index, RegionId};
+use sensorctl_core::ledger::document;
+use sensorctl_core::ledger::document::Document;
+use sensorctl_shell::http::model::{CheckpointRow, Checkpoints};
+use sensorctl_shell::http::rfc3339;
 
 #[derive(Args)]
 pub struct VerifyArgs {

@@ -4,9 +4,9 @@ use std::io::{BufRead, IsTerminal, Write as _};
 
 use clap::Args;
 
-use crate::cli::Context;
-use crate::cli::cluster::{Named, process};
-use crate::cli::error::CliError;
+use crate::Context;
+use crate::cluster::{Named, process};
+use crate::error::CliError;
 
 #[derive(Args)]
 pub struct DestroyArgs {

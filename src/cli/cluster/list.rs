@@ -3,10 +3,10 @@
 use clap::Args;
 use serde::Serialize;
 
-use crate::cli::Context;
-use crate::cli::cluster::process;
-use crate::cli::error::CliError;
-use crate::cli::output::{self, Column, number, text, wide};
+use crate::cluster::process;
+use crate::error::CliError;
+use crate::output::{Column, number, text, wide};
+use crate::{Context, output};
 
 #[derive(Args)]
 pub struct ListArgs {}

@@ -8,13 +8,11 @@ use clap_complete::engine::ArgValueCompleter;
 use serde::Serialize;
 use tokio::io::{AsyncReadExt, AsyncSeekExt};
 
-use crate::cli::Context;
-use crate::cli::cluster::{Named, process};
-use crate::cli::complete;
-use crate::cli::error::CliError;
-use crate::cli::flat;
-use crate::cli::home::LocalNode;
-use crate::cli::output::{self, Format, json_line, printable};
+use crate::cluster::{Named, process};
+use crate::error::CliError;
+use crate::home::LocalNode;
+use crate::output::{Format, json_line, printable};
+use crate::{Context, complete, flat, output};
 
 /// Time between looks while following.
 const LOOK: Duration = Duration::from_millis(200);

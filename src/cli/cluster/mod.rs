@@ -15,8 +15,8 @@ mod stop;
 
 use clap::{Args, Subcommand};
 
-use crate::cli::error::CliError;
-use crate::cli::{Context, wait_for};
+use crate::error::CliError;
+use crate::{Context, wait_for};
 
 #[derive(Args)]
 pub struct ClusterArgs {

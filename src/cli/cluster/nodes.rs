@@ -6,15 +6,14 @@ use std::time::Duration;
 use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
 
-use crate::cli::Context;
-use crate::cli::client::{Client, Target};
-use crate::cli::cluster::start::prepare;
-use crate::cli::cluster::{Named, process};
-use crate::cli::complete;
-use crate::cli::enter::local;
-use crate::cli::error::{CliError, Kind};
-use crate::cli::home::{LocalCluster, LocalNode};
-use crate::shell::config::ClusterConfig;
+use crate::client::{Client, Target};
+use crate::cluster::start::prepare;
+use crate::cluster::{Named, process};
+use crate::enter::local;
+use crate::error::{CliError, Kind};
+use crate::home::{LocalCluster, LocalNode};
+use crate::{Context, complete};
+use sensorctl_shell::config::ClusterConfig;
 
 /// How long a started node may take to answer.
 const START_TIMEOUT: Duration = Duration::from_secs(30);

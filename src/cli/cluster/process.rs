@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use sysinfo::{Pid, ProcessRefreshKind, ProcessStatus, ProcessesToUpdate, System};
 
-use crate::cli::error::CliError;
-use crate::cli::home::{LocalCluster, LocalNode, ProcessRef, read_json, write_json};
+use crate::error::CliError;
+use crate::home::{LocalCluster, LocalNode, ProcessRef, read_json, write_json};
 
 /// How long nodes may take to leave before they are killed.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(10);

@@ -4,18 +4,16 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 
-use crate::cli::Context;
-use crate::cli::backup;
-use crate::cli::cluster::{Named, process};
-use crate::cli::error::{CliError, Kind, chain};
-use crate::cli::when;
-use crate::core::hard_state::Record;
-use crate::core::id::{GroupId, Index, PersistSeq};
-use crate::core::ledger::body::Body;
-use crate::core::ledger::document::Document;
-use crate::shell::config::{NodeConfig, Overrides};
-use crate::shell::http::{begins, hash_or_index, rfc3339};
-use crate::shell::storage::{Recovery, Storage};
+use crate::cluster::{Named, process};
+use crate::error::{CliError, Kind, chain};
+use crate::{Context, backup, when};
+use sensorctl_core::hard_state::Record;
+use sensorctl_core::id::{GroupId, Index, PersistSeq};
+use sensorctl_core::ledger::body::Body;
+use sensorctl_core::ledger::document::Document;
+use sensorctl_runtime::storage::{Recovery, Storage};
+use sensorctl_shell::config::{NodeConfig, Overrides};
+use sensorctl_shell::http::{begins, hash_or_index, rfc3339};
 
 #[derive(Args)]
 pub struct RecoverArgs {
@@ -130,7 +128,7 @@ fn find(storage: &Storage, config: &NodeConfig, from: &str) -> Result<(Document,
         return backup::read(&text).map_err(|why| CliError::failed(format!("{from}: {why}")));
     }
     let group = GroupId::Region(config.params.region.clone());
-    let failed = |error: crate::shell::storage::ReadError| CliError::failed(chain(&error));
+    let failed = |error: sensorctl_runtime::storage::ReadError| CliError::failed(chain(&error));
     let hash = match hash_or_index(from) {
         Ok(Ok(hash)) => hash,
         Ok(Err(index)) => position(storage, &group, index)?,
@@ -143,8 +141,8 @@ fn find(storage: &Storage, config: &NodeConfig, from: &str) -> Result<(Document,
     Ok((storage.document(&hash).map_err(failed)?.ok_or_else(missing)?, None))
 }
 
-fn position(storage: &Storage, group: &GroupId, index: Index) -> Result<crate::core::id::Hash, CliError> {
-    let failed = |error: crate::shell::storage::ReadError| CliError::failed(chain(&error));
+fn position(storage: &Storage, group: &GroupId, index: Index) -> Result<sensorctl_core::id::Hash, CliError> {
+    let failed = |error: sensorctl_runtime::storage::ReadError| CliError::failed(chain(&error));
     if let Some(position) = storage.position(group, index).map_err(failed)? {
         return Ok(position.hash);
     }

@@ -6,14 +6,14 @@ use clap::Args;
 use reqwest::Method;
 use serde_json::json;
 
-use crate::cli::client::{Client, Target};
-use crate::cli::cluster::{Named, nodes, process, remove};
-use crate::cli::error::CliError;
-use crate::cli::home::{LocalCluster, LocalNode};
-use crate::cli::{Context, status};
-use crate::core::id::RegionId;
-use crate::core::ledger::document::Document;
-use crate::shell::http::model::{Latest, Status};
+use crate::client::{Client, Target};
+use crate::cluster::{Named, nodes, process, remove};
+use crate::error::CliError;
+use crate::home::{LocalCluster, LocalNode};
+use crate::{Context, status};
+use sensorctl_core::id::RegionId;
+use sensorctl_core::ledger::document::Document;
+use sensorctl_shell::http::model::{Latest, Status};
 
 /// How long a document of the top or of a region may take to be committed, elections included.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(65);

@@ -7,15 +7,13 @@ use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
 use reqwest::Method;
 
-use crate::cli::Context;
-use crate::cli::client::{Client, Target};
-use crate::cli::cluster::nodes::{config_of, must_run_as_processes};
-use crate::cli::cluster::{Named, process};
-use crate::cli::complete;
-use crate::cli::error::CliError;
-use crate::cli::home::{LocalCluster, LocalNode};
-use crate::cli::{status, token};
-use crate::shell::http::model::Status;
+use crate::client::{Client, Target};
+use crate::cluster::nodes::{config_of, must_run_as_processes};
+use crate::cluster::{Named, process};
+use crate::error::CliError;
+use crate::home::{LocalCluster, LocalNode};
+use crate::{Context, complete, status, token};
+use sensorctl_shell::http::model::Status;
 
 /// How long a change of voters may take.
 const VOTERS_TIMEOUT: Duration = Duration::from_secs(65);

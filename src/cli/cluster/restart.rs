@@ -5,17 +5,16 @@ use std::time::Duration;
 use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
 
-use crate::cli::client::{Client, Target};
-use crate::cli::cluster::nodes::run_node;
-use crate::cli::cluster::{Named, process};
-use crate::cli::complete;
-use crate::cli::enter::local;
-use crate::cli::error::CliError;
-use crate::cli::home::{LocalCluster, LocalNode};
-use crate::cli::output::duration_ms;
-use crate::cli::progress::Progress;
-use crate::cli::{Context, status};
-use crate::shell::clock::Clock;
+use crate::client::{Client, Target};
+use crate::cluster::nodes::run_node;
+use crate::cluster::{Named, process};
+use crate::enter::local;
+use crate::error::CliError;
+use crate::home::{LocalCluster, LocalNode};
+use crate::output::duration_ms;
+use crate::progress::Progress;
+use crate::{Context, complete, status};
+use sensorctl_runtime::clock::Clock;
 
 /// How long the cluster may take until nothing is wrong, after each gateway.
 const HEALTHY_TIMEOUT: Duration = Duration::from_secs(60);

@@ -2,12 +2,11 @@
 
 use clap::Args;
 
-use crate::cli::Context;
-use crate::cli::client::{Client, Target};
-use crate::cli::cluster::{Named, process};
-use crate::cli::error::{CliError, Kind};
-use crate::cli::status;
-use crate::shell::http::model::{NodeStatus, OwnStatus};
+use crate::client::{Client, Target};
+use crate::cluster::{Named, process};
+use crate::error::{CliError, Kind};
+use crate::{Context, status};
+use sensorctl_shell::http::model::{NodeStatus, OwnStatus};
 
 #[derive(Args)]
 pub struct StatusArgs {

@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 
-use crate::cli::error::CliError;
-use crate::cli::values;
+use crate::error::CliError;
+use crate::values;
 
 #[derive(Args)]
 pub struct ExampleArgs {
@@ -33,36 +33,36 @@ const EXAMPLES: &[Example] = &[
     Example {
         name: "node",
         about: "one gateway: every setting with its default",
-        files: &[("node.toml", include_str!("../../../configs/node.toml"))],
+        files: &[("node.toml", include_str!("../configs/node.toml"))],
     },
     Example {
         name: "three-machines",
         about: "three gateways on three machines: a file for each",
         files: &[
-            ("gw-1.toml", include_str!("../../../configs/three-machines/gw-1.toml")),
-            ("gw-2.toml", include_str!("../../../configs/three-machines/gw-2.toml")),
-            ("gw-3.toml", include_str!("../../../configs/three-machines/gw-3.toml")),
+            ("gw-1.toml", include_str!("../configs/three-machines/gw-1.toml")),
+            ("gw-2.toml", include_str!("../configs/three-machines/gw-2.toml")),
+            ("gw-3.toml", include_str!("../configs/three-machines/gw-3.toml")),
         ],
     },
     Example {
         name: "flat-3",
         about: "a local cluster of three gateways, which `cluster start` starts by default",
-        files: &[("flat-3.toml", include_str!("../../../configs/flat-3.toml"))],
+        files: &[("flat-3.toml", include_str!("../configs/flat-3.toml"))],
     },
     Example {
         name: "regions-3x3",
         about: "a local cluster of three regions with three gateways each",
-        files: &[("regions-3x3.toml", include_str!("../../../configs/regions-3x3.toml"))],
+        files: &[("regions-3x3.toml", include_str!("../configs/regions-3x3.toml"))],
     },
     Example {
         name: "lab-replay",
         about: "a local cluster that replays the recorded sensors of an office",
-        files: &[("lab-replay.toml", include_str!("../../../configs/lab-replay.toml"))],
+        files: &[("lab-replay.toml", include_str!("../configs/lab-replay.toml"))],
     },
     Example {
         name: "grafana-dashboard",
         about: "a dashboard for Grafana that shows what Prometheus has asked of gateways",
-        files: &[("grafana-dashboard.json", include_str!("../../../configs/grafana-dashboard.json"))],
+        files: &[("grafana-dashboard.json", include_str!("../configs/grafana-dashboard.json"))],
     },
 ];
 

@@ -8,11 +8,12 @@ use std::path::{Path, PathBuf};
 use clap::{Args, Subcommand};
 use serde::Serialize;
 
-use crate::cli::Context;
-use crate::cli::error::{CliError, Kind};
-use crate::cli::node::overrides;
-use crate::cli::output::{self, say};
-use crate::shell::config::{self, ConfigKind, NodeConfig, RawNode};
+use crate::error::{CliError, Kind};
+use crate::node::overrides;
+use crate::output::say;
+use crate::{Context, output};
+use sensorctl_shell::config;
+use sensorctl_shell::config::{ConfigKind, NodeConfig, RawNode};
 
 #[derive(Args)]
 pub struct ConfigArgs {

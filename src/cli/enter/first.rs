@@ -8,14 +8,15 @@ use std::time::Duration;
 
 use tracing::{info, warn};
 
-use crate::cli::enter::local;
-use crate::cli::error::{CliError, Kind, chain};
-use crate::cli::when;
-use crate::core::roster::{NotAdmitted, Welcome};
-use crate::shell::access::{Identity, Token, seed};
-use crate::shell::config::{NodeConfig, told};
-use crate::shell::storage::Storage;
-use crate::shell::transport::{self, JoinError};
+use crate::enter::local;
+use crate::error::{CliError, Kind, chain};
+use crate::when;
+use sensorctl_core::roster::{NotAdmitted, Welcome};
+use sensorctl_runtime::access::{Identity, Token, seed};
+use sensorctl_runtime::storage::Storage;
+use sensorctl_runtime::transport;
+use sensorctl_runtime::transport::JoinError;
+use sensorctl_shell::config::{NodeConfig, told};
 
 /// Time before the second try; it doubles up to [`WAIT_MAX`].
 const WAIT_MIN: Duration = Duration::from_secs(1);

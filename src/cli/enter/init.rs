@@ -7,17 +7,16 @@ use std::time::Duration;
 use clap::Args;
 use sysinfo::Networks;
 
-use crate::cli::Context;
-use crate::cli::client::{Client, Target};
-use crate::cli::enter::join::until;
-use crate::cli::enter::{Gateway, is_new, nursery, say_where};
-use crate::cli::error::CliError;
-use crate::cli::output::say;
-use crate::cli::{token, values};
-use crate::core::id::{NodeId, RegionId};
-use crate::core::roster::{Grant, Line, Place, Welcome};
-use crate::shell::access::Identity;
-use crate::shell::clock::Clock;
+use crate::client::{Client, Target};
+use crate::enter::join::until;
+use crate::enter::{Gateway, is_new, nursery, say_where};
+use crate::error::CliError;
+use crate::output::say;
+use crate::{Context, token, values};
+use sensorctl_core::id::{NodeId, RegionId};
+use sensorctl_core::roster::{Grant, Line, Place, Welcome};
+use sensorctl_runtime::access::Identity;
+use sensorctl_runtime::clock::Clock;
 
 /// How long the first gateway may take to lead itself.
 const LEADS_WITHIN: Duration = Duration::from_secs(15);

@@ -5,17 +5,16 @@ use std::time::Duration;
 
 use clap::Args;
 
-use crate::cli::Context;
-use crate::cli::client::{Client, Target};
-use crate::cli::enter::{Gateway, nursery, say_where};
-use crate::cli::error::CliError;
-use crate::cli::status;
-use crate::cli::when;
-use crate::core::id::{NodeId, RegionId};
-use crate::core::roster::NotAdmitted;
-use crate::shell::access::{Identity, Kind, Token};
-use crate::shell::http::model::Status;
-use crate::shell::transport::{self, JoinError};
+use crate::client::{Client, Target};
+use crate::enter::{Gateway, nursery, say_where};
+use crate::error::CliError;
+use crate::{Context, status, when};
+use sensorctl_core::id::{NodeId, RegionId};
+use sensorctl_core::roster::NotAdmitted;
+use sensorctl_runtime::access::{Identity, Kind, Token};
+use sensorctl_runtime::transport;
+use sensorctl_runtime::transport::JoinError;
+use sensorctl_shell::http::model::Status;
 
 /// How long the new gateway may take to meet the others.
 const MEETS_WITHIN: Duration = Duration::from_secs(30);

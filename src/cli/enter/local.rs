@@ -2,16 +2,16 @@
 
 use std::path::Path;
 
-use crate::cli::client::{Client, Target};
-use crate::cli::cluster::process;
-use crate::cli::error::CliError;
-use crate::cli::home::{LocalCluster, LocalNode};
-use crate::cli::token;
-use crate::core::id::NodeId;
-use crate::core::roster::{Grant, Line, Place, Roster};
-use crate::shell::access::{Identity, Token, seed};
-use crate::shell::clock::Clock;
-use crate::shell::transport;
+use crate::client::{Client, Target};
+use crate::cluster::process;
+use crate::error::CliError;
+use crate::home::{LocalCluster, LocalNode};
+use crate::token;
+use sensorctl_core::id::NodeId;
+use sensorctl_core::roster::{Grant, Line, Place, Roster};
+use sensorctl_runtime::access::{Identity, Token, seed};
+use sensorctl_runtime::clock::Clock;
+use sensorctl_runtime::transport;
 
 /// Makes keys for the gateways of a closed cluster that have none, and tells each gateway of all. None of them runs.
 pub fn enroll(nodes: &[LocalNode], is_new: bool) -> Result<(), CliError> {

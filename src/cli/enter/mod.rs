@@ -14,16 +14,16 @@ use std::path::{Path, PathBuf};
 
 use toml::{Table, Value};
 
-use crate::cli::Context;
-use crate::cli::cluster::start::prepare;
-use crate::cli::cluster::{nodes, process};
-use crate::cli::error::{CliError, Kind};
-use crate::cli::home::{LocalCluster, LocalNode};
-use crate::cli::output::say;
-use crate::core::id::NodeId;
-use crate::core::roster::{Roster, Welcome};
-use crate::shell::config::cluster::{BASE_PORT, ClusterConfig, ClusterNode};
-use crate::shell::config::sources::{SourceConfig, SystemSource};
+use crate::Context;
+use crate::cluster::start::prepare;
+use crate::cluster::{nodes, process};
+use crate::error::{CliError, Kind};
+use crate::home::{LocalCluster, LocalNode};
+use crate::output::say;
+use sensorctl_core::id::NodeId;
+use sensorctl_core::roster::{Roster, Welcome};
+use sensorctl_shell::config::cluster::{BASE_PORT, ClusterConfig, ClusterNode};
+use sensorctl_shell::config::sources::{SourceConfig, SystemSource};
 
 /// Ports above the first that are looked at before giving up.
 const PORTS_TRIED: u16 = 90;

@@ -6,14 +6,13 @@ use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
 use reqwest::Method;
 
-use crate::cli::Context;
-use crate::cli::client::Client;
-use crate::cli::cluster::{nodes, process};
-use crate::cli::complete;
-use crate::cli::error::CliError;
-use crate::cli::home::LocalNode;
-use crate::cli::output::say;
-use crate::shell::http::model::GatewayKeys;
+use crate::client::Client;
+use crate::cluster::{nodes, process};
+use crate::error::CliError;
+use crate::home::LocalNode;
+use crate::output::say;
+use crate::{Context, complete};
+use sensorctl_shell::http::model::GatewayKeys;
 
 const TIMEOUT: Duration = Duration::from_secs(15);
 /// How long the others may take to accept the new key.

@@ -5,8 +5,8 @@ mod verify;
 
 use clap::{Args, Subcommand};
 
-use crate::cli::Context;
-use crate::cli::error::CliError;
+use crate::Context;
+use crate::error::CliError;
 
 #[derive(Args)]
 pub struct HistoryArgs {

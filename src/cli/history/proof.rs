@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
 
-use crate::cli::checkpoint::Naming;
-use crate::core::id::{Hash, Voter};
-use crate::core::series::Header;
-use crate::shell::http::rfc3339;
+use crate::checkpoint::Naming;
+use sensorctl_core::id::{Hash, Voter};
+use sensorctl_core::series::Header;
+use sensorctl_shell::http::rfc3339;
 
 /// A block that is not what it was when it was sealed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -96,9 +96,9 @@ pub fn prove(chain: &Voter, headers: Vec<Header>, named: &BTreeMap<u64, Vec<(Has
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::id::{NodeId, StoreId};
-    use crate::core::series::Kind;
-    use crate::core::time::Wall;
+    use sensorctl_core::id::{NodeId, StoreId};
+    use sensorctl_core::series::Kind;
+    use sensorctl_core::time::Wall;
 
     fn chain() -> Voter {
         Voter { node: NodeId::new("gw-1").unwrap(), store: StoreId(7) }

@@ -9,20 +9,21 @@ use clap_complete::engine::ArgValueCompleter;
 use jiff::Timestamp;
 use serde::Serialize;
 
-use crate::cli::checkpoint::{Ledger, Naming, ledger};
-use crate::cli::client::Client;
-use crate::cli::error::{CliError, Kind};
-use crate::cli::get::encode;
-use crate::cli::history::proof::{Broken, Proof, prove};
-use crate::cli::output::{self, Column, number, or_dash, say, text, wide};
-use crate::cli::progress::{Progress, bar};
-use crate::cli::{Context, complete, when};
-use crate::core::id::{Channel, Hash, NodeId, Voter};
-use crate::core::pattern::Pattern;
-use crate::core::series::{self, Header, Kind as Sort};
-use crate::core::time::Wall;
-use crate::shell::http::model::{BlockChains, BlockHeaders, Status};
-use crate::shell::http::rfc3339;
+use crate::checkpoint::{Ledger, Naming, ledger};
+use crate::client::Client;
+use crate::error::{CliError, Kind};
+use crate::get::encode;
+use crate::history::proof::{Broken, Proof, prove};
+use crate::output::{Column, number, or_dash, say, text, wide};
+use crate::progress::{Progress, bar};
+use crate::{Context, complete, output, when};
+use sensorctl_core::id::{Channel, Hash, NodeId, Voter};
+use sensorctl_core::pattern::Pattern;
+use sensorctl_core::series;
+use sensorctl_core::series::{Header, Kind as Sort};
+use sensorctl_core::time::Wall;
+use sensorctl_shell::http::model::{BlockChains, BlockHeaders, Status};
+use sensorctl_shell::http::rfc3339;
 
 /// The ids that checkpoints have for the blocks of a chain, by number.
 type Named = BTreeMap<u64, Vec<(Hash, Naming)>>;

@@ -13,15 +13,15 @@ use jiff::tz::TimeZone;
 use serde_json::json;
 use tokio::sync::mpsc;
 
-use crate::cli::Context;
-use crate::cli::error::{CliError, Kind};
-use crate::cli::output::say;
-use crate::cli::put::lines;
-use crate::core::time::Wall;
-use crate::shell::http::rfc3339;
-use crate::shell::intake::format::CLOCKS_SET;
-use crate::shell::intake::logger::Settings;
-use crate::shell::intake::times::{Order, zone_named};
+use crate::Context;
+use crate::error::{CliError, Kind};
+use crate::output::say;
+use crate::put::lines;
+use sensorctl_core::time::Wall;
+use sensorctl_shell::http::rfc3339;
+use sensorctl_shell::intake::format::CLOCKS_SET;
+use sensorctl_shell::intake::logger::Settings;
+use sensorctl_shell::intake::times::{Order, zone_named};
 
 use plan::Plan;
 use source::{Row, Source};

@@ -4,14 +4,13 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 
-use crate::cli::Context;
-use crate::cli::error::CliError;
-use crate::cli::import::source::Source;
-use crate::cli::import::wall;
-use crate::cli::output::{self, Column, number, or_dash, say, text};
-use crate::cli::when;
-use crate::core::id::Channel;
-use crate::shell::http::rfc3339;
+use crate::error::CliError;
+use crate::import::source::Source;
+use crate::import::wall;
+use crate::output::{Column, number, or_dash, say, text};
+use crate::{Context, output, when};
+use sensorctl_core::id::Channel;
+use sensorctl_shell::http::rfc3339;
 
 /// What an import would write.
 #[derive(Serialize)]

@@ -2,13 +2,13 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::cli::import::is_ahead;
-use crate::core::id::Channel;
-use crate::core::reading::Reading;
-use crate::core::time::Wall;
-use crate::shell::config::sources::ReplaySource;
-use crate::shell::intake::logger::{LeftOut, Logger, Settings};
-use crate::shell::intake::recording::{is_recording, read_rows};
+use crate::import::is_ahead;
+use sensorctl_core::id::Channel;
+use sensorctl_core::reading::Reading;
+use sensorctl_core::time::Wall;
+use sensorctl_shell::config::sources::ReplaySource;
+use sensorctl_shell::intake::logger::{LeftOut, Logger, Settings};
+use sensorctl_shell::intake::recording::{is_recording, read_rows};
 
 /// Columns that a remark names.
 const NAMED_MAX: usize = 20;

@@ -17,17 +17,16 @@ use serde::Deserialize;
 use tokio::io::AsyncReadExt as _;
 use tokio::time::{Instant, sleep};
 
-use crate::cli::Context;
-use crate::cli::client::Client;
-use crate::cli::error::{CliError, Kind, chain};
-use crate::cli::output;
-use crate::cli::patience::{Patience, is_away};
-use crate::core::event::RefusedCommand;
-use crate::core::time::Wall;
-use crate::shell::http::model::{RefusedLines, StreamReply};
-use crate::shell::intake::format::{BATCH_MAX, with_time};
-use crate::shell::intake::lines::{Line, Lines};
-use crate::shell::runtime::AskError;
+use crate::client::Client;
+use crate::error::{CliError, Kind, chain};
+use crate::patience::{Patience, is_away};
+use crate::{Context, output};
+use sensorctl_core::event::RefusedCommand;
+use sensorctl_core::time::Wall;
+use sensorctl_runtime::runner::AskError;
+use sensorctl_shell::http::model::{RefusedLines, StreamReply};
+use sensorctl_shell::intake::format::{BATCH_MAX, with_time};
+use sensorctl_shell::intake::lines::{Line, Lines};
 
 /// Bytes that are read at a time.
 const PIECE_BYTES: usize = 64 * 1024;

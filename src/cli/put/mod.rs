@@ -9,14 +9,13 @@ use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
 use reqwest::Method;
 
-use crate::cli::Context;
-use crate::cli::complete;
-use crate::cli::error::CliError;
-use crate::cli::get::encode;
-use crate::cli::output::{self, printable, value_text};
-use crate::cli::values::{Measured, measured, number, seconds};
-use crate::shell::http::model::{PushReading, PutReply};
-use crate::shell::intake::format::Given;
+use crate::error::CliError;
+use crate::get::encode;
+use crate::output::{printable, value_text};
+use crate::values::{Measured, measured, number, seconds};
+use crate::{Context, complete, output};
+use sensorctl_shell::http::model::{PushReading, PutReply};
+use sensorctl_shell::intake::format::Given;
 
 #[derive(Args)]
 pub struct PutArgs {

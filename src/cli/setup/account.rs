@@ -1,14 +1,13 @@
 //! The user `sensorctl`, as which the gateway runs and to whom its data belongs.
 
-use std::fs;
-use std::io;
 use std::os::unix::fs::chown;
 use std::path::Path;
 use std::process::{Command, Stdio};
+use std::{fs, io};
 
-use crate::cli::error::CliError;
-use crate::cli::setup::data::DATA_DIR;
-use crate::cli::setup::machine::Machine;
+use crate::error::CliError;
+use crate::setup::data::DATA_DIR;
+use crate::setup::machine::Machine;
 
 pub const USER: &str = "sensorctl";
 

@@ -9,16 +9,17 @@ use std::net::IpAddr;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-use crate::cli::enter::join::refused;
-use crate::cli::error::{CliError, chain};
-use crate::cli::setup::account::Account;
-use crate::cli::setup::machine::Machine;
-use crate::core::id::{NodeId, RegionId};
-use crate::core::roster::{Grant, Line, NotAdmitted, Place, Welcome};
-use crate::shell::access::{Identity, Token, seed};
-use crate::shell::clock::Clock;
-use crate::shell::config::told;
-use crate::shell::transport::{self, JoinError};
+use crate::enter::join::refused;
+use crate::error::{CliError, chain};
+use crate::setup::account::Account;
+use crate::setup::machine::Machine;
+use sensorctl_core::id::{NodeId, RegionId};
+use sensorctl_core::roster::{Grant, Line, NotAdmitted, Place, Welcome};
+use sensorctl_runtime::access::{Identity, Token, seed};
+use sensorctl_runtime::clock::Clock;
+use sensorctl_runtime::transport;
+use sensorctl_runtime::transport::JoinError;
+use sensorctl_shell::config::told;
 
 /// Where it is on every machine.
 pub const DATA_DIR: &str = "/var/lib/sensorctl";

@@ -11,12 +11,12 @@ use std::process::Command;
 
 use toml::Table;
 
-use crate::cli::enter::free_ports;
-use crate::cli::error::{CliError, Kind};
-use crate::cli::setup::account::Account;
-use crate::cli::setup::data::DATA_DIR;
-use crate::cli::setup::machine::Machine;
-use crate::shell::config::{NodeConfig, Overrides};
+use crate::enter::free_ports;
+use crate::error::{CliError, Kind};
+use crate::setup::account::Account;
+use crate::setup::data::DATA_DIR;
+use crate::setup::machine::Machine;
+use sensorctl_shell::config::{NodeConfig, Overrides};
 
 const FOLDER: &str = "etc/sensorctl";
 const FILE: &str = "gateway.toml";

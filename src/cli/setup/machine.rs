@@ -3,9 +3,9 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use crate::cli::error::CliError;
-use crate::core::id::{Hash, NodeId};
-use crate::shell::chance;
+use crate::error::CliError;
+use sensorctl_core::id::{Hash, NodeId};
+use sensorctl_runtime::chance;
 
 /// Letters of a host name that become part of a gateway's name.
 const HOST_LENGTH_MAX: usize = 50;

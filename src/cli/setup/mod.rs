@@ -14,12 +14,13 @@ use std::path::PathBuf;
 
 use clap::Args;
 
-use crate::cli::client::DEFAULT_API;
-use crate::cli::error::CliError;
-use crate::cli::values;
-use crate::shell::access::{self, Token};
-use crate::shell::config::NodeConfig;
-use crate::shell::storage::Storage;
+use crate::client::DEFAULT_API;
+use crate::error::CliError;
+use crate::values;
+use sensorctl_runtime::access;
+use sensorctl_runtime::access::Token;
+use sensorctl_runtime::storage::Storage;
+use sensorctl_shell::config::NodeConfig;
 
 use account::Account;
 use data::DataDir;

@@ -10,14 +10,14 @@ use reqwest::Method;
 use tokio::process::Command;
 use tokio::time::timeout;
 
-use crate::cli::client::{Client, Target};
-use crate::cli::error::{CliError, Kind};
-use crate::cli::restart::TURN_TIMEOUT;
-use crate::cli::setup::machine::Machine;
+use crate::client::{Client, Target};
+use crate::error::{CliError, Kind};
+use crate::restart::TURN_TIMEOUT;
+use crate::setup::machine::Machine;
 
 const UNIT: &str = "sensorctl.service";
 /// What it says, for machines to which no package has brought it.
-const TEXT: &str = include_str!("../../../tools/package/sensorctl.service");
+const TEXT: &str = include_str!("../sensorctl.service");
 /// Where the program is that it starts.
 const PROGRAM: &str = "/usr/bin/sensorctl";
 /// Where people keep units of their own (`systemd.unit(5)`).

@@ -11,17 +11,16 @@ use serde::Serialize;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, interval, timeout_at};
 
-use crate::cli::Context;
-use crate::cli::error::{CliError, Kind};
-use crate::cli::output::{self, Column, NONE, number, say, text};
-use crate::cli::values;
-use crate::core::id::{Channel, NodeId};
-use crate::core::reading::Reading;
-use crate::shell::clock::Clock;
-use crate::shell::config::{SourceConfig, sources};
-use crate::shell::http::model::SourceStatus;
-use crate::shell::intake::Sensed;
-use crate::shell::sensors;
+use crate::error::{CliError, Kind};
+use crate::output::{Column, NONE, number, say, text};
+use crate::{Context, output, values};
+use sensorctl_core::id::{Channel, NodeId};
+use sensorctl_core::reading::Reading;
+use sensorctl_runtime::clock::Clock;
+use sensorctl_shell::config::{SourceConfig, sources};
+use sensorctl_shell::http::model::SourceStatus;
+use sensorctl_shell::intake::Sensed;
+use sensorctl_shell::sensors;
 
 use registers::Register;
 
@@ -92,7 +91,7 @@ pub async fn run(cx: &Context, args: SourceArgs) -> Result<(), CliError> {
     if !(0.0..=3600.0).contains(&args.timeout) {
         return Err(CliError::usage(format!("--timeout {} is not between 0 and 3600", args.timeout)));
     }
-    let wrong = |error: crate::shell::config::ConfigError| CliError::new(Kind::Config, error.to_string());
+    let wrong = |error: sensorctl_shell::config::ConfigError| CliError::new(Kind::Config, error.to_string());
     let (configs, doubts) = sources::load(&args.file).map_err(wrong)?;
     doubts.iter().for_each(|doubt| say(doubt));
     let end = Instant::now() + Duration::from_secs_f64(args.timeout);

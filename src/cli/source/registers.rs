@@ -2,9 +2,12 @@
 
 use serde::Serialize;
 
-use crate::cli::output::{self, Column, NONE, number, printable, text};
-use crate::shell::intake::registers::{self, Order, Type};
-use crate::shell::sensors::modbus::{self, ModbusSource, Seen};
+use crate::output;
+use crate::output::{Column, NONE, number, printable, text};
+use sensorctl_shell::intake::registers;
+use sensorctl_shell::intake::registers::{Order, Type};
+use sensorctl_shell::sensors::modbus;
+use sensorctl_shell::sensors::modbus::{ModbusSource, Seen};
 
 /// What stands at an address.
 #[derive(Serialize)]
@@ -88,7 +91,7 @@ pub fn short(value: f64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::shell::connect::modbus::Table;
+    use sensorctl_shell::connect::modbus::Table;
 
     #[test]
     fn the_right_type_is_seen() {

@@ -8,12 +8,12 @@ use std::time::Duration;
 
 use clap::Args;
 
-use crate::cli::Context;
-use crate::cli::client::Client;
-use crate::cli::error::{CliError, Kind};
-use crate::cli::output::say;
-use crate::cli::values::seconds;
-use crate::shell::http::model::{NodeStatus, Status};
+use crate::Context;
+use crate::client::Client;
+use crate::error::{CliError, Kind};
+use crate::output::say;
+use crate::values::seconds;
+use sensorctl_shell::http::model::{NodeStatus, Status};
 
 pub use show::print;
 

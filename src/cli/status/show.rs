@@ -3,14 +3,12 @@
 use std::fmt::Write as _;
 use std::io::Write as _;
 
-use crate::cli::doctor::{size, until_full};
-use crate::cli::error::CliError;
-use crate::cli::fields;
-use crate::cli::fit;
-use crate::cli::order::natural;
-use crate::cli::output::{self, Column, Format, duration_ms, number, or_dash, printable, text, wide};
-use crate::cli::when;
-use crate::shell::http::model::{NodeStatus, Status};
+use crate::doctor::{size, until_full};
+use crate::error::CliError;
+use crate::order::natural;
+use crate::output::{Column, Format, duration_ms, number, or_dash, printable, text, wide};
+use crate::{fields, fit, output, when};
+use sensorctl_shell::http::model::{NodeStatus, Status};
 
 /// Faulty sensors that are named; `sensorctl sensors` names all of a gateway.
 const FAULTS_SHOWN: usize = 8;
@@ -187,7 +185,7 @@ fn named(neighbours: &[String]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::shell::http::model::{CheckpointAge, ClusterRef, OwnStatus, RegionStatus};
+    use sensorctl_shell::http::model::{CheckpointAge, ClusterRef, OwnStatus, RegionStatus};
 
     #[test]
     fn few_neighbours_are_named_and_the_others_counted() {

@@ -8,12 +8,12 @@ use ratatui::style::{Color, Modifier, Style, Stylize};
 use ratatui::text::{Line, Span, Text};
 use ratatui::widgets::{Block, Borders, Cell, Paragraph, Row, Sparkline, Table};
 
-use crate::cli::fit::folded;
-use crate::cli::output::{NONE, duration_ms, or_dash, value_text};
-use crate::cli::top::readings::Shown;
-use crate::cli::top::{Focus, Top};
-use crate::shell::clock::machine_micros;
-use crate::shell::http::model::NodeStatus;
+use crate::fit::folded;
+use crate::output::{NONE, duration_ms, or_dash, value_text};
+use crate::top::readings::Shown;
+use crate::top::{Focus, Top};
+use sensorctl_runtime::clock::machine_micros;
+use sensorctl_shell::http::model::NodeStatus;
 
 /// Lines for what is wrong.
 const REASONS_MAX: usize = 6;

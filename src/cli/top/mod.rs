@@ -13,15 +13,13 @@ use ratatui::crossterm::event::{self, KeyCode, KeyModifiers};
 use ratatui::widgets::TableState;
 use tokio::sync::mpsc;
 
-use crate::cli::Context;
-use crate::cli::client::Client;
-use crate::cli::complete;
-use crate::cli::error::CliError;
-use crate::cli::status;
-use crate::cli::top::readings::Readings;
-use crate::cli::values::seconds;
-use crate::cli::watch::{Events, Watched};
-use crate::shell::http::model::{ReadingRow, Status};
+use crate::client::Client;
+use crate::error::CliError;
+use crate::top::readings::Readings;
+use crate::values::seconds;
+use crate::watch::{Events, Watched};
+use crate::{Context, complete, status};
+use sensorctl_shell::http::model::{ReadingRow, Status};
 
 /// Seconds whose readings are counted for the curve.
 const RATES_MAX: usize = 96;
@@ -242,7 +240,7 @@ mod tests {
     use ratatui::backend::TestBackend;
 
     use super::*;
-    use crate::shell::http::model::{ClusterRef, NodeStatus, OwnStatus};
+    use sensorctl_shell::http::model::{ClusterRef, NodeStatus, OwnStatus};
 
     /// The screen as lines, as wide as most terminals.
     fn screen(top: &mut Top) -> String {

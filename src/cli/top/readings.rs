@@ -3,9 +3,9 @@
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, VecDeque};
 
-use crate::cli::order::natural;
-use crate::shell::clock::machine_micros;
-use crate::shell::http::model::ReadingRow;
+use crate::order::natural;
+use sensorctl_runtime::clock::machine_micros;
+use sensorctl_shell::http::model::ReadingRow;
 
 /// Values remembered of each reading, one a column of its sparkline.
 pub const MEMORY: usize = 24;

@@ -8,12 +8,12 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::core::alarm::about::{About, Cause, Sight};
-use crate::core::alarm::look::{Finding, Findings, Verdict};
-use crate::core::alarm::post::Said;
-use crate::core::alarm::rule::Checked;
-use crate::core::id::NodeId;
-use crate::core::time::Wall;
+use crate::alarm::about::{About, Cause, Sight};
+use crate::alarm::look::{Finding, Findings, Verdict};
+use crate::alarm::post::Said;
+use crate::alarm::rule::Checked;
+use crate::id::NodeId;
+use crate::time::Wall;
 
 /// Most alarms at a time. Others are counted.
 pub const ALARMS_MAX: usize = 512;
@@ -96,7 +96,7 @@ pub struct Told {
 
 /// The state of an alarm. One that is quiet is not there.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "gateway", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum State {
     /// Something is wrong, and not for long enough.

@@ -2,15 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use crate::core::alarm::about::{About, Cause, Sight};
-use crate::core::alarm::rule::{Checked, Of, Wrong};
-use crate::core::fusion::estimate::{Estimate, Status};
-use crate::core::fusion::groups::{Groups, is_meant};
-use crate::core::fusion::params::Rules;
-use crate::core::id::{NodeId, RegionId};
-use crate::core::reading::{Quality, Reading};
-use crate::core::state::entry::Key;
-use crate::core::time::Wall;
+use crate::alarm::about::{About, Cause, Sight};
+use crate::alarm::rule::{Checked, Of, Wrong};
+use crate::fusion::estimate::{Estimate, Status};
+use crate::fusion::groups::{Groups, is_meant};
+use crate::fusion::params::Rules;
+use crate::id::{NodeId, RegionId};
+use crate::reading::{Quality, Reading};
+use crate::state::entry::Key;
+use crate::time::Wall;
 
 /// Everything that rules look at, as of one moment.
 #[derive(Clone, Debug)]
@@ -198,9 +198,9 @@ fn blamed(sight: Sight, cause: Cause, since: Option<Wall>) -> Finding {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::alarm::rule::{Rule, When};
-    use crate::core::fusion::params::{FusionParams, GroupRule};
-    use crate::core::id::Channel;
+    use crate::alarm::rule::{Rule, When};
+    use crate::fusion::params::{FusionParams, GroupRule};
+    use crate::id::Channel;
 
     const NOW: Wall = Wall::from_millis(1_700_000_000_000);
 

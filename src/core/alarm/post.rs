@@ -8,11 +8,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use crate::core::alarm::judge::{Alarm, Alarms, State};
-use crate::core::alarm::rule::{Checked, Rule};
-use crate::core::id::{NodeId, RegionId};
-use crate::core::state::entry::{VALUE_BYTES_MAX, Value};
-use crate::core::time::Wall;
+use crate::alarm::judge::{Alarm, Alarms, State};
+use crate::alarm::rule::{Checked, Rule};
+use crate::id::{NodeId, RegionId};
+use crate::state::entry::{VALUE_BYTES_MAX, Value};
+use crate::time::Wall;
 
 /// Most rules of all gateways together.
 const RULES_MAX: usize = 256;
@@ -215,7 +215,7 @@ impl Alarms {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::alarm::about::{About, Sight};
+    use crate::alarm::about::{About, Sight};
 
     fn node(name: &str) -> NodeId {
         NodeId::new(name).unwrap()

@@ -5,8 +5,8 @@ use std::time::Duration;
 use glob::Pattern as Glob;
 use serde::{Deserialize, Serialize};
 
-use crate::core::alarm::about::About;
-use crate::core::pattern::{OPTIONS, Pattern};
+use crate::alarm::about::About;
+use crate::pattern::{OPTIONS, Pattern};
 
 /// Longest name of a rule or of somebody who is told, and longest pattern, in bytes.
 pub const NAME_BYTES_MAX: usize = 100;

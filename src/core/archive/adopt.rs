@@ -1,10 +1,10 @@
 //! What is written to disk and what is dropped from it when a document is accepted or committed.
 
-use crate::core::archive::Archive;
-use crate::core::consensus::Documents;
-use crate::core::hard_state::{HeldBody, Record};
-use crate::core::id::{Hash, RegionId};
-use crate::core::ledger::document::Document;
+use crate::archive::Archive;
+use crate::consensus::Documents;
+use crate::hard_state::{HeldBody, Record};
+use crate::id::{Hash, RegionId};
+use crate::ledger::document::Document;
 
 impl Documents for Archive {
     fn document(&self, hash: &Hash) -> Option<Document> {

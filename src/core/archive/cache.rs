@@ -2,13 +2,13 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use crate::core::archive::Key;
-use crate::core::archive::retention::Retention;
-use crate::core::hard_state::Record;
-use crate::core::id::Hash;
-use crate::core::ledger::body::Body;
-use crate::core::ledger::document::Document;
-use crate::core::message::content::Content;
+use crate::archive::Key;
+use crate::archive::retention::Retention;
+use crate::hard_state::Record;
+use crate::id::Hash;
+use crate::ledger::body::Body;
+use crate::ledger::document::Document;
+use crate::message::content::Content;
 
 /// Most documents in memory.
 pub(super) const DOCUMENTS_CACHED: usize = 64;
@@ -117,8 +117,8 @@ mod tests {
     use std::collections::BTreeMap;
 
     use super::*;
-    use crate::core::archive::tests::{document, regions};
-    use crate::core::id::GroupId;
+    use crate::archive::tests::{document, regions};
+    use crate::id::GroupId;
 
     #[test]
     fn a_few_documents_stay_however_large_and_many_if_they_are_small() {

@@ -8,11 +8,11 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use crate::core::id::{Hash, Index, RegionId};
-use crate::core::ledger::difference::{DifferenceError, apply, between, put_varint, take_varint};
-use crate::core::ledger::document::{DOCUMENT_BYTES_MAX, Document, RegionCheckpoint};
-use crate::core::message::content::Content;
-use crate::core::system::CheckpointRef;
+use crate::id::{Hash, Index, RegionId};
+use crate::ledger::difference::{DifferenceError, apply, between, put_varint, take_varint};
+use crate::ledger::document::{DOCUMENT_BYTES_MAX, Document, RegionCheckpoint};
+use crate::message::content::Content;
+use crate::system::CheckpointRef;
 
 /// Newest checkpoints of each region that are remembered. More than one, because a global document may name a
 /// checkpoint that is a few behind the newest one known.

@@ -2,17 +2,17 @@
 
 use std::time::Duration;
 
-use crate::core::archive::{Archive, Fact, Key};
-use crate::core::cx::Cx;
-use crate::core::effect::Effect;
-use crate::core::id::{Hash, NodeId};
-use crate::core::ledger::body::{BODY_BYTES_MAX, Body, BodyError};
-use crate::core::ledger::document::{DOCUMENT_BYTES_MAX, Document};
-use crate::core::message::ContentMessage;
-use crate::core::message::content::{CheckpointBody, CheckpointFetch, Content};
-use crate::core::notice::Notice;
-use crate::core::time::Mono;
-use crate::core::work::{Source, Work};
+use crate::archive::{Archive, Fact, Key};
+use crate::cx::Cx;
+use crate::effect::Effect;
+use crate::id::{Hash, NodeId};
+use crate::ledger::body::{BODY_BYTES_MAX, Body, BodyError};
+use crate::ledger::document::{DOCUMENT_BYTES_MAX, Document};
+use crate::message::ContentMessage;
+use crate::message::content::{CheckpointBody, CheckpointFetch, Content};
+use crate::notice::Notice;
+use crate::time::Mono;
+use crate::work::{Source, Work};
 
 /// How long a peer may take to answer before another one is asked.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(1);

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use crate::core::archive::{Archive, Fact};
-use crate::core::cx::Cx;
-use crate::core::hard_state::{Position, Record};
-use crate::core::id::{GroupId, Hash, Index, NodeId};
-use crate::core::ledger::document::{Anchor, Document};
-use crate::core::message::content::Content;
+use crate::archive::{Archive, Fact};
+use crate::cx::Cx;
+use crate::hard_state::{Position, Record};
+use crate::id::{GroupId, Hash, Index, NodeId};
+use crate::ledger::document::{Anchor, Document};
+use crate::message::content::Content;
 
 /// The shortest time after which a gateway may thin its documents.
 pub const THINNED_AFTER: Duration = Duration::from_secs(24 * 3600);
@@ -122,14 +122,14 @@ mod tests {
     use std::collections::{BTreeMap, BTreeSet};
 
     use super::*;
-    use crate::core::archive::tests::document;
-    use crate::core::id::RegionId;
-    use crate::core::ledger::document::Header;
-    use crate::core::message::ContentMessage;
-    use crate::core::message::content::CheckpointBody;
-    use crate::core::rng::Rng;
-    use crate::core::time::{Mono, Now, Wall};
-    use crate::core::writes::Writes;
+    use crate::archive::tests::document;
+    use crate::id::RegionId;
+    use crate::ledger::document::Header;
+    use crate::message::ContentMessage;
+    use crate::message::content::CheckpointBody;
+    use crate::rng::Rng;
+    use crate::time::{Mono, Now, Wall};
+    use crate::writes::Writes;
 
     const HOUR: u64 = 3600;
     const DAY: u64 = 24 * HOUR;

@@ -6,14 +6,14 @@
 
 use std::collections::BTreeMap;
 
-use crate::core::archive::Archive;
-use crate::core::cx::Cx;
-use crate::core::id::{GroupId, Hash, NodeId, Voter};
-use crate::core::ledger::document::Document;
-use crate::core::message::agreement::{CheckpointPropose, Refusal};
-use crate::core::message::content::Content;
-use crate::core::message::relay::Carried;
-use crate::core::message::{AgreementMessage, Message, RelayMessage};
+use crate::archive::Archive;
+use crate::cx::Cx;
+use crate::id::{GroupId, Hash, NodeId, Voter};
+use crate::ledger::document::Document;
+use crate::message::agreement::{CheckpointPropose, Refusal};
+use crate::message::content::Content;
+use crate::message::relay::Carried;
+use crate::message::{AgreementMessage, Message, RelayMessage};
 
 /// The newest proposal of each group, on its way out and in.
 #[derive(Debug, Default)]

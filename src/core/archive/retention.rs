@@ -7,10 +7,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::core::hard_state::HeldBody;
-use crate::core::id::{Hash, Index};
-use crate::core::ledger::document::Document;
-use crate::core::time::Wall;
+use crate::hard_state::HeldBody;
+use crate::id::{Hash, Index};
+use crate::ledger::document::Document;
+use crate::time::Wall;
 
 /// How far back one body an hour is kept, in hours.
 const HOURS_KEPT: usize = 7 * 24;
@@ -159,10 +159,10 @@ impl Retention {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::hlc::{Hlc, Stamp};
-    use crate::core::id::{GroupId, NodeId, RegionId, StoreId, Voter};
-    use crate::core::ledger::document::{Counts, Header};
-    use crate::core::voters::Voters;
+    use crate::hlc::{Hlc, Stamp};
+    use crate::id::{GroupId, NodeId, RegionId, StoreId, Voter};
+    use crate::ledger::document::{Counts, Header};
+    use crate::voters::Voters;
 
     /// A region's checkpoint with a body of its own, or a global document.
     fn document(group: GroupId, index: u64, seconds: u64) -> Document {

@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use crate::core::archive::{Archive, Fact, Key};
-use crate::core::cx::Cx;
-use crate::core::effect::Effect;
-use crate::core::id::{Hash, NodeId};
-use crate::core::ledger::body::{Body, COMPARED_BYTES_MAX};
-use crate::core::message::ContentMessage;
-use crate::core::message::content::{CheckpointBody, CheckpointFetch, Content};
-use crate::core::work::{Source, Work};
+use crate::archive::{Archive, Fact, Key};
+use crate::cx::Cx;
+use crate::effect::Effect;
+use crate::id::{Hash, NodeId};
+use crate::ledger::body::{Body, COMPARED_BYTES_MAX};
+use crate::message::ContentMessage;
+use crate::message::content::{CheckpointBody, CheckpointFetch, Content};
+use crate::work::{Source, Work};
 
 /// Bytes of a document or body carried by one CHECKPOINT_BODY, before base64.
 pub(super) const CHUNK_BYTES: usize = 256 * 1024;

@@ -1,20 +1,20 @@
 use super::fetch::FETCH_ATTEMPTS;
 use super::serve::CHUNK_BYTES;
 use super::*;
-use crate::core::consensus::Documents;
-use crate::core::effect::Effect;
-use crate::core::hard_state::{Position, Record};
-use crate::core::hlc::{Hlc, Stamp};
-use crate::core::id::{Index, StoreId, Voter};
-use crate::core::ledger::body::BODY_BYTES_MAX;
-use crate::core::ledger::document::{Counts, Header, RegionCheckpoint};
-use crate::core::message::content::{CheckpointBody, CheckpointFetch};
-use crate::core::notice::Notice;
-use crate::core::rng::Rng;
-use crate::core::time::{Mono, Now, Wall};
-use crate::core::voters::Voters;
-use crate::core::work::{Done, Work};
-use crate::core::writes::Writes;
+use crate::consensus::Documents;
+use crate::effect::Effect;
+use crate::hard_state::{Position, Record};
+use crate::hlc::{Hlc, Stamp};
+use crate::id::{Index, StoreId, Voter};
+use crate::ledger::body::BODY_BYTES_MAX;
+use crate::ledger::document::{Counts, Header, RegionCheckpoint};
+use crate::message::content::{CheckpointBody, CheckpointFetch};
+use crate::notice::Notice;
+use crate::rng::Rng;
+use crate::time::{Mono, Now, Wall};
+use crate::voters::Voters;
+use crate::work::{Done, Work};
+use crate::writes::Writes;
 
 type Regions = BTreeMap<RegionId, RegionCheckpoint>;
 
@@ -289,7 +289,7 @@ fn a_body_that_is_not_what_its_name_says_is_asked_for_anew() {
         assert!(matches!(fx[..], [Effect::Compute { .. }]), "{fx:?}");
         (said, compute(&mut archive, fx, &peers).len())
     };
-    let other = crate::core::ledger::difference::between(b"held", b"another");
+    let other = crate::ledger::difference::between(b"held", b"another");
     assert_eq!(answered(Some(base.hash()), &other), ((name("b"), Some(base.hash())), 0));
     assert_eq!(answered(None, base.packed()), ((name("b"), None), 1), "the same is asked for the whole; it is told of");
     assert_eq!(answered(None, body.packed()), ((name("c"), None), 0), "then another");

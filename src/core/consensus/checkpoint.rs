@@ -2,17 +2,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::core::alarm::judge::Alarms;
-use crate::core::consensus::{AfterWrite, Documents, Fact, Group, Part};
-use crate::core::cx::Cx;
-use crate::core::fusion::document::Fused;
-use crate::core::hard_state::{Accepted, Position, Record};
-use crate::core::hlc::Stamp;
-use crate::core::id::{GroupId, Hash, Index, NodeId, RegionId, Voter};
-use crate::core::ledger::document::{Chain, Counts, Document, Header, RegionCheckpoint, TopOrigin};
-use crate::core::message::AgreementMessage;
-use crate::core::message::agreement::{CheckpointAck, CheckpointPropose, Refusal};
-use crate::core::notice::{Notice, StepDown};
+use crate::alarm::judge::Alarms;
+use crate::consensus::{AfterWrite, Documents, Fact, Group, Part};
+use crate::cx::Cx;
+use crate::fusion::document::Fused;
+use crate::hard_state::{Accepted, Position, Record};
+use crate::hlc::Stamp;
+use crate::id::{GroupId, Hash, Index, NodeId, RegionId, Voter};
+use crate::ledger::document::{Chain, Counts, Document, Header, RegionCheckpoint, TopOrigin};
+use crate::message::AgreementMessage;
+use crate::message::agreement::{CheckpointAck, CheckpointPropose, Refusal};
+use crate::notice::{Notice, StepDown};
 
 /// The contents of the next checkpoint, as the leader's node has made them.
 #[derive(Clone, Debug)]
@@ -189,7 +189,7 @@ impl Group {
         if accepted != self.hard.accepted {
             if let Some(body) = document.header().body.filter(|body| !documents.has_body(body)) {
                 self.bodyless = Some(propose.clone());
-                let content = crate::core::message::content::Content::Body;
+                let content = crate::message::content::Content::Body;
                 self.facts.push(Fact::Fetch { content, hash: body, from: propose.leader.clone() });
                 return;
             }

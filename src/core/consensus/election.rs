@@ -2,17 +2,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::core::consensus::{AfterWrite, Campaign, Documents, Fact, Group, LastAnswer, Leading, Part};
-use crate::core::cx::Cx;
-use crate::core::hard_state::Position;
-use crate::core::id::{GroupId, Hash, NodeId, Round, Term, Voter};
-use crate::core::ledger::document::Document;
-use crate::core::message::AgreementMessage;
-use crate::core::message::agreement::{ElectionRequest, ElectionVote, Heartbeat, HeartbeatAck, Refusal};
-use crate::core::message::content::Content;
-use crate::core::notice::{Notice, StepDown};
-use crate::core::time::Mono;
-use crate::core::voters::Voters;
+use crate::consensus::{AfterWrite, Campaign, Documents, Fact, Group, LastAnswer, Leading, Part};
+use crate::cx::Cx;
+use crate::hard_state::Position;
+use crate::id::{GroupId, Hash, NodeId, Round, Term, Voter};
+use crate::ledger::document::Document;
+use crate::message::AgreementMessage;
+use crate::message::agreement::{ElectionRequest, ElectionVote, Heartbeat, HeartbeatAck, Refusal};
+use crate::message::content::Content;
+use crate::notice::{Notice, StepDown};
+use crate::time::Mono;
+use crate::voters::Voters;
 
 /// A voter that has granted a pre-vote does not campaign for this part of its shortest election timeout (a sixth). That
 /// is longer than a round trip, which is at most a tenth, and much shorter than the time until the candidate asks

@@ -6,12 +6,12 @@
 
 use std::collections::BTreeSet;
 
-use crate::core::consensus::{AfterWrite, Group, Part, VoterChange};
-use crate::core::hard_state::{Accepted, HardState, Position};
-use crate::core::id::{Hash, NodeId, PersistSeq, Voter};
-use crate::core::message::AgreementMessage;
-use crate::core::message::agreement::{CheckpointPropose, Refusal};
-use crate::core::writes::Writes;
+use crate::consensus::{AfterWrite, Group, Part, VoterChange};
+use crate::hard_state::{Accepted, HardState, Position};
+use crate::id::{Hash, NodeId, PersistSeq, Voter};
+use crate::message::AgreementMessage;
+use crate::message::agreement::{CheckpointPropose, Refusal};
+use crate::writes::Writes;
 
 /// One token of an encoded state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -4,12 +4,12 @@
 //! their disks: they decide again, and differently. Whoever notices takes part in no decision of the group any more, until
 //! an operator has chosen one of the histories (C9).
 
-use crate::core::consensus::{Group, Part};
-use crate::core::cx::Cx;
-use crate::core::hard_state::{Fork, Position};
-use crate::core::ledger::document::Document;
-use crate::core::notice::{Notice, StepDown};
-use crate::core::time::Mono;
+use crate::consensus::{Group, Part};
+use crate::cx::Cx;
+use crate::hard_state::{Fork, Position};
+use crate::ledger::document::Document;
+use crate::notice::{Notice, StepDown};
+use crate::time::Mono;
 
 impl Group {
     /// The two histories, if this node has noticed that there are two.

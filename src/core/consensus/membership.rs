@@ -4,12 +4,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::core::consensus::{Group, Part};
-use crate::core::cx::Cx;
-use crate::core::id::{GroupId, NodeId, RegionId, Voter};
-use crate::core::notice::Notice;
-use crate::core::time::Mono;
-use crate::core::voters::Voters;
+use crate::consensus::{Group, Part};
+use crate::cx::Cx;
+use crate::id::{GroupId, NodeId, RegionId, Voter};
+use crate::notice::Notice;
+use crate::time::Mono;
+use crate::voters::Voters;
 
 /// A change of one voter.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -2,7 +2,7 @@
 //! protocol page).
 //!
 //! Each region has a group, and so has the top. They differ in what makes a quorum (see
-//! [`crate::core::voters::Voters`]) and in their timeouts. A group decides which document has which index. It knows
+//! [`crate::voters::Voters`]) and in their timeouts. A group decides which document has which index. It knows
 //! neither readings nor links, nor which nodes are alive.
 //!
 //! Invariants: no message leaves that depends on a write which is not durable. A document is accepted only together
@@ -27,18 +27,18 @@ pub use membership::{Member, VoterChange};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::core::cx::Cx;
-use crate::core::hard_state::{Accepted, HardState, Position, Record};
-use crate::core::id::{GroupId, Hash, NodeId, PersistSeq, RequestId, Round, Term, Voter};
-use crate::core::ledger::document::Document;
-use crate::core::message::AgreementMessage;
-use crate::core::message::agreement::CheckpointPropose;
-use crate::core::message::content::Content;
-use crate::core::notice::{Notice, StepDown};
-use crate::core::params::ConsensusParams;
-use crate::core::time::Mono;
-use crate::core::view::Role;
-use crate::core::voters::Voters;
+use crate::cx::Cx;
+use crate::hard_state::{Accepted, HardState, Position, Record};
+use crate::id::{GroupId, Hash, NodeId, PersistSeq, RequestId, Round, Term, Voter};
+use crate::ledger::document::Document;
+use crate::message::AgreementMessage;
+use crate::message::agreement::CheckpointPropose;
+use crate::message::content::Content;
+use crate::notice::{Notice, StepDown};
+use crate::params::ConsensusParams;
+use crate::time::Mono;
+use crate::view::Role;
+use crate::voters::Voters;
 
 /// Something that the node has to do for the group.
 #[derive(Clone, Debug, PartialEq)]

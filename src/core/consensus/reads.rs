@@ -1,8 +1,8 @@
 //! Linearizable reads of the newest committed checkpoint (C10).
 
-use crate::core::consensus::{Fact, Group, Part, Read};
-use crate::core::cx::Cx;
-use crate::core::id::{RequestId, Voter};
+use crate::consensus::{Fact, Group, Part, Read};
+use crate::cx::Cx;
+use crate::id::{RequestId, Voter};
 
 impl Group {
     /// Reads the newest committed checkpoint. The answer comes when a quorum has confirmed this leader in a round of

@@ -5,16 +5,16 @@ mod voters;
 use std::time::Duration;
 
 use super::*;
-use crate::core::effect::Effect;
-use crate::core::hlc::Stamp;
-use crate::core::id::{Index, RegionId, StoreId};
-use crate::core::ledger::document::Counts;
-use crate::core::message::agreement::{
+use crate::effect::Effect;
+use crate::hlc::Stamp;
+use crate::id::{Index, RegionId, StoreId};
+use crate::ledger::document::Counts;
+use crate::message::agreement::{
     CheckpointAck, CheckpointPropose, ElectionRequest, ElectionVote, Heartbeat, HeartbeatAck, Refusal,
 };
-use crate::core::rng::Rng;
-use crate::core::time::{Now, Wall};
-use crate::core::writes::Writes;
+use crate::rng::Rng;
+use crate::time::{Now, Wall};
+use crate::writes::Writes;
 
 const REPLACE_AFTER: Duration = Duration::from_secs(30);
 

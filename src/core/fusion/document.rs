@@ -4,16 +4,17 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use crate::core::fusion::estimate::{Estimate, estimate};
-use crate::core::fusion::groups::{Groups, spans_regions};
-use crate::core::fusion::kind::Kind;
-use crate::core::fusion::params::{Edition, FusionParams, Rules};
-use crate::core::fusion::partial::{EXACT_MAX, Member, Partial, Sensor, Share, Terms};
-use crate::core::fusion::places::{GroupKey, GroupRef, Held, held, measures, member, places};
-use crate::core::fusion::units::{self, Conversion};
-use crate::core::id::{Index, RegionId};
-use crate::core::state::entry::{Entry, KeyRef};
-use crate::core::time::Wall;
+use crate::fusion::estimate::{Estimate, estimate};
+use crate::fusion::groups::{Groups, spans_regions};
+use crate::fusion::kind::Kind;
+use crate::fusion::params::{Edition, FusionParams, Rules};
+use crate::fusion::partial::{EXACT_MAX, Member, Partial, Sensor, Share, Terms};
+use crate::fusion::places::{GroupKey, GroupRef, Held, held, measures, member, places};
+use crate::fusion::units;
+use crate::fusion::units::Conversion;
+use crate::id::{Index, RegionId};
+use crate::state::entry::{Entry, KeyRef};
+use crate::time::Wall;
 
 /// Most estimates in a document.
 pub const ESTIMATES_MAX: usize = 256;
@@ -353,13 +354,13 @@ fn same(fused: &Fused, again: &Fused) -> Result<(), String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::fusion::interval::Method;
-    use crate::core::fusion::params::GroupRule;
-    use crate::core::fusion::partial::Content;
-    use crate::core::hlc::Hlc;
-    use crate::core::id::{Channel, NodeId};
-    use crate::core::reading::Reading;
-    use crate::core::state::entry::{Key, Scope, Value};
+    use crate::fusion::interval::Method;
+    use crate::fusion::params::GroupRule;
+    use crate::fusion::partial::Content;
+    use crate::hlc::Hlc;
+    use crate::id::{Channel, NodeId};
+    use crate::reading::Reading;
+    use crate::state::entry::{Key, Scope, Value};
 
     const NOW: Wall = Wall::from_millis(1_700_000_000_000);
 

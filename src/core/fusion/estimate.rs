@@ -2,18 +2,18 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::core::fusion::circle::Cut;
-use crate::core::fusion::first;
-use crate::core::fusion::grid::{Cell, Grid};
-use crate::core::fusion::interval::{self, Interval, faults_tolerated};
-use crate::core::fusion::kind::Kind;
-use crate::core::fusion::location::{Location, locate};
-use crate::core::fusion::params::Edition;
-use crate::core::fusion::partial::{Member, Partial, Rejected, Sensor, Sketch, Sorted, Terms, rejected, sort};
-use crate::core::fusion::robust::Datum;
-use crate::core::fusion::sureness::{Weighed, said, weigh};
-use crate::core::id::RegionId;
-use crate::core::time::Wall;
+use crate::fusion::circle::Cut;
+use crate::fusion::grid::{Cell, Grid};
+use crate::fusion::interval::{Interval, faults_tolerated};
+use crate::fusion::kind::Kind;
+use crate::fusion::location::{Location, locate};
+use crate::fusion::params::Edition;
+use crate::fusion::partial::{Member, Partial, Rejected, Sensor, Sketch, Sorted, Terms, rejected, sort};
+use crate::fusion::robust::Datum;
+use crate::fusion::sureness::{Weighed, said, weigh};
+use crate::fusion::{first, interval};
+use crate::id::RegionId;
+use crate::time::Wall;
 
 /// Reason of a sensor whose gateway calls it good, but whose value lies too far from the others'.
 pub const OUTLIER: &str = "outlier";

@@ -11,8 +11,8 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::core::fusion::interval::Interval;
-use crate::core::fusion::units::Conversion;
+use crate::fusion::interval::Interval;
+use crate::fusion::units::Conversion;
 
 /// Most cells occupied.
 pub const CELLS_MAX: usize = 512;

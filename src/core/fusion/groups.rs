@@ -2,16 +2,16 @@
 
 use std::collections::BTreeMap;
 
-use crate::core::fusion::estimate::{Contribution, Estimate, estimate, explain};
-use crate::core::fusion::params::{Edition, Rules};
-use crate::core::fusion::partial::{EXACT_MAX, Member, Partial, Sensor, Share, Terms};
-use crate::core::fusion::places::{Held, held, member, places};
-use crate::core::fusion::units;
-use crate::core::id::{Channel, NodeId, RegionId};
-use crate::core::reading::Reading;
-use crate::core::time::Wall;
+use crate::fusion::estimate::{Contribution, Estimate, estimate, explain};
+use crate::fusion::params::{Edition, Rules};
+use crate::fusion::partial::{EXACT_MAX, Member, Partial, Sensor, Share, Terms};
+use crate::fusion::places::{Held, held, member, places};
+use crate::fusion::units;
+use crate::id::{Channel, NodeId, RegionId};
+use crate::reading::Reading;
+use crate::time::Wall;
 
-pub use crate::core::fusion::places::{GLOBAL, GroupKey, is_meant, quantity};
+pub use crate::fusion::places::{GLOBAL, GroupKey, is_meant, quantity};
 
 /// A region's sensors of a group.
 type Sensors = BTreeMap<Sensor, Held>;
@@ -155,10 +155,10 @@ pub(super) fn spans_regions(rules: &Rules, rule: Option<&str>) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::fusion::estimate::Status;
-    use crate::core::fusion::kind::Kind;
-    use crate::core::fusion::params::{FusionParams, GroupRule, SensorRule};
-    use crate::core::reading::Quality;
+    use crate::fusion::estimate::Status;
+    use crate::fusion::kind::Kind;
+    use crate::fusion::params::{FusionParams, GroupRule, SensorRule};
+    use crate::reading::Quality;
 
     const NOW: Wall = Wall::from_millis(1_700_000_000_000);
 

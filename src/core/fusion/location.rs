@@ -1,7 +1,8 @@
 //! Where the middle of a group is, how sure that is, and whose value is too far away to be part of it.
 
-use crate::core::fusion::robust::{self, Datum, HUBER_C};
-use crate::core::fusion::sureness::Weighed;
+use crate::fusion::robust;
+use crate::fusion::robust::{Datum, HUBER_C};
+use crate::fusion::sureness::Weighed;
 
 /// What [`locate`] found.
 #[derive(Clone, Debug, PartialEq)]

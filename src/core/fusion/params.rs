@@ -8,14 +8,14 @@ use std::collections::BTreeMap;
 use glob::Pattern as Glob;
 use serde::{Deserialize, Serialize};
 
-use crate::core::fusion::interval::Method;
-use crate::core::fusion::kind::{Kind, Measure};
-use crate::core::fusion::partial::Terms;
-use crate::core::fusion::template::Template;
-use crate::core::fusion::units;
-use crate::core::id::{Channel, NodeId, RegionId};
-use crate::core::pattern::{OPTIONS, Pattern};
-use crate::core::spelling::check_label;
+use crate::fusion::interval::Method;
+use crate::fusion::kind::{Kind, Measure};
+use crate::fusion::partial::Terms;
+use crate::fusion::template::Template;
+use crate::fusion::units;
+use crate::id::{Channel, NodeId, RegionId};
+use crate::pattern::{OPTIONS, Pattern};
+use crate::spelling::check_label;
 
 /// Which way of computing: every ledger says it, so that its estimates can be computed again for ever.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -23,7 +23,7 @@ use crate::core::spelling::check_label;
 pub struct Edition(u32);
 
 impl Edition {
-    /// That of ledgers that do not say which; see [`first`](crate::core::fusion::first).
+    /// That of ledgers that do not say which; see [`first`](crate::fusion::first).
     pub const FIRST: Self = Self(1);
     /// That of new ones.
     pub const NEWEST: Self = Self(2);

@@ -10,16 +10,15 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::core::fusion::first;
-use crate::core::fusion::grid::Grid;
-use crate::core::fusion::interval::{Interval, Method};
-use crate::core::fusion::kind::{Kind, Measure};
-use crate::core::fusion::params::Edition;
-use crate::core::fusion::robust::{Datum, Moments};
-use crate::core::fusion::sureness;
-use crate::core::fusion::units::Conversion;
-use crate::core::id::{Channel, NodeId, RegionId};
-use crate::core::time::Wall;
+use crate::fusion::grid::Grid;
+use crate::fusion::interval::{Interval, Method};
+use crate::fusion::kind::{Kind, Measure};
+use crate::fusion::params::Edition;
+use crate::fusion::robust::{Datum, Moments};
+use crate::fusion::units::Conversion;
+use crate::fusion::{first, sureness};
+use crate::id::{Channel, NodeId, RegionId};
+use crate::time::Wall;
 
 /// Up to this many sensors an estimate is computed from their very values.
 pub const EXACT_MAX: usize = 512;

@@ -8,16 +8,16 @@ use std::borrow::Cow;
 
 use glob::Pattern as Glob;
 
-use crate::core::fusion::estimate::Subject;
-use crate::core::fusion::first;
-use crate::core::fusion::kind::Kind;
-use crate::core::fusion::params::{Edition, GroupRule, Rules};
-use crate::core::fusion::partial::{Member, Sensor};
-use crate::core::fusion::units::{self, Conversion};
-use crate::core::id::{Channel, NodeId, RegionId};
-use crate::core::pattern::OPTIONS;
-use crate::core::reading::{Quality, Reading};
-use crate::core::spelling::written;
+use crate::fusion::estimate::Subject;
+use crate::fusion::kind::Kind;
+use crate::fusion::params::{Edition, GroupRule, Rules};
+use crate::fusion::partial::{Member, Sensor};
+use crate::fusion::units::Conversion;
+use crate::fusion::{first, units};
+use crate::id::{Channel, NodeId, RegionId};
+use crate::pattern::OPTIONS;
+use crate::reading::{Quality, Reading};
+use crate::spelling::written;
 
 /// The group of all regions' sensors of a quantity, in edition 1.
 pub const GLOBAL: &str = "global";

@@ -5,7 +5,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::core::fusion::units::Conversion;
+use crate::fusion::units::Conversion;
 
 /// One value with its standard uncertainty.
 #[derive(Clone, Copy, Debug, PartialEq)]

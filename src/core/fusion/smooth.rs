@@ -2,7 +2,7 @@
 //!
 //! For screens and controllers. No document carries it: it depends on what came before.
 
-use crate::core::time::Wall;
+use crate::time::Wall;
 
 /// A wandering value, followed: the local-level model, `x' = x + noise` of variance `walk^2 * seconds`.
 ///

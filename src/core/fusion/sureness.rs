@@ -1,9 +1,10 @@
 //! How sure each sensor is: by what it states, by the steps in which it measures, and by how the whole group scatters.
 
-use crate::core::fusion::interval::faults_tolerated;
-use crate::core::fusion::partial::{Member, Terms};
-use crate::core::fusion::robust::{self, Datum};
-use crate::core::time::Wall;
+use crate::fusion::interval::faults_tolerated;
+use crate::fusion::partial::{Member, Terms};
+use crate::fusion::robust;
+use crate::fusion::robust::Datum;
+use crate::time::Wall;
 
 /// A value with what is known of its uncertainty beforehand.
 #[derive(Clone, Copy, Debug, PartialEq)]

@@ -9,13 +9,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::LazyLock;
 
-use crate::core::fusion::first;
+use crate::fusion::first;
 
 /// A conversion: `to = scale * from + offset`. Uncertainties convert by `scale` alone.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Conversion {
-    pub(in crate::core::fusion) scale: f64,
-    pub(in crate::core::fusion) offset: f64,
+    pub(in crate::fusion) scale: f64,
+    pub(in crate::fusion) offset: f64,
 }
 
 /// Why one unit is not converted to another. The reading takes no part.
@@ -29,10 +29,10 @@ pub struct UnitError {
 }
 
 /// What is said of a reading that has none.
-pub(in crate::core::fusion) const NONE: &str = "no unit";
+pub(in crate::fusion) const NONE: &str = "no unit";
 
 impl UnitError {
-    pub(in crate::core::fusion) fn new(from: &str, to: &str) -> Self {
+    pub(in crate::fusion) fn new(from: &str, to: &str) -> Self {
         Self { from: if from.is_empty() { NONE.into() } else { from.into() }, to: to.into() }
     }
 }

@@ -1,15 +1,15 @@
 //! Many nodes on fixed links that are congested for a while, so that copies and repairs overtake the trees.
 
 use super::*;
-use crate::core::effect::Effect;
-use crate::core::hlc::Hlc;
-use crate::core::id::{Channel, RegionId, StoreId};
-use crate::core::message::Message;
-use crate::core::reading::Reading;
-use crate::core::rng::Rng;
-use crate::core::state::entry::Value;
-use crate::core::time::{Now, Wall};
-use crate::core::writes::Writes;
+use crate::effect::Effect;
+use crate::hlc::Hlc;
+use crate::id::{Channel, RegionId, StoreId};
+use crate::message::Message;
+use crate::reading::Reading;
+use crate::rng::Rng;
+use crate::state::entry::Value;
+use crate::time::{Now, Wall};
+use crate::writes::Writes;
 
 const NODES: usize = 60;
 /// The first nodes write.

@@ -15,20 +15,20 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::core::cx::Cx;
-use crate::core::gossip::overlay::Overlay;
-use crate::core::gossip::push::{Offer, Push};
-use crate::core::gossip::repair::{Merged, Repair};
-use crate::core::id::{LinkId, NodeId};
-use crate::core::message::GossipMessage;
-use crate::core::message::gossip::{Confirm, Graft, Prune, SensorUpdate, StateDigest, StateUpdate};
-use crate::core::params::Params;
-use crate::core::replica::{Outcome, Replica};
-use crate::core::session::Peer;
-use crate::core::state::entry::{Entry, EntryRefusal, Key, KeyedEntry, Scope};
-use crate::core::system::{Addr, Meaning, NodeInfo};
-use crate::core::time::Mono;
-use crate::core::view::{Footprint, Liveness as Life};
+use crate::cx::Cx;
+use crate::gossip::overlay::Overlay;
+use crate::gossip::push::{Offer, Push};
+use crate::gossip::repair::{Merged, Repair};
+use crate::id::{LinkId, NodeId};
+use crate::message::GossipMessage;
+use crate::message::gossip::{Confirm, Graft, Prune, SensorUpdate, StateDigest, StateUpdate};
+use crate::params::Params;
+use crate::replica::{Outcome, Replica};
+use crate::session::Peer;
+use crate::state::entry::{Entry, EntryRefusal, Key, KeyedEntry, Scope};
+use crate::system::{Addr, Meaning, NodeInfo};
+use crate::time::Mono;
+use crate::view::{Footprint, Liveness as Life};
 
 /// Something that the node has to act on.
 #[derive(Clone, Debug, PartialEq)]

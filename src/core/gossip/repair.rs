@@ -17,18 +17,19 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-use crate::core::cx::Cx;
-use crate::core::id::{LinkId, NodeId};
-use crate::core::message::GossipMessage;
-use crate::core::message::gossip::{Rest, StateDigest, StateRequest, StateUpdate};
-use crate::core::notice::Notice;
-use crate::core::params::Params;
-use crate::core::replica::{Cursor, Replica, Share};
-use crate::core::session::Peer;
-use crate::core::state::entry::{Entry, Key, KeyRef, KeyedEntry, Scope};
-use crate::core::state::filter::Filter;
-use crate::core::state::sketch::{self, Difference, Run};
-use crate::core::time::{Mono, Wall};
+use crate::cx::Cx;
+use crate::id::{LinkId, NodeId};
+use crate::message::GossipMessage;
+use crate::message::gossip::{Rest, StateDigest, StateRequest, StateUpdate};
+use crate::notice::Notice;
+use crate::params::Params;
+use crate::replica::{Cursor, Replica, Share};
+use crate::session::Peer;
+use crate::state::entry::{Entry, Key, KeyRef, KeyedEntry, Scope};
+use crate::state::filter::Filter;
+use crate::state::sketch;
+use crate::state::sketch::{Difference, Run};
+use crate::time::{Mono, Wall};
 
 /// Number of symbols in the first answer, enough to find a few differences.
 const FIRST_SYMBOLS: usize = 32;

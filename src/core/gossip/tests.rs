@@ -1,14 +1,14 @@
 use super::*;
-use crate::core::effect::Effect;
-use crate::core::hlc::Hlc;
-use crate::core::id::{Channel, RegionId, StoreId};
-use crate::core::message::Message;
-use crate::core::reading::Reading;
-use crate::core::rng::Rng;
-use crate::core::state::entry::Value;
+use crate::effect::Effect;
+use crate::hlc::Hlc;
+use crate::id::{Channel, RegionId, StoreId};
+use crate::message::Message;
+use crate::reading::Reading;
+use crate::rng::Rng;
+use crate::state::entry::Value;
 
-use crate::core::time::{Now, Wall};
-use crate::core::writes::Writes;
+use crate::time::{Now, Wall};
+use crate::writes::Writes;
 
 const LINK: LinkId = LinkId(1);
 const WALL: Wall = Wall::from_millis(1_700_000_000_000);

@@ -15,16 +15,17 @@ pub use regions::{Claim, Regions, total};
 
 use std::collections::BTreeMap;
 
-use crate::core::consensus::{self, Group};
-use crate::core::cx::Cx;
-use crate::core::hard_state::HardState;
-use crate::core::id::{GroupId, NodeId, RegionId, Term, Voter};
-use crate::core::ledger::document::Document;
-use crate::core::message::relay::{Carried, Relay, RelayAnswer};
-use crate::core::message::{AgreementMessage, ContentMessage, Message, RelayMessage};
-use crate::core::params::ConsensusParams;
-use crate::core::time::Mono;
-use crate::core::voters::Voters;
+use crate::consensus;
+use crate::consensus::Group;
+use crate::cx::Cx;
+use crate::hard_state::HardState;
+use crate::id::{GroupId, NodeId, RegionId, Term, Voter};
+use crate::ledger::document::Document;
+use crate::message::relay::{Carried, Relay, RelayAnswer};
+use crate::message::{AgreementMessage, ContentMessage, Message, RelayMessage};
+use crate::params::ConsensusParams;
+use crate::time::Mono;
+use crate::voters::Voters;
 
 use relay::Relays;
 

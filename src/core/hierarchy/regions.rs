@@ -5,11 +5,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::core::id::{Index, NodeId, RegionId, Term, Voter};
-use crate::core::ledger::document::{Counts, Document, RegionCheckpoint};
-use crate::core::system::{CheckpointRef, RegionVoters};
-use crate::core::time::Wall;
-use crate::core::voters::Voters;
+use crate::id::{Index, NodeId, RegionId, Term, Voter};
+use crate::ledger::document::{Counts, Document, RegionCheckpoint};
+use crate::system::{CheckpointRef, RegionVoters};
+use crate::time::Wall;
+use crate::voters::Voters;
 
 /// A node that says that it leads a region, or the top.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -167,8 +167,8 @@ pub fn total(regions: &BTreeMap<RegionId, RegionCheckpoint>) -> Counts {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::hlc::Hlc;
-    use crate::core::id::{Hash, StoreId};
+    use crate::hlc::Hlc;
+    use crate::id::{Hash, StoreId};
 
     fn region(name: &str) -> RegionId {
         RegionId::new(name).unwrap()

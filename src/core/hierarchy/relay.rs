@@ -5,9 +5,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::core::id::NodeId;
-use crate::core::message::relay::Carried;
-use crate::core::time::Mono;
+use crate::id::NodeId;
+use crate::message::relay::Carried;
+use crate::time::Mono;
 
 /// After a majority has answered, the others have this long: a few round trips and writes within a region.
 const GRACE: Duration = Duration::from_millis(20);
@@ -100,9 +100,9 @@ impl Relays {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::id::Hash;
-    use crate::core::message::ContentMessage;
-    use crate::core::message::content::{CheckpointFetch, Content};
+    use crate::id::Hash;
+    use crate::message::ContentMessage;
+    use crate::message::content::{CheckpointFetch, Content};
 
     fn name(text: &str) -> NodeId {
         NodeId::new(text).unwrap()

@@ -7,15 +7,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::core::cx::Cx;
-use crate::core::history::{Fact, History, MESSAGE_BYTES};
-use crate::core::hlc::Hlc;
-use crate::core::id::{NodeId, Voter};
-use crate::core::keeping::{Piece, Place};
-use crate::core::message::HistoryMessage;
-use crate::core::message::history::{HistoryFetch, HistoryTail, Part};
-use crate::core::series;
-use crate::core::time::Mono;
+use crate::cx::Cx;
+use crate::history::{Fact, History, MESSAGE_BYTES};
+use crate::hlc::Hlc;
+use crate::id::{NodeId, Voter};
+use crate::keeping::{Piece, Place};
+use crate::message::HistoryMessage;
+use crate::message::history::{HistoryFetch, HistoryTail, Part};
+use crate::series;
+use crate::time::Mono;
 
 /// After this time missing pieces are asked for again.
 const ASK_AGAIN: Duration = Duration::from_secs(5);

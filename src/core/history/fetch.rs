@@ -5,17 +5,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::core::cx::Cx;
-use crate::core::effect::Effect;
-use crate::core::history::{Fact, History, MEMBERS_DELAY};
-use crate::core::id::{Hash, NodeId, Voter};
-use crate::core::keeping::Block;
-use crate::core::keeping::Keep;
-use crate::core::message::HistoryMessage;
-use crate::core::message::history::{HistoryBlock, HistoryFetch, Part};
-use crate::core::series::Header;
-use crate::core::system::Chains;
-use crate::core::time::Mono;
+use crate::cx::Cx;
+use crate::effect::Effect;
+use crate::history::{Fact, History, MEMBERS_DELAY};
+use crate::id::{Hash, NodeId, Voter};
+use crate::keeping::{Block, Keep};
+use crate::message::HistoryMessage;
+use crate::message::history::{HistoryBlock, HistoryFetch, Part};
+use crate::series::Header;
+use crate::system::Chains;
+use crate::time::Mono;
 
 /// Bytes of a payload in one message, before base64.
 const CHUNK_BYTES: usize = 64 << 10;

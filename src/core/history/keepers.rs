@@ -4,7 +4,7 @@
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::core::id::NodeId;
+use crate::id::NodeId;
 
 /// Copies of a history besides its gateway's own.
 pub const COPIES: usize = 2;

@@ -4,14 +4,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::core::cx::Cx;
-use crate::core::effect::Effect;
-use crate::core::history::History;
-use crate::core::id::Hash;
-use crate::core::keeping::{Block, Keep, Place};
-use crate::core::series::{Header, Sealed, Span};
-use crate::core::time::{Mono, Wall};
-use crate::core::work::Work;
+use crate::cx::Cx;
+use crate::effect::Effect;
+use crate::history::History;
+use crate::id::Hash;
+use crate::keeping::{Block, Keep, Place};
+use crate::series::{Header, Sealed, Span};
+use crate::time::{Mono, Wall};
+use crate::work::Work;
 
 impl History {
     /// Makes a block of the tail.

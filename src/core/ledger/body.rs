@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 
-use crate::core::id::Hash;
-use crate::core::ledger::difference::{DifferenceError, apply};
-use crate::core::ledger::document::Counts;
-use crate::core::state::entry::{Entry, KeyRef, KeyedEntry};
+use crate::id::Hash;
+use crate::ledger::difference::{DifferenceError, apply};
+use crate::ledger::document::Counts;
+use crate::state::entry::{Entry, KeyRef, KeyedEntry};
 
 /// Longest unpacked body, in bytes.
 pub const BODY_BYTES_MAX: usize = 1 << 30;
@@ -150,11 +150,11 @@ fn unpack(packed: &[u8]) -> Result<Vec<u8>, BodyError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::hlc::Hlc;
-    use crate::core::id::{Channel, NodeId};
-    use crate::core::reading::Reading;
-    use crate::core::state::entry::{Key, Scope, Value};
-    use crate::core::time::Wall;
+    use crate::hlc::Hlc;
+    use crate::id::{Channel, NodeId};
+    use crate::reading::Reading;
+    use crate::state::entry::{Key, Scope, Value};
+    use crate::time::Wall;
 
     fn sample() -> Vec<(Key, Entry)> {
         let wall = Wall::from_millis(1_700_000_000_000);

@@ -7,13 +7,13 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::core::alarm::judge::Alarms;
-use crate::core::fusion::document::Fused;
-use crate::core::hlc::{Hlc, Stamp};
-use crate::core::id::{GroupId, Hash, Index, NodeId, RegionId, StoreId, Voter};
-use crate::core::ledger::shared::Shared;
-use crate::core::time::Wall;
-use crate::core::voters::{Voters, VotersError};
+use crate::alarm::judge::Alarms;
+use crate::fusion::document::Fused;
+use crate::hlc::{Hlc, Stamp};
+use crate::id::{GroupId, Hash, Index, NodeId, RegionId, StoreId, Voter};
+use crate::ledger::shared::Shared;
+use crate::time::Wall;
+use crate::voters::{Voters, VotersError};
 
 /// The only protocol version there is so far; part of the genesis and of HELLO.
 pub const PROTOCOL_VERSION: u32 = 1;

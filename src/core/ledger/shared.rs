@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 
-use crate::core::id::Hash;
+use crate::id::Hash;
 
 /// Number of items from which on the table is searched for those that are gone.
 const CLEAN_AT_LEAST: usize = 64;

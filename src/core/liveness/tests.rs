@@ -1,8 +1,8 @@
 use super::*;
-use crate::core::id::{RegionId, StoreId};
-use crate::core::rng::Rng;
-use crate::core::time::{Now, Wall};
-use crate::core::writes::Writes;
+use crate::id::{RegionId, StoreId};
+use crate::rng::Rng;
+use crate::time::{Now, Wall};
+use crate::writes::Writes;
 
 struct World {
     live: Liveness,

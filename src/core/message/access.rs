@@ -2,8 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::core::id::Hash;
-use crate::core::roster::Change;
+use crate::id::Hash;
+use crate::roster::Change;
 
 /// Lines of the roster that have changed, or all that the sender has.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -6,10 +6,10 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::core::base64_bytes;
-use crate::core::hard_state::{Accepted, Position};
-use crate::core::id::{GroupId, Hash, Index, NodeId, Round, Term, Voter};
-use crate::core::message::AgreementMessage;
+use crate::base64_bytes;
+use crate::hard_state::{Accepted, Position};
+use crate::id::{GroupId, Hash, Index, NodeId, Round, Term, Voter};
+use crate::message::AgreementMessage;
 
 /// Text that is cheap to clone: a document goes to many at once.
 #[derive(Clone, PartialEq, Eq)]

@@ -2,8 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::core::base64_bytes;
-use crate::core::id::Hash;
+use crate::base64_bytes;
+use crate::id::Hash;
 
 /// What is asked for by hash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

@@ -2,11 +2,11 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::core::base64_bytes;
-use crate::core::hlc::Hlc;
-use crate::core::id::{Channel, NodeId};
-use crate::core::state::entry::{KeyedEntry, Scope};
-use crate::core::time::Wall;
+use crate::base64_bytes;
+use crate::hlc::Hlc;
+use crate::id::{Channel, NodeId};
+use crate::state::entry::{KeyedEntry, Scope};
+use crate::time::Wall;
 
 /// Push: fresh entries, own and forwarded.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -58,7 +58,7 @@ pub struct StateDigest {
     pub horizon: Wall,
     /// The sender's wall clock.
     pub wall: Wall,
-    /// Coded symbols from number 0 on; see [`Run::encode`](crate::core::state::sketch::Run::encode).
+    /// Coded symbols from number 0 on; see [`Run::encode`](crate::state::sketch::Run::encode).
     #[serde(default, with = "base64_bytes", skip_serializing_if = "Vec::is_empty")]
     pub symbols: Vec<u8>,
     /// Counts alone of the symbols after those.
@@ -92,7 +92,7 @@ pub struct StateRequest {
 /// Asks for many entries by a filter of those that the sender has.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Rest {
-    /// A [`Filter`](crate::core::state::filter::Filter) of the fingerprints that it holds.
+    /// A [`Filter`](crate::state::filter::Filter) of the fingerprints that it holds.
     #[serde(with = "base64_bytes")]
     pub filter: Vec<u8>,
     /// The filter's salt.

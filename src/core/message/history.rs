@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::core::base64_bytes;
-use crate::core::id::Voter;
-use crate::core::keeping::{Block, Piece, Place};
+use crate::base64_bytes;
+use crate::id::Voter;
+use crate::keeping::{Block, Piece, Place};
 
 /// The newest readings of the sender, as soon as there are some, or those that were asked for.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

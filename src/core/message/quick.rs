@@ -3,10 +3,10 @@
 //! Nothing else comes as often, and a reader that must expect any JSON takes twice as long. Whatever is written in another
 //! way is left to that one, which also says what is wrong.
 
-use crate::core::hlc::Hlc;
-use crate::core::message::gossip::SensorUpdate;
-use crate::core::state::entry::{KeyedEntry, Scope, Value};
-use crate::core::time::Wall;
+use crate::hlc::Hlc;
+use crate::message::gossip::SensorUpdate;
+use crate::state::entry::{KeyedEntry, Scope, Value};
+use crate::time::Wall;
 
 /// What stands before the first entry.
 const START: &[u8] = br#"{"type":"SENSOR_UPDATE","entries":["#;
@@ -82,10 +82,9 @@ fn number(text: &str) -> Option<(u64, &str)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::message::{GossipMessage, Message};
-    use crate::core::reading::Reading;
-    use crate::core::state::entry::Entry;
-    use crate::core::state::entry::Key;
+    use crate::message::{GossipMessage, Message};
+    use crate::reading::Reading;
+    use crate::state::entry::{Entry, Key};
 
     fn update() -> SensorUpdate {
         let mut entries = Vec::new();

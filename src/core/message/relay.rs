@@ -6,8 +6,8 @@
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize};
 
-use crate::core::id::{NodeId, RegionId, Term, Voter};
-use crate::core::message::{AgreementMessage, ContentMessage, Message, Tag};
+use crate::id::{NodeId, RegionId, Term, Voter};
+use crate::message::{AgreementMessage, ContentMessage, Message, Tag};
 
 /// A question for voters of one region. Whoever gets it from the asker itself passes it on to the others named;
 /// whoever gets it from somebody else is named alone, and passes it on to nobody.

@@ -2,10 +2,10 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::core::hlc::Hlc;
-use crate::core::id::{ClusterId, NodeId, RegionId, StoreId};
-use crate::core::system::Addr;
-use crate::core::time::Wall;
+use crate::hlc::Hlc;
+use crate::id::{ClusterId, NodeId, RegionId, StoreId};
+use crate::system::Addr;
+use crate::time::Wall;
 
 /// First frame each way: who speaks, and for which cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,17 +1,18 @@
 //! Passes what concerns access to the cluster between links, clients and the roster.
 
-use crate::core::access::{self, USES_MAX};
-use crate::core::cx::Cx;
-use crate::core::effect::Effect;
-use crate::core::event::{RefusedCommand, Reply};
-use crate::core::id::{Hash, LinkId, NodeId, RequestId};
-use crate::core::message::AccessMessage;
-use crate::core::message::session::Hello;
-use crate::core::node::Node;
-use crate::core::node::clients::{refuse, reply};
-use crate::core::roster::{Change, Closed, Grant, Line, Newcomer, Place, TOKEN_NAME_MAX, Welcome};
-use crate::core::system::NodeInfo;
-use crate::core::view::Liveness as Life;
+use crate::access;
+use crate::access::USES_MAX;
+use crate::cx::Cx;
+use crate::effect::Effect;
+use crate::event::{RefusedCommand, Reply};
+use crate::id::{Hash, LinkId, NodeId, RequestId};
+use crate::message::AccessMessage;
+use crate::message::session::Hello;
+use crate::node::Node;
+use crate::node::clients::{refuse, reply};
+use crate::roster::{Change, Closed, Grant, Line, Newcomer, Place, TOKEN_NAME_MAX, Welcome};
+use crate::system::NodeInfo;
+use crate::view::Liveness as Life;
 
 /// Gateways that a newcomer is told to contact first.
 const PEERS_TOLD: usize = 5;

@@ -1,23 +1,23 @@
 //! Passes messages and facts between the region's group, the archive and the links.
 
-use crate::core::archive::{self, Archive};
-use crate::core::consensus::{self, Group};
-use crate::core::cx::Cx;
-use crate::core::effect::Effect;
-use crate::core::event::RefusedCommand;
-use crate::core::event::Reply;
-use crate::core::hard_state::Position;
-use crate::core::id::{GroupId, Hash, Index, LinkId, NodeId};
-use crate::core::ledger::document::Document;
-use crate::core::message::content::Content;
-use crate::core::message::{AgreementMessage, ContentMessage};
-use crate::core::node::Node;
-use crate::core::node::clients::{refuse, reply};
-use crate::core::node::region::TopLevel;
-use crate::core::notice::Notice;
-use crate::core::state::entry::Value;
-use crate::core::system::{self, CheckpointRef};
-use crate::core::work::{Done, Work};
+use crate::archive::Archive;
+use crate::consensus::Group;
+use crate::cx::Cx;
+use crate::effect::Effect;
+use crate::event::{RefusedCommand, Reply};
+use crate::hard_state::Position;
+use crate::id::{GroupId, Hash, Index, LinkId, NodeId};
+use crate::ledger::document::Document;
+use crate::message::content::Content;
+use crate::message::{AgreementMessage, ContentMessage};
+use crate::node::Node;
+use crate::node::clients::{refuse, reply};
+use crate::node::region::TopLevel;
+use crate::notice::Notice;
+use crate::state::entry::Value;
+use crate::system::CheckpointRef;
+use crate::work::{Done, Work};
+use crate::{archive, consensus, system};
 
 impl Node {
     /// Hands a message to its group, if it comes from the node that it names.

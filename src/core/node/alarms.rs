@@ -5,21 +5,21 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::core::alarm::judge::{Alarms, KEPT};
-use crate::core::alarm::post::{ABROAD_MAX, Letter, Letters, Mark, Marks, Said};
-use crate::core::alarm::rule::Checked;
-use crate::core::consensus::Group;
-use crate::core::cx::Cx;
-use crate::core::effect::Effect;
-use crate::core::id::{Index, NodeId};
-use crate::core::ledger::document::Document;
-use crate::core::node::Node;
-use crate::core::node::alone::Alone;
-use crate::core::state::entry::{Entry, Key, Value};
-use crate::core::system;
-use crate::core::time::Mono;
-use crate::core::view::Liveness;
-use crate::core::work::{Looked, Sights, Work};
+use crate::alarm::judge::{Alarms, KEPT};
+use crate::alarm::post::{ABROAD_MAX, Letter, Letters, Mark, Marks, Said};
+use crate::alarm::rule::Checked;
+use crate::consensus::Group;
+use crate::cx::Cx;
+use crate::effect::Effect;
+use crate::id::{Index, NodeId};
+use crate::ledger::document::Document;
+use crate::node::Node;
+use crate::node::alone::Alone;
+use crate::state::entry::{Entry, Key, Value};
+use crate::system;
+use crate::time::Mono;
+use crate::view::Liveness;
+use crate::work::{Looked, Sights, Work};
 
 /// The leader looks at everything this often, and more rarely among more readings than these.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);

@@ -5,15 +5,15 @@
 
 use std::time::Duration;
 
-use crate::core::alarm::judge::Alarms;
-use crate::core::alarm::post::Letter;
-use crate::core::alarm::rule::{Checked, Rule};
-use crate::core::consensus::Group;
-use crate::core::cx::Cx;
-use crate::core::node::Node;
-use crate::core::time::Mono;
-use crate::core::view::Liveness;
-use crate::core::work::Looked;
+use crate::alarm::judge::Alarms;
+use crate::alarm::post::Letter;
+use crate::alarm::rule::{Checked, Rule};
+use crate::consensus::Group;
+use crate::cx::Cx;
+use crate::node::Node;
+use crate::time::Mono;
+use crate::view::Liveness;
+use crate::work::Looked;
 
 /// An election is over sooner.
 const ALONE_AFTER: Duration = Duration::from_secs(10);

@@ -3,15 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::core::consensus::Group;
-use crate::core::cx::Cx;
-use crate::core::effect::Effect;
-use crate::core::event::{RefusedCommand, Reply};
-use crate::core::hlc::Hlc;
-use crate::core::id::{Channel, Index, NodeId, PersistSeq, RegionId, RequestId};
-use crate::core::message::gossip::Confirm;
-use crate::core::node::sharing::{Stamped, TakenBack};
-use crate::core::time::Mono;
+use crate::consensus::Group;
+use crate::cx::Cx;
+use crate::effect::Effect;
+use crate::event::{RefusedCommand, Reply};
+use crate::hlc::Hlc;
+use crate::id::{Channel, Index, NodeId, PersistSeq, RegionId, RequestId};
+use crate::message::gossip::Confirm;
+use crate::node::sharing::{Stamped, TakenBack};
+use crate::time::Mono;
 
 /// All peers are asked again to confirm an entry after this time. A peer that got it by repair, or refused it at first
 /// as one from the future, confirms only when it is asked.

@@ -2,15 +2,15 @@
 
 use std::collections::BTreeSet;
 
-use crate::core::consensus::Group;
-use crate::core::cx::Cx;
-use crate::core::event::{Ack, Command, RefusedCommand, Reply};
-use crate::core::id::{Channel, Index, LinkId, NodeId, RegionId, RequestId, Voter};
-use crate::core::node::Node;
-use crate::core::node::clients::{put, refuse, reply};
-use crate::core::reading::Reading;
-use crate::core::state::entry::Key;
-use crate::core::view::Liveness as Life;
+use crate::consensus::Group;
+use crate::cx::Cx;
+use crate::event::{Ack, Command, RefusedCommand, Reply};
+use crate::id::{Channel, Index, LinkId, NodeId, RegionId, RequestId, Voter};
+use crate::node::Node;
+use crate::node::clients::{put, refuse, reply};
+use crate::reading::Reading;
+use crate::state::entry::Key;
+use crate::view::Liveness as Life;
 
 impl Node {
     pub(super) fn on_asked(&mut self, cx: &mut Cx<'_>, request: RequestId, command: Command) {

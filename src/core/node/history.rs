@@ -3,15 +3,15 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::core::cx::Cx;
-use crate::core::history::{Fact, History};
-use crate::core::id::{Channel, LinkId, NodeId};
-use crate::core::message::HistoryMessage;
-use crate::core::node::Node;
-use crate::core::reading::Reading;
-use crate::core::state::entry::Value;
-use crate::core::system;
-use crate::core::view::Liveness;
+use crate::cx::Cx;
+use crate::history::{Fact, History};
+use crate::id::{Channel, LinkId, NodeId};
+use crate::message::HistoryMessage;
+use crate::node::Node;
+use crate::reading::Reading;
+use crate::state::entry::Value;
+use crate::system;
+use crate::view::Liveness;
 
 /// Another gateway takes the place of one that has been dead for this long, and fetches what that one had kept.
 const REPLACED_AFTER: Duration = Duration::from_secs(600);

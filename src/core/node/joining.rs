@@ -5,17 +5,18 @@
 
 use std::collections::BTreeMap;
 
-use crate::core::consensus::{Documents, Group};
-use crate::core::cx::Cx;
-use crate::core::event::RefusedCommand;
-use crate::core::hard_state::{Accepted, HardState, Position, Record};
-use crate::core::hierarchy::Hierarchy;
-use crate::core::id::{GroupId, Hash, Index, LinkId, NodeId, PersistSeq, Term};
-use crate::core::ledger::document::{Document, TopOrigin};
-use crate::core::message::content::Content;
-use crate::core::node::Node;
-use crate::core::notice::Notice;
-use crate::core::session::{self, Standing};
+use crate::consensus::{Documents, Group};
+use crate::cx::Cx;
+use crate::event::RefusedCommand;
+use crate::hard_state::{Accepted, HardState, Position, Record};
+use crate::hierarchy::Hierarchy;
+use crate::id::{GroupId, Hash, Index, LinkId, NodeId, PersistSeq, Term};
+use crate::ledger::document::{Document, TopOrigin};
+use crate::message::content::Content;
+use crate::node::Node;
+use crate::notice::Notice;
+use crate::session;
+use crate::session::Standing;
 
 /// The cluster and the groups that this node is about to join.
 #[derive(Debug, Default)]

@@ -4,10 +4,11 @@
 
 use std::time::Duration;
 
-use crate::core::cx::Cx;
-use crate::core::node::Node;
-use crate::core::state::entry::Value;
-use crate::core::system::{self, Waiting};
+use crate::cx::Cx;
+use crate::node::Node;
+use crate::state::entry::Value;
+use crate::system;
+use crate::system::Waiting;
 
 /// A gateway that does not say how long it is content without a checkpoint complains after three times this.
 const UNSAID: Duration = Duration::from_secs(5);

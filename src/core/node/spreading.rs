@@ -2,17 +2,17 @@
 
 use std::collections::BTreeSet;
 
-use crate::core::cx::Cx;
-use crate::core::effect::Effect;
-use crate::core::gossip;
-use crate::core::hard_state::Record;
-use crate::core::history::History;
-use crate::core::id::NodeId;
-use crate::core::node::Node;
-use crate::core::node::upgrade::finish_upgrade;
-use crate::core::session::Peer;
-use crate::core::state::entry::{Entry, Key};
-use crate::core::system::{self, Meaning};
+use crate::cx::Cx;
+use crate::effect::Effect;
+use crate::hard_state::Record;
+use crate::history::History;
+use crate::id::NodeId;
+use crate::node::Node;
+use crate::node::upgrade::finish_upgrade;
+use crate::session::Peer;
+use crate::state::entry::{Entry, Key};
+use crate::system::Meaning;
+use crate::{gossip, system};
 
 impl Node {
     pub(super) fn on_peer_up(&mut self, cx: &mut Cx<'_>, peer: Peer) {

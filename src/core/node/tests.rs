@@ -20,24 +20,24 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use super::*;
-use crate::core::event::{Ack, Command, RefusedCommand, Reply};
-use crate::core::hard_state::{HardState, Record};
-use crate::core::id::{Channel, Hash, Index, RegionId, RequestId, StoreId};
-use crate::core::keeping::Past;
-use crate::core::ledger::body::Body;
-use crate::core::ledger::document::Document;
-use crate::core::message::agreement::{CheckpointPropose, Heartbeat};
-use crate::core::message::content::Content;
-use crate::core::message::session::Hello;
-use crate::core::message::{AgreementMessage, ContentMessage, GossipMessage};
-use crate::core::node::tests::world::{SECONDS, THREE, Tamper, World, key_of, name, params_of};
-use crate::core::reading::Reading;
-use crate::core::roster::{Closed, Grant, Line, Newcomer, NotAdmitted, Place, Roster, Welcome};
-use crate::core::state::entry::{Entry, Key, KeyedEntry, Scope, Value};
-use crate::core::system;
-use crate::core::time::Wall;
-use crate::core::view::Liveness;
-use crate::core::work::Work;
+use crate::event::{Ack, Command, RefusedCommand, Reply};
+use crate::hard_state::{HardState, Record};
+use crate::id::{Channel, Hash, Index, RegionId, RequestId, StoreId};
+use crate::keeping::Past;
+use crate::ledger::body::Body;
+use crate::ledger::document::Document;
+use crate::message::agreement::{CheckpointPropose, Heartbeat};
+use crate::message::content::Content;
+use crate::message::session::Hello;
+use crate::message::{AgreementMessage, ContentMessage, GossipMessage};
+use crate::node::tests::world::{SECONDS, THREE, Tamper, World, key_of, name, params_of};
+use crate::reading::Reading;
+use crate::roster::{Closed, Grant, Line, Newcomer, NotAdmitted, Place, Roster, Welcome};
+use crate::state::entry::{Entry, Key, KeyedEntry, Scope, Value};
+use crate::system;
+use crate::time::Wall;
+use crate::view::Liveness;
+use crate::work::Work;
 
 #[test]
 fn three_fresh_nodes_found_a_cluster_and_commit_checkpoints() {
@@ -99,7 +99,7 @@ fn a_reading_reaches_everyone_and_every_kind_of_acknowledgement_comes() {
         assert!(matches!(world.reply(request), Some(Reply::Put { .. })), "{ack:?}: {:?}", world.reply(request));
         world.replies.clear();
     }
-    let key = crate::core::state::entry::Key::new(name("gw-2"), Channel::new("temp").unwrap());
+    let key = crate::state::entry::Key::new(name("gw-2"), Channel::new("temp").unwrap());
     assert!(world.nodes.values().all(|node| node.replica().get(&key).is_some()));
 }
 
@@ -207,7 +207,7 @@ fn what_a_forgotten_node_said_is_gone_everywhere_and_said_anew_when_it_comes_bac
     world.tamper =
         Box::new(|from, to, message| (![from, to].iter().all(|at| ["gw-0", "gw-9"].contains(at))).then_some(message));
     world.start("gw-9", &THREE, 9);
-    let forget = Key::new(name("gw-1"), crate::core::system::forget_channel(&name("gw-0")));
+    let forget = Key::new(name("gw-1"), crate::system::forget_channel(&name("gw-0")));
     world.run_until(SECONDS(20), |w| w.nodes["gw-9"].replica().get(&forget).is_some());
     assert!(knows(&world, "gw-9"));
     assert_eq!(life(&world, "gw-9"), Some(Liveness::Alive));
@@ -313,7 +313,7 @@ fn an_entry_that_its_origin_lost_in_a_crash_comes_back_to_it() {
     world.run_until(SECONDS(20), |w| w.committed("gw-1") >= Some(Index(1)));
     let key = Key::new(name("gw-1"), Channel::new("@suspect/gw-3").unwrap());
     let stamp = Hlc::new(world.now.wall, 0);
-    let doubt = crate::core::system::Suspicion { of: Hlc::new(world.now.wall, 0), refused: false };
+    let doubt = crate::system::Suspicion { of: Hlc::new(world.now.wall, 0), refused: false };
     let lost = Entry { value: Value::of(&doubt), stamp, scope: Scope::Global };
     for node in ["gw-2", "gw-3"] {
         let admitted = world
@@ -323,7 +323,7 @@ fn an_entry_that_its_origin_lost_in_a_crash_comes_back_to_it() {
             .sharing
             .replica_mut()
             .admit(KeyedEntry::new(&key, &lost), world.now.wall);
-        assert!(matches!(admitted, crate::core::replica::Outcome::New { .. }), "{admitted:?}");
+        assert!(matches!(admitted, crate::replica::Outcome::New { .. }), "{admitted:?}");
     }
     world.run_until(SECONDS(20), |w| {
         let sums: Vec<_> = w.nodes.values().map(|node| node.replica().summary()).collect();
@@ -495,7 +495,7 @@ fn who_speaks_in_anothers_name_or_of_another_region_is_not_heard() {
     let (own, term) = (group.id().clone(), group.hard().term);
     world.notices.clear();
     for (group, from) in [(own, leader.as_str()), (GroupId::Region(RegionId::new("other").unwrap()), speaker)] {
-        let (leader, round) = (name(from), crate::core::id::Round(1));
+        let (leader, round) = (name(from), crate::id::Round(1));
         let beat = Heartbeat { group, term: term.next(), leader, round, committed: None };
         let event = Event::Received { link, message: Box::new(AgreementMessage::Heartbeat(beat).into()) };
         world.queue.push_back((hearer.to_owned(), event));

@@ -4,22 +4,23 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::core::consensus::{self, Contents, Snapshot};
-use crate::core::cx::Cx;
-use crate::core::event::{RefusedCommand, Reply};
-use crate::core::hard_state::Position;
-use crate::core::hierarchy::{self, Hierarchy};
-use crate::core::hlc::Stamp;
-use crate::core::id::{GroupId, Index, LinkId, NodeId, RegionId, Voter};
-use crate::core::ledger::document::Document;
-use crate::core::message::relay::Carried;
-use crate::core::message::{AgreementMessage, RelayMessage};
-use crate::core::node::Node;
-use crate::core::node::agreement::hear;
-use crate::core::node::clients::{refuse, reply};
-use crate::core::state::entry::Value;
-use crate::core::system::{self, CheckpointRef, Meaning, TopClaim};
-use crate::core::view::Liveness;
+use crate::consensus::{Contents, Snapshot};
+use crate::cx::Cx;
+use crate::event::{RefusedCommand, Reply};
+use crate::hard_state::Position;
+use crate::hierarchy::Hierarchy;
+use crate::hlc::Stamp;
+use crate::id::{GroupId, Index, LinkId, NodeId, RegionId, Voter};
+use crate::ledger::document::Document;
+use crate::message::relay::Carried;
+use crate::message::{AgreementMessage, RelayMessage};
+use crate::node::Node;
+use crate::node::agreement::hear;
+use crate::node::clients::{refuse, reply};
+use crate::state::entry::Value;
+use crate::system::{CheckpointRef, Meaning, TopClaim};
+use crate::view::Liveness;
+use crate::{consensus, hierarchy, system};
 
 /// A global document marks a region's checkpoint as stale if the region has missed this many since.
 const STALE_AFTER: u32 = 3;

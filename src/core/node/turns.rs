@@ -8,15 +8,16 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::core::consensus::Group;
-use crate::core::cx::Cx;
-use crate::core::event::{RefusedCommand, Reply};
-use crate::core::id::{NodeId, RequestId};
-use crate::core::node::Node;
-use crate::core::node::clients::{refuse, reply};
-use crate::core::state::entry::{Key, Value};
-use crate::core::system::{self, Turn};
-use crate::core::time::Mono;
+use crate::consensus::Group;
+use crate::cx::Cx;
+use crate::event::{RefusedCommand, Reply};
+use crate::id::{NodeId, RequestId};
+use crate::node::Node;
+use crate::node::clients::{refuse, reply};
+use crate::state::entry::{Key, Value};
+use crate::system;
+use crate::system::Turn;
+use crate::time::Mono;
 
 /// A turn ends after this time, also if its gateway has not come back. So long is a missing voter waited for.
 pub const TURN_MAX: Duration = Duration::from_secs(120);

@@ -1,13 +1,14 @@
 //! The end of an upgrade. Until somebody says that it is finished, stores stay as the version before can read them.
 
-use crate::core::cx::Cx;
-use crate::core::event::{RefusedCommand, Reply};
-use crate::core::hard_state::{LAYOUT, Record};
-use crate::core::id::RequestId;
-use crate::core::node::Node;
-use crate::core::node::clients::refuse;
-use crate::core::state::entry::Value;
-use crate::core::system::{self, Upgrade};
+use crate::cx::Cx;
+use crate::event::{RefusedCommand, Reply};
+use crate::hard_state::{LAYOUT, Record};
+use crate::id::RequestId;
+use crate::node::Node;
+use crate::node::clients::refuse;
+use crate::state::entry::Value;
+use crate::system;
+use crate::system::Upgrade;
 
 impl Node {
     /// Tells all gateways that nobody goes back. One that has not been upgraded would be left behind.

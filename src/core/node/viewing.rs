@@ -2,17 +2,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::core::consensus::Group;
-use crate::core::hard_state::Position;
-use crate::core::id::{GroupId, NodeId, RegionId, Term, Voter};
-use crate::core::ledger::document::Document;
-use crate::core::node::Node;
-use crate::core::spelling::check_label;
-use crate::core::system::NodeInfo;
-use crate::core::time::Now;
-use crate::core::view::{
-    CheckpointView, Condition, Footprint, GroupView, Liveness, MemberView, RegionView, Role, View,
-};
+use crate::consensus::Group;
+use crate::hard_state::Position;
+use crate::id::{GroupId, NodeId, RegionId, Term, Voter};
+use crate::ledger::document::Document;
+use crate::node::Node;
+use crate::spelling::check_label;
+use crate::system::NodeInfo;
+use crate::time::Now;
+use crate::view::{CheckpointView, Condition, Footprint, GroupView, Liveness, MemberView, RegionView, Role, View};
 
 impl Node {
     /// A plain copy of what this node knows, as of now.

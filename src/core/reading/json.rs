@@ -4,7 +4,7 @@
 
 use serde::Serialize;
 
-use crate::core::reading::Reading;
+use crate::reading::Reading;
 
 impl Reading {
     /// Appends the reading as JSON.
@@ -48,9 +48,9 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::core::reading::Quality;
-    use crate::core::reading::usual::Usual;
-    use crate::core::time::Wall;
+    use crate::reading::Quality;
+    use crate::reading::usual::Usual;
+    use crate::time::Wall;
 
     proptest! {
         #[test]

@@ -2,8 +2,8 @@
 //!
 //! A gateway checks each reading that it passes on and shows it to watchers, and needs no numbers for either.
 
-use crate::core::reading::{DEVICE_BYTES_MAX, NOTE_BYTES_MAX, Quality, Reading, UNIT_BYTES_MAX};
-use crate::core::time::Wall;
+use crate::reading::{DEVICE_BYTES_MAX, NOTE_BYTES_MAX, Quality, Reading, UNIT_BYTES_MAX};
+use crate::time::Wall;
 
 /// A number of at most this many bytes is finite, unless it has an exponent.
 const FINITE_BYTES_MAX: usize = 300;

@@ -13,15 +13,17 @@ use std::time::Duration;
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use crate::core::hlc::Hlc;
-use crate::core::id::{Channel, NodeId};
-use crate::core::lookup::Lookup;
-use crate::core::replica::shelf::{Item, Place, Shelf, bits_of};
-use crate::core::replica::shelves::Shelves;
-use crate::core::state::entry::{Entry, EntryRefusal, Key, KeyRef, KeyedEntry, Scope};
-use crate::core::state::sketch::{self, Sketch, Symbol};
-use crate::core::system::{self, ForgetChannel, Meaning};
-use crate::core::time::Wall;
+use crate::hlc::Hlc;
+use crate::id::{Channel, NodeId};
+use crate::lookup::Lookup;
+use crate::replica::shelf::{Item, Place, Shelf, bits_of};
+use crate::replica::shelves::Shelves;
+use crate::state::entry::{Entry, EntryRefusal, Key, KeyRef, KeyedEntry, Scope};
+use crate::state::sketch;
+use crate::state::sketch::{Sketch, Symbol};
+use crate::system;
+use crate::system::{ForgetChannel, Meaning};
+use crate::time::Wall;
 
 /// The result of merging an entry that a peer sent.
 #[derive(Clone, Debug, PartialEq)]
@@ -528,7 +530,7 @@ impl Share {
     }
 
     /// The entries that a node of `region` compares with one of `other`.
-    pub fn between(region: &crate::core::id::RegionId, other: &crate::core::id::RegionId) -> Self {
+    pub fn between(region: &crate::id::RegionId, other: &crate::id::RegionId) -> Self {
         if region == other { Self::All } else { Self::Global }
     }
 }

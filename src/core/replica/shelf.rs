@@ -9,8 +9,8 @@ use std::iter;
 
 use smallvec::SmallVec;
 
-use crate::core::id::Channel;
-use crate::core::state::entry::Entry;
+use crate::id::Channel;
+use crate::state::entry::Entry;
 
 /// An entry with its channel and fingerprint.
 #[derive(Clone, Debug)]
@@ -207,8 +207,8 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::core::hlc::Hlc;
-    use crate::core::state::entry::{Scope, Value};
+    use crate::hlc::Hlc;
+    use crate::state::entry::{Scope, Value};
 
     fn item(channel: u16, fingerprint: u64) -> Item {
         let channel = Channel::new(&format!("c{channel:04}")).unwrap();

@@ -2,9 +2,9 @@
 
 use std::cell::Cell;
 
-use crate::core::id::NodeId;
-use crate::core::lookup::Lookup;
-use crate::core::replica::shelf::Shelf;
+use crate::id::NodeId;
+use crate::lookup::Lookup;
+use crate::replica::shelf::Shelf;
 
 /// A shelf for each origin.
 #[derive(Debug, Default)]

@@ -2,8 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::core::id::{Hash, NodeId, StoreId};
-use crate::core::time::Wall;
+use crate::id::{Hash, NodeId, StoreId};
+use crate::time::Wall;
 
 /// What the payload of a block holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

@@ -11,8 +11,8 @@ use smol_str::SmolStr;
 
 use super::bits::{Reader, Writer};
 use super::{SeriesError, Source, column};
-use crate::core::id::{Channel, NodeId};
-use crate::core::reading::Quality;
+use crate::id::{Channel, NodeId};
+use crate::reading::Quality;
 
 /// Longest name of a channel, in bytes: a longer one is not even put together.
 const NAME_BYTES_MAX: usize = 200;

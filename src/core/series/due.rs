@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use super::{Dated, Kind, Sealed, Table, pack_rows};
-use crate::core::time::Wall;
+use crate::time::Wall;
 
 /// A block, as far as it matters here.
 #[derive(Clone, Copy, Debug)]

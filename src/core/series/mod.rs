@@ -25,8 +25,8 @@ pub use picker::Picker;
 pub use rows::{Row, Span, Summary, coarser, fuller, rows};
 pub use sample::Sample;
 
-use crate::core::id::{Channel, NodeId};
-use crate::core::time::Wall;
+use crate::id::{Channel, NodeId};
+use crate::time::Wall;
 
 /// A channel and the gateway whose sensor it is: a gateway also keeps readings of others.
 pub type Source = (NodeId, Channel);

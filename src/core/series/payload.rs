@@ -16,8 +16,8 @@ use smol_str::SmolStr;
 use super::bits::{Reader, Writer};
 use super::directory::{Contents, Directory, Entry, Label, split};
 use super::{Dated, SeriesError, Source, arrange, column};
-use crate::core::id::{Channel, NodeId};
-use crate::core::time::Wall;
+use crate::id::{Channel, NodeId};
+use crate::time::Wall;
 
 /// The only format there is so far.
 const FORMAT: u8 = 1;

@@ -4,8 +4,8 @@ use smol_str::SmolStr;
 
 use super::directory::{Contents, Entry};
 use super::{Series, SeriesError, Source, payload};
-use crate::core::id::{Channel, NodeId};
-use crate::core::lookup::Lookup;
+use crate::id::{Channel, NodeId};
+use crate::lookup::Lookup;
 
 /// Reads the samples of the wanted channels.
 pub struct Picker<W> {

@@ -9,8 +9,8 @@ use super::bits::{Reader, Writer};
 use super::directory::Label;
 use super::payload::Record;
 use super::{Dated, Sample, SeriesError, Table, arrange, column, numbers};
-use crate::core::reading::Quality;
-use crate::core::time::Wall;
+use crate::reading::Quality;
+use crate::time::Wall;
 
 /// Length of a row, which begins at a full minute or hour in UTC.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

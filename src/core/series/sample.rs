@@ -6,8 +6,8 @@ use super::bits::{Reader, Writer};
 use super::directory::Label;
 use super::payload::Record;
 use super::{Dated, SeriesError, numbers};
-use crate::core::reading::{Quality, Reading};
-use crate::core::time::Wall;
+use crate::reading::{Quality, Reading};
+use crate::time::Wall;
 
 /// What a sensor said at one time. The fields mean what they do in a [`Reading`]; what describes the sensor rather than
 /// the moment is left out.

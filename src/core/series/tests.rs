@@ -4,7 +4,7 @@ use proptest::prelude::*;
 use smol_str::SmolStr;
 
 use super::*;
-use crate::core::reading::Quality;
+use crate::reading::Quality;
 
 const HOUR: u64 = 1_700_000_400_000;
 

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use crate::core::id::NodeId;
-use crate::core::time::Mono;
+use crate::id::NodeId;
+use crate::time::Mono;
 
 /// Breaks are counted over this time.
 const WINDOW: Duration = Duration::from_secs(60);

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::core::id::{NodeId, StoreId};
-use crate::core::time::Mono;
+use crate::id::{NodeId, StoreId};
+use crate::time::Mono;
 
 /// A refusal counts as present for this long. A lost gateway is dialed again at least every ten seconds.
 const SHOWN_FOR: Duration = Duration::from_secs(45);

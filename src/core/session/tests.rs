@@ -1,9 +1,9 @@
 use super::*;
-use crate::core::id::Hash;
-use crate::core::message::Message;
-use crate::core::rng::Rng;
-use crate::core::time::{Now, Wall};
-use crate::core::writes::Writes;
+use crate::id::Hash;
+use crate::message::Message;
+use crate::rng::Rng;
+use crate::time::{Now, Wall};
+use crate::writes::Writes;
 
 struct World {
     sessions: Sessions,

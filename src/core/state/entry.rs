@@ -9,11 +9,11 @@ use std::sync::Arc;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::value::RawValue;
 
-use crate::core::hlc::{Hlc, Stamp};
-use crate::core::id::{Channel, NodeId};
-use crate::core::reading::Reading;
-use crate::core::reading::json::write_part;
-use crate::core::reading::usual::Usual;
+use crate::hlc::{Hlc, Stamp};
+use crate::id::{Channel, NodeId};
+use crate::reading::Reading;
+use crate::reading::json::write_part;
+use crate::reading::usual::Usual;
 
 /// The key of an entry: an origin and one of its channels. Only the origin writes it.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

@@ -62,7 +62,7 @@ impl Filter {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::rng::Rng;
+    use crate::rng::Rng;
 
     #[test]
     fn members_are_held_and_few_strangers_are() {

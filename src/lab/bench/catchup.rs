@@ -7,19 +7,19 @@ use clap::Args;
 use indicatif::ProgressBar;
 use serde::Serialize;
 
-use crate::cli::Context;
-use crate::cli::error::CliError;
-use crate::cli::output::{self, Column, duration_us, or_dash, text};
-use crate::lab::bench::convergence::held::Times;
-use crate::lab::bench::crew::orders::{FLOOD_TIMEOUT, Flood, Kept, Stream, flood_share};
-use crate::lab::bench::crew::orders::{Order, Share, Told};
-use crate::lab::bench::crew::plan::Schedule;
-use crate::lab::bench::crew::{Crew, CrewPlan, Place};
-use crate::lab::bench::host::Host;
-use crate::lab::bench::{Percentiles, bar};
-use crate::lab::figure::{self, Figure, Measured, number, time};
-use crate::lab::threshold::Threshold;
-use crate::shell::clock::machine_micros;
+use crate::bench::convergence::held::Times;
+use crate::bench::crew::orders::{FLOOD_TIMEOUT, Flood, Kept, Order, Share, Stream, Told, flood_share};
+use crate::bench::crew::plan::Schedule;
+use crate::bench::crew::{Crew, CrewPlan, Place};
+use crate::bench::host::Host;
+use crate::bench::{Percentiles, bar};
+use crate::figure;
+use crate::figure::{Figure, Measured, number, time};
+use crate::threshold::Threshold;
+use sensorctl_cli::error::CliError;
+use sensorctl_cli::output::{Column, duration_us, or_dash, text};
+use sensorctl_cli::{Context, output};
+use sensorctl_runtime::clock::machine_micros;
 
 #[derive(Args)]
 #[command(

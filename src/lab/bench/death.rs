@@ -7,20 +7,21 @@ use clap::Args;
 use indicatif::ProgressBar;
 use serde::Serialize;
 
-use crate::cli::Context;
-use crate::cli::error::CliError;
-use crate::cli::output::{self, Column, duration_us, number, or_dash, text};
-use crate::core::rng::Rng;
-use crate::lab::bench::convergence::List;
-use crate::lab::bench::crew::orders::Told;
-use crate::lab::bench::crew::plan::name;
-use crate::lab::bench::crew::{Crew, CrewPlan, Place};
-use crate::lab::bench::host::Host;
-use crate::lab::bench::mark::Mark;
-use crate::lab::bench::{Percentiles, bar, histogram, record};
-use crate::lab::figure::{self, Figure, Measured, time};
-use crate::lab::threshold::{Threshold, verdict};
-use crate::shell::clock::machine_micros;
+use crate::bench::convergence::List;
+use crate::bench::crew::orders::Told;
+use crate::bench::crew::plan::name;
+use crate::bench::crew::{Crew, CrewPlan, Place};
+use crate::bench::host::Host;
+use crate::bench::mark::Mark;
+use crate::bench::{Percentiles, bar, histogram, record};
+use crate::figure;
+use crate::figure::{Figure, Measured, time};
+use crate::threshold::{Threshold, verdict};
+use sensorctl_cli::error::CliError;
+use sensorctl_cli::output::{Column, duration_us, number, or_dash, text};
+use sensorctl_cli::{Context, output};
+use sensorctl_core::rng::Rng;
+use sensorctl_runtime::clock::machine_micros;
 
 #[derive(Args)]
 #[command(

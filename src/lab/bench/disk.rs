@@ -8,12 +8,13 @@ use std::time::Duration;
 use clap::Args;
 use serde::Serialize;
 
-use crate::cli::Context;
-use crate::cli::error::CliError;
-use crate::cli::output::{self, Column, number};
-use crate::lab::bench::host::Host;
-use crate::lab::figure::{self, Figure, Measured};
-use crate::lab::threshold::Threshold;
+use crate::bench::host::Host;
+use crate::figure;
+use crate::figure::{Figure, Measured};
+use crate::threshold::Threshold;
+use sensorctl_cli::error::CliError;
+use sensorctl_cli::output::{Column, number};
+use sensorctl_cli::{Context, output};
 
 #[derive(Args)]
 #[command(

@@ -3,13 +3,14 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::core::id::GroupId;
-use crate::core::message::relay::Carried;
-use crate::core::message::{AgreementMessage, Message, RelayMessage};
-use crate::core::notice::Notice;
-use crate::core::state::entry::{Entry, Key};
-use crate::core::system::{self, Meaning};
-use crate::core::view::Seen;
+use sensorctl_core::id::GroupId;
+use sensorctl_core::message::relay::Carried;
+use sensorctl_core::message::{AgreementMessage, Message, RelayMessage};
+use sensorctl_core::notice::Notice;
+use sensorctl_core::state::entry::{Entry, Key};
+use sensorctl_core::system;
+use sensorctl_core::system::Meaning;
+use sensorctl_core::view::Seen;
 
 /// Name of the top in marks. A region has its own name.
 pub const TOP: &str = "top";

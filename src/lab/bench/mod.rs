@@ -20,8 +20,8 @@ use hdrhistogram::Histogram;
 use indicatif::{ProgressBar, ProgressStyle};
 use serde::{Deserialize, Serialize};
 
-use crate::cli::Context;
-use crate::cli::error::{CliError, Kind};
+use sensorctl_cli::Context;
+use sensorctl_cli::error::{CliError, Kind};
 
 #[derive(Args)]
 pub struct BenchArgs {

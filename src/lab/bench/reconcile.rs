@@ -7,27 +7,27 @@ use std::time::Duration;
 use clap::Args;
 use serde::Serialize;
 
-use crate::cli::Context;
-use crate::cli::error::{CliError, Kind};
-use crate::cli::output::{self, Column, number};
-use crate::core::effect::Effect;
-use crate::core::event::Event;
-use crate::core::hard_state::{HardState, Recovered, StoreIdentity};
-use crate::core::hlc::Hlc;
-use crate::core::id::{Channel, GroupId, LinkId, NodeId, RegionId, StoreId, Voter};
-use crate::core::ledger::body::Body;
-use crate::core::ledger::document::{Document, PROTOCOL_VERSION};
-use crate::core::message::gossip::SensorUpdate;
-use crate::core::message::session::Hello;
-use crate::core::message::{GossipMessage, Message, SessionMessage};
-use crate::core::node::Node;
-use crate::core::params::Params;
-use crate::core::reading::Reading;
-use crate::core::replica::{Replica, Share};
-use crate::core::state::entry::{Entry, Key, KeyedEntry, Scope, Value};
-use crate::core::time::{Mono, Now, Wall};
-use crate::lab::bench::bar;
-use crate::shell::clock::machine_micros;
+use crate::bench::bar;
+use sensorctl_cli::error::{CliError, Kind};
+use sensorctl_cli::output::{Column, number};
+use sensorctl_cli::{Context, output};
+use sensorctl_core::effect::Effect;
+use sensorctl_core::event::Event;
+use sensorctl_core::hard_state::{HardState, Recovered, StoreIdentity};
+use sensorctl_core::hlc::Hlc;
+use sensorctl_core::id::{Channel, GroupId, LinkId, NodeId, RegionId, StoreId, Voter};
+use sensorctl_core::ledger::body::Body;
+use sensorctl_core::ledger::document::{Document, PROTOCOL_VERSION};
+use sensorctl_core::message::gossip::SensorUpdate;
+use sensorctl_core::message::session::Hello;
+use sensorctl_core::message::{GossipMessage, Message, SessionMessage};
+use sensorctl_core::node::Node;
+use sensorctl_core::params::Params;
+use sensorctl_core::reading::Reading;
+use sensorctl_core::replica::{Replica, Share};
+use sensorctl_core::state::entry::{Entry, Key, KeyedEntry, Scope, Value};
+use sensorctl_core::time::{Mono, Now, Wall};
+use sensorctl_runtime::clock::machine_micros;
 
 #[derive(Args)]
 pub struct ReconcileArgs {

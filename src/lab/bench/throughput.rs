@@ -7,17 +7,17 @@ use clap::Args;
 use indicatif::ProgressBar;
 use serde::Serialize;
 
-use crate::cli::Context;
-use crate::cli::error::CliError;
-use crate::cli::output::{self, Column, NONE, or_dash, text, wide};
-use crate::lab::bench::bar;
-use crate::lab::bench::crew::orders::{FLOOD_TIMEOUT, Flood, FloodShare, Heard, flood_share};
-use crate::lab::bench::crew::orders::{Order, Told};
-use crate::lab::bench::crew::plan::Traffic;
-use crate::lab::bench::crew::{Crew, CrewPlan, Place};
-use crate::lab::bench::host::Host;
-use crate::lab::figure::{self, Figure, Measured, number, time};
-use crate::lab::threshold::Threshold;
+use crate::bench::bar;
+use crate::bench::crew::orders::{FLOOD_TIMEOUT, Flood, FloodShare, Heard, Order, Told, flood_share};
+use crate::bench::crew::plan::Traffic;
+use crate::bench::crew::{Crew, CrewPlan, Place};
+use crate::bench::host::Host;
+use crate::figure;
+use crate::figure::{Figure, Measured, number, time};
+use crate::threshold::Threshold;
+use sensorctl_cli::error::CliError;
+use sensorctl_cli::output::{Column, NONE, or_dash, text, wide};
+use sensorctl_cli::{Context, output};
 
 #[derive(Args)]
 #[command(

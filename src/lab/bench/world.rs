@@ -3,9 +3,9 @@
 use clap::Args;
 use serde::Serialize;
 
-use crate::lab::bench::convergence::List;
-use crate::lab::bench::crew::{CrewPlan, Place};
-use crate::sim::crowd::{Links, Plan};
+use crate::bench::convergence::List;
+use crate::bench::crew::{CrewPlan, Place};
+use sensorctl_sim::crowd::{Links, Plan};
 
 /// Arguments that say where the gateways run, and how long messages and writes take there.
 #[derive(Args, Clone, Debug)]

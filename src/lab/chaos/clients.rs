@@ -8,14 +8,14 @@ use reqwest::Method;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use crate::cli::client::{Client, Target};
-use crate::cli::error::CliError;
-use crate::cli::get::encode;
-use crate::cli::home::LocalNode;
-use crate::core::rng::Rng;
-use crate::lab::chaos::history::{Action, FaultEvent, History, Level, Op, SeenCheckpoint};
-use crate::shell::clock::machine_micros;
-use crate::shell::http::model::{CheckpointRow, Checkpoints, Latest, PushReading, PutReply, Readings};
+use crate::chaos::history::{Action, FaultEvent, History, Level, Op, SeenCheckpoint};
+use sensorctl_cli::client::{Client, Target};
+use sensorctl_cli::error::CliError;
+use sensorctl_cli::get::encode;
+use sensorctl_cli::home::LocalNode;
+use sensorctl_core::rng::Rng;
+use sensorctl_runtime::clock::machine_micros;
+use sensorctl_shell::http::model::{CheckpointRow, Checkpoints, Latest, PushReading, PutReply, Readings};
 
 /// How long a client waits for an answer. After that it does not know whether the operation worked.
 const TIMEOUT: Duration = Duration::from_secs(5);

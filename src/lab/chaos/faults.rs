@@ -12,11 +12,11 @@ use std::time::Duration;
 
 use clap::ValueEnum;
 
-use crate::cli::cluster::{nodes, process};
-use crate::cli::error::CliError;
-use crate::cli::home::{LocalCluster, LocalNode};
-use crate::core::rng::Rng;
-use crate::lab::chaos::clients::Recorder;
+use crate::chaos::clients::Recorder;
+use sensorctl_cli::cluster::{nodes, process};
+use sensorctl_cli::error::CliError;
+use sensorctl_cli::home::{LocalCluster, LocalNode};
+use sensorctl_core::rng::Rng;
 
 /// A kind of fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]

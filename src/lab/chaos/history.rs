@@ -9,7 +9,7 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
-use crate::cli::error::CliError;
+use sensorctl_cli::error::CliError;
 
 /// A key that clients write: gateway and channel.
 pub type Key = (String, String);

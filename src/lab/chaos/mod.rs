@@ -14,20 +14,19 @@ use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
 use serde::Serialize;
 
-use crate::cli::Context;
-use crate::cli::client::{Client, Target};
-use crate::cli::cluster::process;
-use crate::cli::error::{CliError, Kind};
-use crate::cli::home::LocalCluster;
-use crate::cli::output::{self, duration_ms, number, text};
-use crate::cli::{node, status};
-use crate::core::rng::Rng;
-use crate::lab::chaos::clients::{Clients, Recorder};
-use crate::lab::chaos::faults::{Fault, Injector};
-use crate::lab::chaos::history::History;
-use crate::lab::chaos::oracles::Violation;
-use crate::shell::clock::machine_micros;
-use crate::shell::config::Span;
+use crate::chaos::clients::{Clients, Recorder};
+use crate::chaos::faults::{Fault, Injector};
+use crate::chaos::history::History;
+use crate::chaos::oracles::Violation;
+use sensorctl_cli::client::{Client, Target};
+use sensorctl_cli::cluster::process;
+use sensorctl_cli::error::{CliError, Kind};
+use sensorctl_cli::home::LocalCluster;
+use sensorctl_cli::output::{duration_ms, number, text};
+use sensorctl_cli::{Context, node, output, status};
+use sensorctl_core::rng::Rng;
+use sensorctl_runtime::clock::machine_micros;
+use sensorctl_shell::config::Span;
 
 #[derive(Args)]
 pub struct ChaosArgs {

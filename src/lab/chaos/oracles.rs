@@ -27,7 +27,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
 
-use crate::lab::chaos::history::{Action, History, Key, Level, Op, SeenCheckpoint};
+use crate::chaos::history::{Action, History, Key, Level, Op, SeenCheckpoint};
 
 /// A broken promise.
 #[derive(Clone, Debug, PartialEq, Serialize)]
@@ -310,7 +310,7 @@ fn promised(history: &History) -> BTreeMap<Key, u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::lab::chaos::history::FaultEvent;
+    use crate::chaos::history::FaultEvent;
 
     fn op(node: &str, invoked_us: u64, answered_us: u64, what: Action) -> Op {
         Op { node: node.into(), invoked_us, answered_us: Some(answered_us), what }

@@ -10,12 +10,12 @@ use hyper::Method;
 use tokio::sync::mpsc;
 use tokio::task::{JoinHandle, JoinSet};
 
-use crate::cli::error::CliError;
-use crate::lab::load::conn::Conn;
-use crate::lab::load::schedule::{Kind, Op, Plan};
-use crate::lab::load::stats::{Outcome, Seen, Stats};
-use crate::lab::pace;
-use crate::shell::clock::machine_micros;
+use crate::load::conn::Conn;
+use crate::load::schedule::{Kind, Op, Plan};
+use crate::load::stats::{Outcome, Seen, Stats};
+use crate::pace;
+use sensorctl_cli::error::CliError;
+use sensorctl_runtime::clock::machine_micros;
 
 /// What to send, and to which gateways.
 #[derive(Clone)]

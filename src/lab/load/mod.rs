@@ -20,16 +20,17 @@ use hdrhistogram::serialization::interval_log::{IntervalLogWriterBuilder, Tag};
 use indicatif::{ProgressBar, ProgressStyle};
 use serde::Serialize;
 
-use crate::cli::Context;
-use crate::cli::error::{CliError, Kind as ErrorKind};
-use crate::cli::get::encode;
-use crate::cli::output::{self, Column, NONE, duration_us, number, text};
-use crate::core::reading::NOTE_BYTES_MAX;
-use crate::lab::figure::{self, Figure, Measured, time};
-use crate::lab::threshold::{Threshold, verdict};
-use crate::shell::clock::{Clock, machine_micros};
-use crate::shell::config::Span;
-use crate::shell::http::model::Status;
+use crate::figure;
+use crate::figure::{Figure, Measured, time};
+use crate::threshold::{Threshold, verdict};
+use sensorctl_cli::error::{CliError, Kind as ErrorKind};
+use sensorctl_cli::get::encode;
+use sensorctl_cli::output::{Column, NONE, duration_us, number, text};
+use sensorctl_cli::{Context, output};
+use sensorctl_core::reading::NOTE_BYTES_MAX;
+use sensorctl_runtime::clock::{Clock, machine_micros};
+use sensorctl_shell::config::Span;
+use sensorctl_shell::http::model::Status;
 
 use drive::{Job, Live, Ran};
 use find::Search;

@@ -4,7 +4,7 @@ use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
-use crate::core::rng::Rng;
+use sensorctl_core::rng::Rng;
 
 /// Readings per second over time: constant, or rising in a straight line.
 #[derive(Clone, Copy, Debug, PartialEq)]

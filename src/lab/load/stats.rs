@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, HashMap};
 use hdrhistogram::Histogram;
 use serde::Serialize;
 
-use crate::lab::load::conn::Trouble;
-use crate::lab::load::schedule::{Kind, Op};
+use crate::load::conn::Trouble;
+use crate::load::schedule::{Kind, Op};
 
 /// Percentiles of times in µs; zeros of none.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]

@@ -11,16 +11,16 @@ use clap_complete::engine::{ArgValueCandidates, CompletionCandidate};
 use indicatif::{ProgressBar, ProgressStyle};
 use serde::Serialize;
 
-use crate::cli::Context;
-use crate::cli::error::{CliError, Kind};
-use crate::cli::output::{self, Column, number, text};
-use crate::sim::cluster::{Progress, RunReport, run as simulate, run_watched};
-use crate::sim::fault::Fault;
-use crate::sim::minimize::minimize;
-use crate::sim::oracles::spread::Spread;
-use crate::sim::scenario::Scenario;
-use crate::sim::swarm::{Cut, Plan};
-use crate::sim::trace::Trace;
+use sensorctl_cli::error::{CliError, Kind};
+use sensorctl_cli::output::{Column, number, text};
+use sensorctl_cli::{Context, output};
+use sensorctl_sim::cluster::{Progress, RunReport, run as simulate, run_watched};
+use sensorctl_sim::fault::Fault;
+use sensorctl_sim::minimize::minimize;
+use sensorctl_sim::oracles::spread::Spread;
+use sensorctl_sim::scenario::Scenario;
+use sensorctl_sim::swarm::{Cut, Plan};
+use sensorctl_sim::trace::Trace;
 
 #[derive(Args)]
 pub struct SimArgs {
@@ -220,7 +220,7 @@ fn one(cx: &Context, args: &RunArgs) -> Result<(), CliError> {
     }
     let cut = Cut { without, duration_s: args.duration };
     let plan = Plan::draw(&scenario, args.seed, &cut);
-    let begun = crate::shell::clock::machine_micros();
+    let begun = sensorctl_runtime::clock::machine_micros();
     let trace = match args.trace {
         true => Trace::told(Box::new(|line| {
             let _ = writeln!(anstream::stderr(), "{line}");
@@ -238,7 +238,7 @@ fn one(cx: &Context, args: &RunArgs) -> Result<(), CliError> {
         bar.finish_and_clear();
         report
     };
-    let took_us = crate::shell::clock::machine_micros() - begun;
+    let took_us = sensorctl_runtime::clock::machine_micros() - begun;
     let again = if args.once { report.clone() } else { simulate(&plan, Trace::default()) };
     if again != report {
         return Err(CliError::failed(format!(
@@ -376,7 +376,7 @@ mod tests {
     #[test]
     fn the_line_leaves_out_what_was_not_measured() {
         let spread = Spread { nodes: 3, counted_us: 1_000_000, ..Spread::default() };
-        let report = crate::sim::cluster::run(&Plan::draw(&calm(), 1, &Cut::default()), Trace::default());
+        let report = sensorctl_sim::cluster::run(&Plan::draw(&calm(), 1, &Cut::default()), Trace::default());
         let line = Spreading::of(&[RunReport { spread, ..report }]).expect("something was counted").line();
         assert!(line.starts_with("spreading: ") && line.contains("0 false deaths"), "{line}");
         assert!(!line.contains("- ms") && !line.contains("death seen") && !line.contains("copies"), "{line}");

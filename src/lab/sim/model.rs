@@ -4,10 +4,10 @@ use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
 use serde::Serialize;
 
-use crate::cli::Context;
-use crate::cli::error::{CliError, Kind};
-use crate::cli::output::{self, Column, number, text};
-use crate::sim::model::{Bounds, walk};
+use sensorctl_cli::error::{CliError, Kind};
+use sensorctl_cli::output::{Column, number, text};
+use sensorctl_cli::{Context, output};
+use sensorctl_sim::model::{Bounds, walk};
 
 #[derive(Args)]
 pub struct ModelArgs {
@@ -88,7 +88,7 @@ pub fn run(cx: &Context, args: &ModelArgs) -> Result<(), CliError> {
         states: args.states,
     };
     bounds.check().map_err(|error| CliError::usage(error.to_string()))?;
-    let begun = crate::shell::clock::machine_micros();
+    let begun = sensorctl_runtime::clock::machine_micros();
     let style = ProgressStyle::with_template("{spinner} {elapsed} {msg}").expect("a template");
     let bar = ProgressBar::new_spinner().with_style(style);
     let report = walk(&bounds, &mut |report| {
@@ -96,7 +96,7 @@ pub fn run(cx: &Context, args: &ModelArgs) -> Result<(), CliError> {
         bar.tick();
     });
     bar.finish_and_clear();
-    let took_us = (crate::shell::clock::machine_micros() - begun).max(1);
+    let took_us = (sensorctl_runtime::clock::machine_micros() - begun).max(1);
     let (violation, path) = report.violation.map_or((None, Vec::new()), |(broken, path)| (Some(broken), path));
     let walked = ModelResult {
         schema: "sensorctl/sim-model/v1",

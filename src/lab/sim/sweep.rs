@@ -8,14 +8,14 @@ use clap_complete::engine::ArgValueCandidates;
 use indicatif::{ProgressBar, ProgressStyle};
 use serde::Serialize;
 
-use crate::cli::Context;
-use crate::cli::error::CliError;
-use crate::cli::output::{self, Format};
-use crate::lab::sim::{Found, how_far, replay, scenarios};
-use crate::sim::cluster::{RunReport, run as simulate, run_watched};
-use crate::sim::scenario::Scenario;
-use crate::sim::swarm::{Cut, Plan};
-use crate::sim::trace::Trace;
+use crate::sim::{Found, how_far, replay, scenarios};
+use sensorctl_cli::error::CliError;
+use sensorctl_cli::output::Format;
+use sensorctl_cli::{Context, output};
+use sensorctl_sim::cluster::{RunReport, run as simulate, run_watched};
+use sensorctl_sim::scenario::Scenario;
+use sensorctl_sim::swarm::{Cut, Plan};
+use sensorctl_sim::trace::Trace;
 
 #[derive(Args)]
 pub struct SweepArgs {
@@ -85,7 +85,7 @@ fn sweep(scenario: &Scenario, name: &str, args: &SweepArgs) -> Result<Found, Cli
     let reports: Mutex<Vec<RunReport>> = Mutex::default();
     let differs: Mutex<Option<u64>> = Mutex::default();
     let broken = AtomicU64::new(0);
-    let begun = crate::shell::clock::machine_micros();
+    let begun = sensorctl_runtime::clock::machine_micros();
     let jobs = args.jobs.unwrap_or_else(|| std::thread::available_parallelism().map_or(1, usize::from)).max(1);
     std::thread::scope(|scope| {
         for _ in 0..jobs {
@@ -119,7 +119,7 @@ fn sweep(scenario: &Scenario, name: &str, args: &SweepArgs) -> Result<Found, Cli
             "two runs of seed {seed} of {name} differ: the simulation is not deterministic"
         )));
     }
-    let took_us = crate::shell::clock::machine_micros() - begun;
+    let took_us = sensorctl_runtime::clock::machine_micros() - begun;
     let mut reports = reports.into_inner().expect("no holder panics");
     reports.sort_by_key(|report| report.seed);
     Ok(Found::of(scenario, &reports, took_us, |seed| replay(name, seed, &Cut::default())))

@@ -1,9 +1,9 @@
 //! What people call the places that alarms are about.
 
-use crate::core::alarm::about::About;
-use crate::core::fusion::params::Rules;
-use crate::core::params::Params;
-use crate::core::spelling::written;
+use sensorctl_core::alarm::about::About;
+use sensorctl_core::fusion::params::Rules;
+use sensorctl_core::params::Params;
+use sensorctl_core::spelling::written;
 
 /// The labels of a gateway's own region and of the groups that its rules make.
 #[derive(Clone, Debug, Default)]
@@ -57,7 +57,7 @@ impl Names {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::fusion::params::{FusionParams, GroupRule};
+    use sensorctl_core::fusion::params::{FusionParams, GroupRule};
 
     #[test]
     fn a_place_is_called_as_people_call_it() {

@@ -11,9 +11,9 @@ use rustls::RootCertStore;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
 
-use crate::shell::config::SendConfig;
-use crate::shell::http::tls;
-use crate::shell::text::chain;
+use crate::config::SendConfig;
+use crate::http::tls;
+use crate::text::chain;
 
 /// How an address begins that is asked over TLS.
 const SECURE: &str = "https:";

@@ -4,8 +4,8 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
-use crate::core::roster::Role;
-use crate::shell::config::token::{RawToken, TokenSource};
+use crate::config::token::{RawToken, TokenSource};
+use sensorctl_core::roster::Role;
 
 /// The section as a file has it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

@@ -5,13 +5,13 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
-use crate::core::alarm::rule::{Checked, NAME_BYTES_MAX, Rule, When};
-use crate::core::fusion::params::Rules;
-use crate::shell::alarms::authorities;
-use crate::shell::config::duration::Span;
-use crate::shell::config::place::Locator;
-use crate::shell::config::raw::RawNode;
-use crate::shell::config::{ConfigError, error, fusion, paths, text};
+use crate::alarms::authorities;
+use crate::config::duration::Span;
+use crate::config::place::Locator;
+use crate::config::raw::RawNode;
+use crate::config::{ConfigError, error, fusion, paths, text};
+use sensorctl_core::alarm::rule::{Checked, NAME_BYTES_MAX, Rule, When};
+use sensorctl_core::fusion::params::Rules;
 
 /// Most rules in a file: they spread in one message.
 const RULES_MAX: usize = 64;

@@ -7,21 +7,20 @@ use std::time::Duration;
 
 use glob::Pattern;
 
-use crate::core::archive::THINNED_AFTER;
-use crate::core::id::{NodeId, RegionId};
-use crate::core::params::{AlarmParams, ConsensusParams, GossipParams, LivenessParams, Params, election_spread};
-use crate::core::roster::Role;
-use crate::core::spelling::check_label;
-use crate::shell::config::duration::Span;
-use crate::shell::config::level;
-use crate::shell::config::mqtt::Broker;
-use crate::shell::config::place::Locator;
-use crate::shell::config::raw::{RawLogFormat, RawNode};
-use crate::shell::config::sources::SourceConfig;
-use crate::shell::config::told::Said;
-use crate::shell::config::{AccessConfig, ConfigError, IN_MEMORY, NodeConfig, TokenSource, address, paths};
-use crate::shell::http::certificate;
-use crate::shell::telemetry::LogFormat;
+use crate::config::duration::Span;
+use crate::config::mqtt::Broker;
+use crate::config::place::Locator;
+use crate::config::raw::{RawLogFormat, RawNode};
+use crate::config::sources::SourceConfig;
+use crate::config::told::Said;
+use crate::config::{AccessConfig, ConfigError, IN_MEMORY, NodeConfig, TokenSource, address, level, paths};
+use crate::http::certificate;
+use sensorctl_core::archive::THINNED_AFTER;
+use sensorctl_core::id::{NodeId, RegionId};
+use sensorctl_core::params::{AlarmParams, ConsensusParams, GossipParams, LivenessParams, Params, election_spread};
+use sensorctl_core::roster::Role;
+use sensorctl_core::spelling::check_label;
+use sensorctl_runtime::telemetry::LogFormat;
 
 /// Where relative paths lead.
 #[derive(Clone, Copy)]

@@ -7,14 +7,13 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use toml::{Table, Value};
 
-use crate::core::params::{CROWD, ConsensusParams, LivenessParams, crowd_factor};
-use crate::shell::config::check::Folders;
-use crate::shell::config::duration::Span;
-use crate::shell::config::place::Locator;
-use crate::shell::config::raw::RawNode;
-use crate::shell::config::sources::{SimulatedSource, SourceConfig, SystemSource};
-use crate::shell::config::{ConfigError, NodeConfig, Overrides};
-use crate::shell::config::{address, error, outputs, text};
+use crate::config::check::Folders;
+use crate::config::duration::Span;
+use crate::config::place::Locator;
+use crate::config::raw::RawNode;
+use crate::config::sources::{SimulatedSource, SourceConfig, SystemSource};
+use crate::config::{ConfigError, NodeConfig, Overrides, address, error, outputs, text};
+use sensorctl_core::params::{CROWD, ConsensusParams, LivenessParams, crowd_factor};
 
 /// A generated cluster of more nodes than this is many for one machine.
 const MANY: usize = 30;

@@ -5,9 +5,9 @@ use std::fmt;
 use serde::de::DeserializeOwned;
 use toml::{Table, Value};
 
-use crate::shell::config::place::{Locator, Path, path_at};
-use crate::shell::config::token::masked;
-use crate::shell::config::{sources, text};
+use crate::config::place::{Locator, Path, path_at};
+use crate::config::token::masked;
+use crate::config::{sources, text};
 
 /// Characters of a finding that are kept: a value in it may be of any length.
 const FINDING_MAX: usize = 500;

@@ -4,8 +4,8 @@ use std::path::PathBuf;
 
 use reqwest::Url;
 
-use crate::shell::config::outputs::{OutputConfig, OutputKind};
-use crate::shell::config::paths;
+use crate::config::outputs::{OutputConfig, OutputKind};
+use crate::config::paths;
 
 /// What a `url` means that names files.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -89,7 +89,7 @@ pub(super) fn check(output: &mut OutputConfig, has_history: bool, mut add: impl 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::shell::config::{NodeConfig, Overrides};
+    use crate::config::{NodeConfig, Overrides};
 
     fn read(output: &str) -> Result<OutputConfig, String> {
         let text = format!("[cluster.voters]\nmain = [\"gw-1\"]\n[[outputs]]\nkind = \"parquet\"\n{output}\n");

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use crate::core::fusion::params::{Edition, FusionParams, Rules};
-use crate::core::fusion::units::Conversion;
-use crate::core::id::{Channel, NodeId};
-use crate::shell::config::duration::Span;
-use crate::shell::config::raw::{RawFusion, RawNode};
-use crate::shell::fusion::FusionConfig;
+use crate::config::duration::Span;
+use crate::config::raw::{RawFusion, RawNode};
+use crate::fusion::FusionConfig;
+use sensorctl_core::fusion::params::{Edition, FusionParams, Rules};
+use sensorctl_core::fusion::units::Conversion;
+use sensorctl_core::id::{Channel, NodeId};
 
 /// Checks everything; what is wrong is given to `add` with the way to it within `[fusion]`.
 pub(super) fn check(raw: &RawNode, mut add: impl FnMut(&[&str], String)) -> (Rules, FusionConfig) {

@@ -29,11 +29,11 @@ use std::path::{Path, PathBuf};
 
 use glob::Pattern;
 
-use crate::core::id::{NodeId, RegionId};
-use crate::core::params::Params;
-use crate::core::roster::Welcome;
-use crate::shell::fusion::FusionConfig;
-use crate::shell::telemetry::LogFormat;
+use crate::fusion::FusionConfig;
+use sensorctl_core::id::{NodeId, RegionId};
+use sensorctl_core::params::Params;
+use sensorctl_core::roster::Welcome;
+use sensorctl_runtime::telemetry::LogFormat;
 
 use check::Folders;
 use mqtt::MqttConfig;

@@ -4,10 +4,10 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-use crate::core::pattern::Pattern;
-use crate::shell::alarms::authorities;
-use crate::shell::config::paths;
-use crate::shell::config::raw::RawNode;
+use crate::alarms::authorities;
+use crate::config::paths;
+use crate::config::raw::RawNode;
+use sensorctl_core::pattern::Pattern;
 
 /// The ports of MQTT without TLS and with it.
 const PORTS: [u16; 2] = [1883, 8883];

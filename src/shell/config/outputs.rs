@@ -7,10 +7,10 @@ use reqwest::Url;
 use serde::{Deserialize, Serialize};
 use toml::Value;
 
-use crate::core::pattern::Pattern;
-use crate::shell::alarms::authorities;
-use crate::shell::config::raw::RawNode;
-use crate::shell::config::{files, paths};
+use crate::alarms::authorities;
+use crate::config::raw::RawNode;
+use crate::config::{files, paths};
+use sensorctl_core::pattern::Pattern;
 
 /// One entry. Of a checked one all paths are whole.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -161,7 +161,7 @@ fn address(kind: OutputKind, text: &str) -> Result<(), String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::shell::config::{NodeConfig, Overrides};
+    use crate::config::{NodeConfig, Overrides};
 
     fn read(output: &str) -> Result<Vec<OutputConfig>, String> {
         let text = format!("[cluster.voters]\nmain = [\"gw-1\"]\n[[outputs]]\nkind = \"influx\"\n{output}\n");

@@ -2,9 +2,9 @@
 
 use toml::{Table, Value};
 
-use crate::shell::config::RawNode;
-use crate::shell::config::error::{ConfigError, did_you_mean, words};
-use crate::shell::config::token::is_token;
+use crate::config::RawNode;
+use crate::config::error::{ConfigError, did_you_mean, words};
+use crate::config::token::is_token;
 
 /// Settings that take precedence over the file, weakest first.
 #[derive(Clone, Debug, Default)]

@@ -6,8 +6,8 @@ use std::ops::Range;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
-use crate::shell::config::text;
-use crate::shell::config::token::masked;
+use crate::config::text;
+use crate::config::token::masked;
 
 /// The way to a setting: names of tables and settings, and places in lists, from 0.
 pub(super) type Path = Vec<String>;

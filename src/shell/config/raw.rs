@@ -4,20 +4,20 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::core::fusion::interval::Method;
-use crate::core::fusion::params::{FusionParams, GroupRule, SensorRule};
-use crate::core::id::{NodeId, RegionId};
-use crate::core::ledger::document::PROTOCOL_VERSION;
-use crate::core::params::{ConsensusParams, GossipParams, LivenessParams, Params, TOP_ELECTION_TIMEOUT_MAX};
-use crate::core::state::entry::Scope;
-use crate::shell::config::access::RawAccess;
-use crate::shell::config::alarms::{RawAlarm, SendConfig};
-use crate::shell::config::duration::{SignedSpan, Span};
-use crate::shell::config::mqtt::RawMqtt;
-use crate::shell::config::outputs::OutputConfig;
-use crate::shell::config::sources::SourceConfig;
-use crate::shell::fusion::FusionConfig;
-use crate::shell::history;
+use crate::config::access::RawAccess;
+use crate::config::alarms::{RawAlarm, SendConfig};
+use crate::config::duration::{SignedSpan, Span};
+use crate::config::mqtt::RawMqtt;
+use crate::config::outputs::OutputConfig;
+use crate::config::sources::SourceConfig;
+use crate::fusion::FusionConfig;
+use sensorctl_core::fusion::interval::Method;
+use sensorctl_core::fusion::params::{FusionParams, GroupRule, SensorRule};
+use sensorctl_core::id::{NodeId, RegionId};
+use sensorctl_core::ledger::document::PROTOCOL_VERSION;
+use sensorctl_core::params::{ConsensusParams, GossipParams, LivenessParams, Params, TOP_ELECTION_TIMEOUT_MAX};
+use sensorctl_core::state::entry::Scope;
+use sensorctl_runtime::history;
 
 /// The core's defaults, for a gateway of any name.
 fn default_params() -> Params {

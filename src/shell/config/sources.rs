@@ -10,16 +10,16 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use toml::{Table, Value};
 
-use crate::core::id::Channel;
-use crate::shell::config::duration::Span;
-use crate::shell::config::error::{self, ConfigError};
-use crate::shell::config::mqtt::Broker;
-use crate::shell::config::place::{Locator, Path};
-use crate::shell::config::raw::RawNode;
-use crate::shell::config::{check, paths, text};
-use crate::shell::sensors::modbus::ModbusSource;
-use crate::shell::sensors::opcua::OpcuaSource;
-use crate::shell::sensors::scrape::ScrapeSource;
+use crate::config::duration::Span;
+use crate::config::error::ConfigError;
+use crate::config::mqtt::Broker;
+use crate::config::place::{Locator, Path};
+use crate::config::raw::RawNode;
+use crate::config::{check, error, paths, text};
+use crate::sensors::modbus::ModbusSource;
+use crate::sensors::opcua::OpcuaSource;
+use crate::sensors::scrape::ScrapeSource;
+use sensorctl_core::id::Channel;
 
 pub use lines::{ExecSource, FileSource, ReplaySource, StdinSource};
 pub use machine::{HwmonSource, SimulatedSource, SystemSource};

@@ -1,8 +1,8 @@
 use base64::prelude::{BASE64_STANDARD, Engine};
 
 use super::*;
-use crate::core::id::{NodeId, RegionId};
-use crate::core::params::LivenessParams;
+use sensorctl_core::id::{NodeId, RegionId};
+use sensorctl_core::params::LivenessParams;
 
 fn error(text: &str) -> String {
     NodeConfig::parse(text, "node.toml", &Overrides::default()).map(|_| ()).unwrap_err().to_string()
@@ -91,7 +91,7 @@ fn a_misspelt_override_is_refused_wherever_it_comes_from() {
 
 #[test]
 fn every_field_is_documented_at_its_default() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("configs/node.toml");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../configs/node.toml");
     let text = std::fs::read_to_string(path).unwrap();
     let written: RawNode = error::parse(&text, &Locator::new(&text, "configs/node.toml")).unwrap();
     let defaults = RawNode {
@@ -130,7 +130,7 @@ fn every_field_is_documented_at_its_default() {
 
 #[test]
 fn the_shipped_clusters_are_valid_and_what_is_generated_by_default() {
-    let configs = Path::new(env!("CARGO_MANIFEST_DIR")).join("configs");
+    let configs = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../configs");
     let flat = ClusterConfig::load(&configs.join("flat-3.toml")).unwrap();
     assert_eq!(flat, ClusterConfig { folder: flat.folder.clone(), ..ClusterConfig::flat("flat-3", 3) });
     let regions = ClusterConfig::load(&configs.join("regions-3x3.toml")).unwrap();
@@ -260,14 +260,14 @@ fn many_nodes_on_one_machine_read_less_and_contact_few() {
     };
     let (voter, one) = (node(&many, 450), node(&many, 455));
     assert_eq!((voter.params.bootstrap.len(), one.params.bootstrap.len(), one.sources.len()), (89, 10, 1));
-    assert_eq!(one.params.scope, crate::core::state::entry::Scope::Region);
+    assert_eq!(one.params.scope, sensorctl_core::state::entry::Scope::Region);
     assert_eq!(one.params.liveness.silence_max, 9 * LivenessParams::default().silence_max, "as many times as crowds");
     let intervals = [one.params.consensus.checkpoint_interval, one.params.top.checkpoint_interval];
     assert_eq!(intervals.map(|interval| interval.as_secs()), [45, 90]);
     let few = node(&ClusterConfig::regions("few", &names[..3], 3), 0);
     assert_eq!((few.params.bootstrap.len(), few.sources.len()), (8, 2));
     assert_eq!(few.params.liveness, LivenessParams::default());
-    assert_eq!(few.params.scope, crate::core::state::entry::Scope::Global);
+    assert_eq!(few.params.scope, sensorctl_core::state::entry::Scope::Global);
 }
 
 /// What is doubtful in the file called `name` in `folder`.

@@ -3,7 +3,7 @@
 use std::io::Read;
 use std::path::Path;
 
-use crate::shell::config::ConfigError;
+use crate::config::ConfigError;
 
 /// How files begin that are no UTF-8 text, and what they are. The longer beginnings stand first.
 const KINDS: &[(&[u8], &str)] = &[

@@ -2,14 +2,13 @@
 //!
 //! Invariant: what is written about a configuration, such as `config show`, errors and logs, never has the text of a token.
 
-use std::fmt;
-use std::fs;
 use std::path::{Path, PathBuf};
+use std::{fmt, fs};
 
 use serde::{Deserialize, Serialize, Serializer};
 
-use crate::shell::access::{Kind, Token};
-use crate::shell::config::paths;
+use crate::config::paths;
+use sensorctl_runtime::access::{Kind, Token};
 
 /// What `sensorctl token gateway` prints before a token.
 const COMMAND: &str = "sensorctl join ";
@@ -123,7 +122,7 @@ pub(super) fn masked(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::id::Hash;
+    use sensorctl_core::id::Hash;
 
     fn token(kind: Kind) -> String {
         Token::new(kind, &Hash::of(b"key"), ["127.0.0.1:7401".into()]).to_string()

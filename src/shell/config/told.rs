@@ -2,17 +2,16 @@
 //! directory.
 
 use std::collections::BTreeMap;
-use std::fs;
-use std::io;
 use std::path::Path;
+use std::{fs, io};
 
 use toml::{Table, Value};
 
-use crate::core::roster::Welcome;
-use crate::shell::access::seed;
-use crate::shell::config::error::ConfigError;
-use crate::shell::config::raw::{RawCluster, RawIdentity, RawNode};
-use crate::shell::config::{Overrides, text};
+use crate::config::error::ConfigError;
+use crate::config::raw::{RawCluster, RawIdentity, RawNode};
+use crate::config::{Overrides, text};
+use sensorctl_core::roster::Welcome;
+use sensorctl_runtime::access::seed;
 
 const TOLD_FILE: &str = "joined.toml";
 /// What may be told.
@@ -93,8 +92,8 @@ pub fn write(dir: &Path, welcome: &Welcome) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::id::{NodeId, RegionId};
-    use crate::shell::config::NodeConfig;
+    use crate::config::NodeConfig;
+    use sensorctl_core::id::{NodeId, RegionId};
 
     fn welcome() -> Welcome {
         let (node, region) = (NodeId::new("gw-4").unwrap(), RegionId::new("eu").unwrap());

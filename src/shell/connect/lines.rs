@@ -5,13 +5,13 @@
 
 use std::fmt::Write as _;
 
-use crate::core::id::Hash;
-use crate::core::reading::DEVICE_BYTES_MAX;
-use crate::core::spelling::{is_letter, spelled};
-use crate::core::time::Wall;
-use crate::shell::intake::Readings;
-use crate::shell::intake::format::PushReading;
-use crate::shell::intake::names::composed;
+use crate::intake::Readings;
+use crate::intake::format::PushReading;
+use crate::intake::names::composed;
+use sensorctl_core::id::Hash;
+use sensorctl_core::reading::DEVICE_BYTES_MAX;
+use sensorctl_core::spelling::{is_letter, spelled};
+use sensorctl_core::time::Wall;
 
 /// Characters of a line that a complaint about it repeats.
 const SHOWN_MAX: usize = 80;

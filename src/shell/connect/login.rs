@@ -1,6 +1,6 @@
 //! How a gateway comes in where an output leads.
 
-use crate::shell::config::outputs::OutputConfig;
+use crate::config::outputs::OutputConfig;
 
 /// What it says of itself.
 #[derive(Clone, PartialEq, Eq)]

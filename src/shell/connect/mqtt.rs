@@ -13,10 +13,10 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
-use crate::shell::config::mqtt::Broker;
-use crate::shell::connect::tls::hinted;
-use crate::shell::http::tls;
-use crate::shell::text::chain;
+use crate::config::mqtt::Broker;
+use crate::connect::tls::hinted;
+use crate::http::tls;
+use crate::text::chain;
 
 /// A broker notices after one and a half times this that a gateway is gone without a word.
 const KEEP_ALIVE_S: u16 = 5;

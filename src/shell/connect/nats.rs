@@ -15,8 +15,8 @@ use serde::Deserialize;
 use serde_json::json;
 use tokio::time::timeout;
 
-use crate::shell::chance;
-use crate::shell::connect::login::Login;
+use crate::connect::login::Login;
+use sensorctl_runtime::chance;
 
 use said::Said;
 use wire::Wire;

@@ -19,8 +19,8 @@ use tokio::time::timeout;
 use tracing::instrument::WithSubscriber as _;
 use tracing::subscriber::NoSubscriber;
 
-use crate::core::reading::Quality;
-use crate::core::time::Wall;
+use sensorctl_core::reading::Quality;
+use sensorctl_core::time::Wall;
 
 /// How long a server may take to let a client in, and to answer a request.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);

@@ -6,11 +6,11 @@ use data_encoding::HEXLOWER;
 use reqwest::{Method, Url};
 use ring::hmac;
 
-use crate::core::id::Hash;
-use crate::core::time::Wall;
-use crate::shell::config::outputs::OutputConfig;
-use crate::shell::connect::login::Login;
-use crate::shell::connect::web::{Answer, Target, ask};
+use crate::config::outputs::OutputConfig;
+use crate::connect::login::Login;
+use crate::connect::web::{Answer, Target, ask};
+use sensorctl_core::id::Hash;
+use sensorctl_core::time::Wall;
 
 /// The region that most services take which have none.
 const REGION: &str = "us-east-1";

@@ -6,8 +6,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::core::time::Mono;
-use crate::shell::events::Event;
+use crate::events::Event;
+use sensorctl_core::time::Mono;
 
 /// What is covered has this long to end by itself once its cause is gone.
 const GRACE: Duration = Duration::from_secs(30);

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 
 use tracing::warn;
 
-use crate::shell::events::Event;
+use crate::events::Event;
 
 const FILE: &str = "events.jsonl";
 /// Events that are kept.

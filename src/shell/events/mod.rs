@@ -14,8 +14,8 @@ use std::sync::{Arc, Mutex};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::core::time::Wall;
-use crate::shell::http::rfc3339;
+use crate::http::rfc3339;
+use sensorctl_core::time::Wall;
 
 use log::Log;
 

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use crate::core::alarm::judge::{Alarm, Alarms, State};
-use crate::core::spelling::written;
-use crate::shell::alarms::{Names, sentence};
-use crate::shell::events::Event;
+use crate::alarms::{Names, sentence};
+use crate::events::Event;
+use sensorctl_core::alarm::judge::{Alarm, Alarms, State};
+use sensorctl_core::spelling::written;
 
 const RINGS: &str = "alarm_rings";
 const SEEN: &str = "alarm_seen";
@@ -85,8 +85,8 @@ fn next(known: &mut Event, kind: &str) -> Event {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::alarm::about::{About, Cause, Sight};
-    use crate::core::time::Wall;
+    use sensorctl_core::alarm::about::{About, Cause, Sight};
+    use sensorctl_core::time::Wall;
 
     fn alarm(state: State, seen: bool) -> Alarms {
         let alarm = Alarm {

@@ -5,22 +5,22 @@ use std::time::Duration;
 
 use tokio::time::MissedTickBehavior;
 
-use crate::core::fusion::estimate::{COPY, Contribution, OUTLIER, Status};
-use crate::core::fusion::params::Rules;
-use crate::core::id::{NodeId, RegionId};
-use crate::core::node::Node;
-use crate::core::spelling::written;
-use crate::core::time::Now;
-use crate::core::view::{Liveness, View};
-use crate::shell::alarms::Names;
-use crate::shell::events::judge::{Judge, Standing};
-use crate::shell::events::rings::Rings;
-use crate::shell::events::{Event, Events};
-use crate::shell::fusion::{Fuser, Shown};
-use crate::shell::http::overview::{all_rooms, region_state};
-use crate::shell::http::reasons::stale_after;
-use crate::shell::program::aside;
-use crate::shell::runtime::NodeHandle;
+use crate::alarms::Names;
+use crate::events::judge::{Judge, Standing};
+use crate::events::rings::Rings;
+use crate::events::{Event, Events};
+use crate::fusion::{Fuser, Shown};
+use crate::http::overview::{all_rooms, region_state};
+use crate::http::reasons::stale_after;
+use crate::program::aside;
+use sensorctl_core::fusion::estimate::{COPY, Contribution, OUTLIER, Status};
+use sensorctl_core::fusion::params::Rules;
+use sensorctl_core::id::{NodeId, RegionId};
+use sensorctl_core::node::Node;
+use sensorctl_core::spelling::written;
+use sensorctl_core::time::Now;
+use sensorctl_core::view::{Liveness, View};
+use sensorctl_runtime::runner::NodeHandle;
 
 /// Time between two looks.
 const INTERVAL: Duration = Duration::from_secs(3);
@@ -241,8 +241,8 @@ fn together(node: &NodeId, all: Vec<Standing>) -> Standing {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::shell::config::{NodeConfig, Overrides};
-    use crate::shell::gateway::Gateway;
+    use crate::config::{NodeConfig, Overrides};
+    use crate::gateway::Gateway;
 
     #[tokio::test]
     async fn a_gateway_notes_who_leads() {

@@ -14,17 +14,17 @@ use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 
-use crate::core::id::{Hash, NodeId};
-use crate::core::roster::{Role, Roster};
-use crate::core::time::{Mono, Now};
-use crate::shell::access::{Keyring, Kind, Token, TokenError};
-use crate::shell::config::AccessConfig;
-use crate::shell::http::body::discard;
-use crate::shell::http::callers::Callers;
-use crate::shell::http::error::Failure;
-use crate::shell::http::gate::is_proxied;
-use crate::shell::http::login::{cookie_of, session_of};
-use crate::shell::http::tries::{Tries, WINDOW};
+use crate::config::AccessConfig;
+use crate::http::body::discard;
+use crate::http::callers::Callers;
+use crate::http::error::Failure;
+use crate::http::gate::is_proxied;
+use crate::http::login::{cookie_of, session_of};
+use crate::http::tries::{Tries, WINDOW};
+use sensorctl_core::id::{Hash, NodeId};
+use sensorctl_core::roster::{Role, Roster};
+use sensorctl_core::time::{Mono, Now};
+use sensorctl_runtime::access::{Keyring, Kind, Token, TokenError};
 
 /// What this gateway lets whom do.
 #[derive(Debug)]

@@ -10,14 +10,14 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::core::alarm::about::{About, Sight};
-use crate::core::alarm::judge::{Alarm, State as Ring, Told};
-use crate::core::event::Command;
-use crate::core::id::{NodeId, RegionId};
-use crate::core::view::View;
-use crate::shell::http::checkpoints::redirect;
-use crate::shell::http::error::Failure;
-use crate::shell::http::{Api, commands, rfc3339};
+use crate::http::checkpoints::redirect;
+use crate::http::error::Failure;
+use crate::http::{Api, commands, rfc3339};
+use sensorctl_core::alarm::about::{About, Sight};
+use sensorctl_core::alarm::judge::{Alarm, State as Ring, Told};
+use sensorctl_core::event::Command;
+use sensorctl_core::id::{NodeId, RegionId};
+use sensorctl_core::view::View;
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 

@@ -12,21 +12,21 @@ use axum::http::StatusCode;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use crate::core::fusion::partial::Sensor;
-use crate::core::id::{Channel, NodeId, RegionId};
-use crate::core::reading::{Quality, Reading};
-use crate::core::spelling::written;
-use crate::core::state::entry::Key;
-use crate::core::time::Wall;
-use crate::shell::fusion::{Wanted, fuse};
-use crate::shell::http::error::Failure;
-use crate::shell::http::fuse::row;
-use crate::shell::http::history::{LIMIT_MAX, every, moment, page, times};
-use crate::shell::http::model::{HistoryRow, PastEstimate, PastEstimates};
-use crate::shell::http::past::Asked;
-use crate::shell::http::readings::parse_pattern;
-use crate::shell::http::{Api, rfc3339};
-use crate::shell::regions::Regions;
+use crate::fusion::{Wanted, fuse};
+use crate::http::error::Failure;
+use crate::http::fuse::row;
+use crate::http::history::{LIMIT_MAX, every, moment, page, times};
+use crate::http::model::{HistoryRow, PastEstimate, PastEstimates};
+use crate::http::past::Asked;
+use crate::http::readings::parse_pattern;
+use crate::http::{Api, rfc3339};
+use crate::regions::Regions;
+use sensorctl_core::fusion::partial::Sensor;
+use sensorctl_core::id::{Channel, NodeId, RegionId};
+use sensorctl_core::reading::{Quality, Reading};
+use sensorctl_core::spelling::written;
+use sensorctl_core::state::entry::Key;
+use sensorctl_core::time::Wall;
 
 /// Times that a question is divided into unless it says otherwise, and at most.
 const TIMES: u64 = 300;

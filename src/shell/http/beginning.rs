@@ -1,8 +1,8 @@
 //! Checkpoints by the beginning of their hash, as tables print it.
 
-use crate::core::hard_state::Position;
-use crate::core::id::{GroupId, Index};
-use crate::shell::storage::{ReadError, Storage};
+use sensorctl_core::hard_state::Position;
+use sensorctl_core::id::{GroupId, Index};
+use sensorctl_runtime::storage::{ReadError, Storage};
 
 /// Fewest digits that name a checkpoint.
 const DIGITS_MIN: usize = 4;
@@ -49,9 +49,9 @@ mod tests {
     use std::collections::BTreeMap;
 
     use super::*;
-    use crate::core::hard_state::Record;
-    use crate::core::id::{NodeId, PersistSeq, RegionId, StoreId, Voter};
-    use crate::core::ledger::document::Document;
+    use sensorctl_core::hard_state::Record;
+    use sensorctl_core::id::{NodeId, PersistSeq, RegionId, StoreId, Voter};
+    use sensorctl_core::ledger::document::Document;
 
     #[test]
     fn the_digits_that_tables_print_name_a_checkpoint() {

@@ -14,14 +14,15 @@ use axum::response::{IntoResponse, Response};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use crate::core::id::{NodeId, StoreId, Voter};
-use crate::core::node::Node;
-use crate::core::state::entry::Key;
-use crate::core::system::{self, Chain, Chains, NodeInfo};
-use crate::shell::http::Api;
-use crate::shell::http::error::Failure;
-use crate::shell::http::model::{BlockChains, BlockHeaders};
-use crate::shell::regions::Regions;
+use crate::http::Api;
+use crate::http::error::Failure;
+use crate::http::model::{BlockChains, BlockHeaders};
+use crate::regions::Regions;
+use sensorctl_core::id::{NodeId, StoreId, Voter};
+use sensorctl_core::node::Node;
+use sensorctl_core::state::entry::Key;
+use sensorctl_core::system;
+use sensorctl_core::system::{Chain, Chains, NodeInfo};
 
 /// Headers of one answer, unless told otherwise and at most.
 const LIMIT: u64 = 1000;

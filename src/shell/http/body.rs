@@ -11,7 +11,7 @@ use axum::response::{IntoResponse, Response};
 use futures_util::{FutureExt, StreamExt};
 use hyper::body::Body as _;
 
-use crate::shell::http::error::Failure;
+use crate::http::error::Failure;
 
 /// Largest body of a request, in bytes.
 const BYTES_MAX: usize = 4 * 1024 * 1024;

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use crate::core::time::Mono;
+use sensorctl_core::time::Mono;
 
 /// How long somebody is remembered.
 const KEPT: Duration = Duration::from_secs(24 * 3600);

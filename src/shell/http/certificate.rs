@@ -18,9 +18,9 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
 use tracing::warn;
 
-use crate::shell::access::Identity;
-use crate::shell::chance;
-use crate::shell::http::tls::provider;
+use crate::http::tls::provider;
+use sensorctl_runtime::access::Identity;
+use sensorctl_runtime::chance;
 
 /// The file's certificate with its chain and key.
 ///

@@ -9,18 +9,18 @@ use axum::response::{IntoResponse, Response};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use crate::core::event::{Command, Reply};
-use crate::core::hard_state::Position;
-use crate::core::id::{GroupId, Hash, Index};
-use crate::core::ledger::body::Body;
-use crate::core::ledger::document::Document;
-use crate::core::pattern::Pattern;
-use crate::shell::http::Api;
-use crate::shell::http::beginning::begins;
-use crate::shell::http::error::Failure;
-use crate::shell::http::model::{CheckpointRow, Checkpoints, Latest, ReadingRow};
-use crate::shell::http::rows::{checkpoint_row, hash_or_index, reading_row};
-use crate::shell::storage::ReadError;
+use crate::http::Api;
+use crate::http::beginning::begins;
+use crate::http::error::Failure;
+use crate::http::model::{CheckpointRow, Checkpoints, Latest, ReadingRow};
+use crate::http::rows::{checkpoint_row, hash_or_index, reading_row};
+use sensorctl_core::event::{Command, Reply};
+use sensorctl_core::hard_state::Position;
+use sensorctl_core::id::{GroupId, Hash, Index};
+use sensorctl_core::ledger::body::Body;
+use sensorctl_core::ledger::document::Document;
+use sensorctl_core::pattern::Pattern;
+use sensorctl_runtime::storage::ReadError;
 
 /// Rows of one answer, unless told otherwise and at most.
 const LIMIT: u64 = 20;
@@ -124,7 +124,7 @@ pub(super) async fn latest(
 }
 
 /// Sends the client to the leader.
-pub(super) async fn redirect(api: &Api, leader: crate::core::id::NodeId) -> Result<Failure, Failure> {
+pub(super) async fn redirect(api: &Api, leader: sensorctl_core::id::NodeId) -> Result<Failure, Failure> {
     let view = api.node.view().await?;
     let member = view.members.iter().find(|member| member.node == leader);
     let address = member.and_then(|member| member.api.as_ref()).map(ToString::to_string);
@@ -149,7 +149,7 @@ pub(super) async fn document_at(
 
 pub(super) async fn document(State(api): State<Api>, Path(hash): Path<String>) -> Result<Response, Failure> {
     let hash: Hash =
-        hash.parse().map_err(|error: crate::core::id::NameError| Failure::bad_request(error.to_string()))?;
+        hash.parse().map_err(|error: sensorctl_core::id::NameError| Failure::bad_request(error.to_string()))?;
     let missing = || Failure::not_found(format!("document {} is not held here", hash.short()));
     let document = api.node.storage().document(&hash)?.ok_or_else(missing)?;
     Ok(document_bytes(&document))
@@ -169,7 +169,7 @@ pub(super) async fn body_at(State(api): State<Api>, Path(index): Path<String>) -
     Ok(([(header::CONTENT_TYPE, "application/x-ndjson")], text).into_response())
 }
 
-pub(super) fn corrupt(error: &crate::core::ledger::body::BodyError) -> Failure {
+pub(super) fn corrupt(error: &sensorctl_core::ledger::body::BodyError) -> Failure {
     ReadError::Corrupt { what: "body".into(), why: error.to_string() }.into()
 }
 

@@ -7,13 +7,13 @@ use axum::extract::State;
 use axum::extract::rejection::JsonRejection;
 use serde_json::Value;
 
-use crate::core::event::Command;
-use crate::core::roster::Closed;
-use crate::core::view::Liveness;
-use crate::shell::http::Api;
-use crate::shell::http::commands::run;
-use crate::shell::http::error::Failure;
-use crate::shell::http::model::{AccessState, CallerRow, KeyRow, WantedAccess};
+use crate::http::Api;
+use crate::http::commands::run;
+use crate::http::error::Failure;
+use crate::http::model::{AccessState, CallerRow, KeyRow, WantedAccess};
+use sensorctl_core::event::Command;
+use sensorctl_core::roster::Closed;
+use sensorctl_core::view::Liveness;
 
 /// How long the disk may take.
 const TIMEOUT: Duration = Duration::from_secs(10);

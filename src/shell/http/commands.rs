@@ -9,14 +9,14 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::core::event::{Command, RefusedCommand, Reply};
-use crate::core::id::{Channel, NodeId, RegionId};
-use crate::core::node::Node;
-use crate::core::state::entry::Key;
-use crate::shell::config::did_you_mean;
-use crate::shell::http::Api;
-use crate::shell::http::checkpoints::redirect;
-use crate::shell::http::error::Failure;
+use crate::config::did_you_mean;
+use crate::http::Api;
+use crate::http::checkpoints::redirect;
+use crate::http::error::Failure;
+use sensorctl_core::event::{Command, RefusedCommand, Reply};
+use sensorctl_core::id::{Channel, NodeId, RegionId};
+use sensorctl_core::node::Node;
+use sensorctl_core::state::entry::Key;
 
 /// How long the change of voters may take to be committed.
 const VOTERS_TIMEOUT: Duration = Duration::from_secs(60);

@@ -73,7 +73,7 @@ mod tests {
     use tokio::net::TcpListener;
 
     use super::*;
-    use crate::shell::http::tls;
+    use crate::http::tls;
 
     async fn long() -> impl IntoResponse {
         axum::Json("ü".repeat(2000))

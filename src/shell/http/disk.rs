@@ -5,15 +5,14 @@ use std::fs;
 use axum::Json;
 use axum::extract::State;
 
-use crate::core::hard_state::Position;
-use crate::core::id::{GroupId, Index};
-use crate::core::node::Node;
-use crate::core::time::{Mono, Now};
-use crate::shell::history::Usage;
-use crate::shell::http::Api;
-use crate::shell::http::error::Failure;
-use crate::shell::http::model::{DiskUse, HistoryUse};
-use crate::shell::http::rfc3339;
+use crate::http::error::Failure;
+use crate::http::model::{DiskUse, HistoryUse};
+use crate::http::{Api, rfc3339};
+use sensorctl_core::hard_state::Position;
+use sensorctl_core::id::{GroupId, Index};
+use sensorctl_core::node::Node;
+use sensorctl_core::time::{Mono, Now};
+use sensorctl_runtime::history::Usage;
 
 /// Newest documents by which the ledger's growth is judged.
 const SAMPLE: u64 = 20;
@@ -29,7 +28,7 @@ pub(super) async fn disk(State(api): State<Api>) -> Result<Json<DiskUse>, Failur
         for Position { hash, .. } in storage.positions(&group, from, newest.index)? {
             sample.extend(storage.document(&hash)?);
         }
-        let taken_ms = |place: Option<&crate::core::ledger::document::Document>| {
+        let taken_ms = |place: Option<&sensorctl_core::ledger::document::Document>| {
             place.map_or(0, |document| document.header().taken_at.time.wall().as_millis())
         };
         let took_ms = taken_ms(sample.last()).saturating_sub(taken_ms(sample.first())).max(1);

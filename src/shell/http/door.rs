@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use tokio_util::sync::CancellationToken;
 
-use crate::shell::program::Program;
+use crate::program::Program;
 
 /// Closes before the gateway ends: whoever comes then waits outside for the next process.
 #[derive(Clone, Default)]

@@ -4,10 +4,10 @@ use axum::Json;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 
-use crate::core::event::RefusedCommand;
-use crate::shell::http::model::{ApiError, ApiErrorBody};
-use crate::shell::runtime::AskError;
-use crate::shell::storage::ReadError;
+use crate::http::model::{ApiError, ApiErrorBody};
+use sensorctl_core::event::RefusedCommand;
+use sensorctl_runtime::runner::AskError;
+use sensorctl_runtime::storage::ReadError;
 
 /// An answer that is not 2xx.
 #[derive(Debug)]

@@ -6,11 +6,11 @@ use axum::extract::{Query, State};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::core::time::Wall;
-use crate::shell::events::Event;
-use crate::shell::http::Api;
-use crate::shell::http::error::Failure;
-use crate::shell::http::history::moment;
+use crate::events::Event;
+use crate::http::Api;
+use crate::http::error::Failure;
+use crate::http::history::moment;
+use sensorctl_core::time::Wall;
 
 /// Events of one answer, unless told otherwise and at most.
 const LIMIT: usize = 100;

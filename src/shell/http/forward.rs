@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use crate::core::pattern::Pattern;
-use crate::core::spelling::encode;
-use crate::core::view::{Liveness, MemberView, View};
-use crate::shell::http::Api;
-use crate::shell::http::model::{Forwarded, ReadingRow, Readings};
-use crate::shell::http::tls::UnknownKey;
-use crate::shell::text::chain;
+use crate::http::Api;
+use crate::http::model::{Forwarded, ReadingRow, Readings};
+use crate::http::tls::UnknownKey;
+use crate::text::chain;
+use sensorctl_core::pattern::Pattern;
+use sensorctl_core::spelling::encode;
+use sensorctl_core::view::{Liveness, MemberView, View};
 
 /// How long a node of another region may take to answer.
 const TIMEOUT: Duration = Duration::from_secs(5);

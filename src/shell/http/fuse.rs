@@ -9,23 +9,21 @@ use axum::extract::rejection::QueryRejection;
 use axum::extract::{Query, State};
 use axum::response::Sse;
 use axum::response::sse::{Event, KeepAlive};
-use futures_util::Stream;
-use futures_util::stream;
+use futures_util::{Stream, stream};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use crate::core::fusion::document::groups_of;
-use crate::core::fusion::estimate::{Contribution, Estimate};
-use crate::core::fusion::params::Rules;
-use crate::core::id::GroupId;
-use crate::core::spelling::written;
-use crate::core::time::Wall;
-use crate::shell::fusion::{Shown, Wanted};
-use crate::shell::http::Api;
-use crate::shell::http::checkpoints;
-use crate::shell::http::error::Failure;
-use crate::shell::http::model::{ContributionRow, EstimateRow, Estimates, FromRow, RejectedRow, SmoothedRow};
-use crate::shell::http::rows::rfc3339;
+use crate::fusion::{Shown, Wanted};
+use crate::http::error::Failure;
+use crate::http::model::{ContributionRow, EstimateRow, Estimates, FromRow, RejectedRow, SmoothedRow};
+use crate::http::rows::rfc3339;
+use crate::http::{Api, checkpoints};
+use sensorctl_core::fusion::document::groups_of;
+use sensorctl_core::fusion::estimate::{Contribution, Estimate};
+use sensorctl_core::fusion::params::Rules;
+use sensorctl_core::id::GroupId;
+use sensorctl_core::spelling::written;
+use sensorctl_core::time::Wall;
 
 /// How often a watched estimate may be shown, unless told otherwise, at least and at most.
 const INTERVAL_MS: u64 = 1000;
@@ -78,7 +76,7 @@ fn at_checkpoint(api: &Api, name: &str, wanted: &Wanted, explain: bool) -> Resul
     }
     let body = checkpoints::body(api, index, &document)?.ok_or_else(none)?;
     let entries = body.entries().map_err(|error| checkpoints::corrupt(&error))?;
-    let entries: Vec<_> = entries.into_iter().map(crate::core::state::entry::KeyedEntry::into_parts).collect();
+    let entries: Vec<_> = entries.into_iter().map(sensorctl_core::state::entry::KeyedEntry::into_parts).collect();
     let rules = Rules::new(fused.params.clone()).map_err(|error| Failure::gone(error.to_string()))?;
     let groups = groups_of(entries.iter().map(|(key, entry)| (key.borrowed(), entry)), region, &rules);
     let subjects = groups.subjects();

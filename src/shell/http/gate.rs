@@ -27,10 +27,10 @@ use axum::response::{IntoResponse, Response};
 use glob::Pattern;
 use tracing::debug;
 
-use crate::shell::http::Api;
-use crate::shell::http::access::{Caller, Connection};
-use crate::shell::http::body::discard;
-use crate::shell::http::error::Failure;
+use crate::http::Api;
+use crate::http::access::{Caller, Connection};
+use crate::http::body::discard;
+use crate::http::error::Failure;
 
 const SEC_FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
 const SEC_FETCH_MODE: HeaderName = HeaderName::from_static("sec-fetch-mode");

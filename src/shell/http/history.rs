@@ -15,21 +15,22 @@ use jiff::Timestamp;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use crate::core::id::NodeId;
-use crate::core::node::Node;
-use crate::core::pattern::Pattern;
-use crate::core::spelling::encode;
-use crate::core::state::entry::Key;
-use crate::core::system::{self, NodeInfo};
-use crate::core::time::Wall;
-use crate::core::view::Liveness;
-use crate::shell::config::Span;
-use crate::shell::http::error::Failure;
-use crate::shell::http::model::{HistoryPage, HistoryRow};
-use crate::shell::http::past::{Asked, Rows, read, recent};
-use crate::shell::http::readings::parse_pattern;
-use crate::shell::http::{Api, rfc3339};
-use crate::shell::regions::Regions;
+use crate::config::Span;
+use crate::http::error::Failure;
+use crate::http::model::{HistoryPage, HistoryRow};
+use crate::http::past::{Asked, Rows, read, recent};
+use crate::http::readings::parse_pattern;
+use crate::http::{Api, rfc3339};
+use crate::regions::Regions;
+use sensorctl_core::id::NodeId;
+use sensorctl_core::node::Node;
+use sensorctl_core::pattern::Pattern;
+use sensorctl_core::spelling::encode;
+use sensorctl_core::state::entry::Key;
+use sensorctl_core::system;
+use sensorctl_core::system::NodeInfo;
+use sensorctl_core::time::Wall;
+use sensorctl_core::view::Liveness;
 
 /// Time before now that is shown unless told otherwise.
 const SINCE: Duration = Duration::from_secs(3600);

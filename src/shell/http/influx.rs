@@ -20,13 +20,13 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::core::event::{Ack, Reply};
-use crate::shell::connect::lines::{Lines, Precision};
-use crate::shell::http::Api;
-use crate::shell::http::error::Failure;
-use crate::shell::http::model::ApiErrorBody;
-use crate::shell::intake::format::BATCH_MAX;
-use crate::shell::runtime::answer;
+use crate::connect::lines::{Lines, Precision};
+use crate::http::Api;
+use crate::http::error::Failure;
+use crate::http::model::ApiErrorBody;
+use crate::intake::format::BATCH_MAX;
+use sensorctl_core::event::{Ack, Reply};
+use sensorctl_runtime::runner::answer;
 
 /// The version of InfluxDB whose way of writing this is. Clients ask for it.
 const VERSION: &str = "1.8.10";

@@ -12,8 +12,8 @@ use futures_util::StreamExt;
 use tokio::sync::Semaphore;
 use tracing::warn;
 
-use crate::shell::http::body::discard;
-use crate::shell::http::error::Failure;
+use crate::http::body::discard;
+use crate::http::error::Failure;
 
 /// Watches and streams of readings at a time: three quarters of all connections (`serve.rs`).
 const LASTING_MAX: usize = 384;

@@ -17,17 +17,17 @@ use axum::{Extension, Json};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use crate::core::event::Command;
-use crate::core::id::Hash;
-use crate::core::roster::{Grant, Role};
-use crate::core::time::Mono;
-use crate::shell::access::{Kind, Secret, Token};
-use crate::shell::http::Api;
-use crate::shell::http::access::Caller;
-use crate::shell::http::commands::run;
-use crate::shell::http::error::Failure;
-use crate::shell::http::model::Invitation;
-use crate::shell::http::tokens::free_name;
+use crate::http::Api;
+use crate::http::access::Caller;
+use crate::http::commands::run;
+use crate::http::error::Failure;
+use crate::http::model::Invitation;
+use crate::http::tokens::free_name;
+use sensorctl_core::event::Command;
+use sensorctl_core::id::Hash;
+use sensorctl_core::roster::{Grant, Role};
+use sensorctl_core::time::Mono;
+use sensorctl_runtime::access::{Kind, Secret, Token};
 
 /// How long a link works.
 const LINK_VALID: Duration = Duration::from_secs(5 * 60);

@@ -7,13 +7,13 @@ use axum::response::{IntoResponse, Response};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use crate::core::node::Node;
-use crate::core::reading::Reading;
-use crate::core::state::entry::{Entry, Key, KeyRef};
-use crate::shell::fusion::Wanted;
-use crate::shell::http::Api;
-use crate::shell::http::error::Failure;
-use crate::shell::telemetry::{fusion, readings};
+use crate::fusion::Wanted;
+use crate::http::Api;
+use crate::http::error::Failure;
+use sensorctl_core::node::Node;
+use sensorctl_core::reading::Reading;
+use sensorctl_core::state::entry::{Entry, Key, KeyRef};
+use sensorctl_runtime::telemetry::{fusion, readings};
 
 #[derive(Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]

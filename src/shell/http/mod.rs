@@ -61,13 +61,13 @@ use axum::http::Method;
 use axum::middleware::{self, Next};
 use axum::response::Response;
 
-use crate::shell::access::Keyring;
-use crate::shell::config::AccessConfig;
-use crate::shell::events::Events;
-use crate::shell::fusion::Fuser;
-use crate::shell::health::{Health, SourcesStatus};
-use crate::shell::intake::Intake;
-use crate::shell::runtime::NodeHandle;
+use crate::config::AccessConfig;
+use crate::events::Events;
+use crate::fusion::Fuser;
+use crate::health::{Health, SourcesStatus};
+use crate::intake::Intake;
+use sensorctl_runtime::access::Keyring;
+use sensorctl_runtime::runner::NodeHandle;
 
 use access::Access;
 use certificate::Renewed;
@@ -248,4 +248,4 @@ async fn count(State(api): State<Api>, request: Request, next: Next) -> Response
 }
 
 #[cfg(test)]
-pub(crate) mod tests;
+mod tests;

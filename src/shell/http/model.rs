@@ -5,12 +5,12 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use crate::core::id::Hash;
-use crate::core::ledger::document::Chain;
-use crate::core::series::Header;
+use sensorctl_core::id::Hash;
+use sensorctl_core::ledger::document::Chain;
+use sensorctl_core::series::Header;
 
-pub use crate::shell::http::alarms::{AlarmList, AlarmRow, ToldRow};
-pub use crate::shell::intake::format::PushReading;
+pub use crate::http::alarms::{AlarmList, AlarmRow, ToldRow};
+pub use crate::intake::format::PushReading;
 
 /// `GET /v1/status`, and `sensorctl status -o json` after asking every node for its own part.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]

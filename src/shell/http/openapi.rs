@@ -9,13 +9,13 @@ use axum::http::Method;
 use schemars::generate::{SchemaGenerator, SchemaSettings};
 use serde_json::{Map, Value, json};
 
-use crate::core::roster::Role;
-use crate::shell::http::model::ApiErrorBody;
-use crate::shell::http::signature::Told;
+use crate::http::model::ApiErrorBody;
+use crate::http::signature::Told;
+use sensorctl_core::roster::Role;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// The table of all paths.
-const WIRE: &str = include_str!("../../docs/wire.md");
+const WIRE: &str = include_str!("../wire.md");
 /// Where schemas stand in the description.
 const SCHEMAS: &str = "/components/schemas";
 

@@ -19,9 +19,9 @@ use axum::response::{IntoResponse, Response};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use flate2::Compression;
 
-use crate::core::id::Hash;
-use crate::shell::http::compress::{gzip, takes_gzip};
-use crate::shell::http::error::{Failure, no_such_path};
+use crate::http::compress::{gzip, takes_gzip};
+use crate::http::error::{Failure, no_such_path};
+use sensorctl_core::id::Hash;
 
 /// What the page may do. Its style is known by its hash.
 static POLICY: LazyLock<String> = LazyLock::new(|| {

@@ -6,16 +6,17 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::core::id::{Channel, NodeId};
-use crate::core::keeping::Piece;
-use crate::core::node::Node;
-use crate::core::pattern::Pattern;
-use crate::core::reading::Quality;
-use crate::core::series::{self, Due, Kind, Picker, Row, Sample, Series, Source, Summary};
-use crate::core::time::Wall;
-use crate::shell::history::{History, Question, Wanted};
-use crate::shell::http::model::HistoryRow;
-use crate::shell::http::rfc3339;
+use crate::http::model::HistoryRow;
+use crate::http::rfc3339;
+use sensorctl_core::id::{Channel, NodeId};
+use sensorctl_core::keeping::Piece;
+use sensorctl_core::node::Node;
+use sensorctl_core::pattern::Pattern;
+use sensorctl_core::reading::Quality;
+use sensorctl_core::series;
+use sensorctl_core::series::{Due, Kind, Picker, Row, Sample, Series, Source, Summary};
+use sensorctl_core::time::Wall;
+use sensorctl_runtime::history::{History, Question, Wanted};
 
 const MINUTE: u64 = 60_000;
 const HOUR: u64 = 60 * MINUTE;
@@ -279,7 +280,7 @@ impl Sum {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::reading::Reading;
+    use sensorctl_core::reading::Reading;
 
     #[test]
     fn a_page_ends_between_two_times() {

@@ -17,12 +17,12 @@ use hyper::body::Incoming;
 use hyper::service::Service;
 use hyper_util::service::TowerToHyperService;
 
-use crate::core::roster::Role;
-use crate::shell::http::access::Connection;
-use crate::shell::http::model::PutReply;
-use crate::shell::http::signature::JsonBytes;
-use crate::shell::http::{Api, body, gate, readings, router};
-use crate::shell::program::aside;
+use crate::http::access::Connection;
+use crate::http::model::PutReply;
+use crate::http::signature::JsonBytes;
+use crate::http::{Api, body, gate, readings, router};
+use crate::program::aside;
+use sensorctl_core::roster::Role;
 
 /// Its path.
 const PATH: &str = "/v1/readings";

@@ -9,20 +9,20 @@ use axum::http::StatusCode;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use crate::core::event::{Ack, Reply};
-use crate::core::id::NodeId;
-use crate::core::node::Node;
-use crate::core::pattern::Pattern;
-use crate::core::state::entry::Scope;
-use crate::core::time::Wall;
-use crate::core::view::Liveness;
-use crate::shell::http::error::Failure;
-use crate::shell::http::model::{PutReply, ReadingRow, Readings};
-use crate::shell::http::signature::JsonBytes;
-use crate::shell::http::{Api, checkpoints, forward, rows};
-use crate::shell::intake::format::{PushReading, read_batch};
-use crate::shell::regions::Regions;
-use crate::shell::runtime::{AskError, answer};
+use crate::http::error::Failure;
+use crate::http::model::{PutReply, ReadingRow, Readings};
+use crate::http::signature::JsonBytes;
+use crate::http::{Api, checkpoints, forward, rows};
+use crate::intake::format::{PushReading, read_batch};
+use crate::regions::Regions;
+use sensorctl_core::event::{Ack, Reply};
+use sensorctl_core::id::NodeId;
+use sensorctl_core::node::Node;
+use sensorctl_core::pattern::Pattern;
+use sensorctl_core::state::entry::Scope;
+use sensorctl_core::time::Wall;
+use sensorctl_core::view::Liveness;
+use sensorctl_runtime::runner::{AskError, answer};
 
 /// How long a write waits for the safety it asked for, unless told otherwise.
 const ACK_TIMEOUT_MS: u64 = 10_000;

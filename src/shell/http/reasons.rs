@@ -3,14 +3,14 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use crate::core::id::Voter;
-use crate::core::roster::Closed;
-use crate::core::system::Addr;
-use crate::core::time::Now;
-use crate::core::view::{CheckpointView, Liveness, MemberView, RegionView, View};
-use crate::shell::http::Api;
-use crate::shell::runtime::NodeHandle;
-use crate::shell::text::duration;
+use crate::http::Api;
+use crate::text::duration;
+use sensorctl_core::id::Voter;
+use sensorctl_core::roster::Closed;
+use sensorctl_core::system::Addr;
+use sensorctl_core::time::Now;
+use sensorctl_core::view::{CheckpointView, Liveness, MemberView, RegionView, View};
+use sensorctl_runtime::runner::NodeHandle;
 
 /// Why this gateway takes no readings yet; `None` if it does.
 pub fn not_ready(node: &NodeHandle, view: &View) -> Option<String> {

@@ -8,15 +8,15 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use serde_json::Value;
 
-use crate::core::event::Command;
-use crate::core::id::NodeId;
-use crate::core::roster::{Grant, Line, Roster};
-use crate::core::time::Wall;
-use crate::core::view::Liveness;
-use crate::shell::access::Identity;
-use crate::shell::http::Api;
-use crate::shell::http::commands::run;
-use crate::shell::http::error::Failure;
+use crate::http::Api;
+use crate::http::commands::run;
+use crate::http::error::Failure;
+use sensorctl_core::event::Command;
+use sensorctl_core::id::NodeId;
+use sensorctl_core::roster::{Grant, Line, Roster};
+use sensorctl_core::time::Wall;
+use sensorctl_core::view::Liveness;
+use sensorctl_runtime::access::Identity;
 
 /// How long the disk may take.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -44,7 +44,7 @@ pub(super) async fn rekey(State(api): State<Api>) -> Result<Json<Value>, Failure
         return Err(refused(why).hint(format!("start {lost} first; or, if it is gone: sensorctl remove {lost}")));
     }
     let next = Identity::make_next(dir)
-        .map_err(|error| Failure::new(StatusCode::INTERNAL_SERVER_ERROR, "store", crate::shell::text::chain(&error)))?;
+        .map_err(|error| Failure::new(StatusCode::INTERNAL_SERVER_ERROR, "store", crate::text::chain(&error)))?;
     run(&api, Command::Grant { token: next.key(), grant: Grant::Gateway(place.clone()) }, TIMEOUT).await
 }
 
@@ -63,8 +63,8 @@ fn would_be_lost<'a>(roster: &Roster, me: &NodeId, off: &BTreeSet<&'a NodeId>, n
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::id::Hash;
-    use crate::core::roster::Place;
+    use sensorctl_core::id::Hash;
+    use sensorctl_core::roster::Place;
 
     #[test]
     fn whoever_is_off_still_knows_somebody_when_it_comes_back() {

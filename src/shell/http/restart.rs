@@ -11,10 +11,10 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::core::event::Command;
-use crate::shell::http::Api;
-use crate::shell::http::commands::run;
-use crate::shell::http::error::Failure;
+use crate::http::Api;
+use crate::http::commands::run;
+use crate::http::error::Failure;
+use sensorctl_core::event::Command;
 
 /// In a large region many others come first. A node refuses by itself if nobody gets a turn.
 const TURN_TIMEOUT: Duration = Duration::from_secs(24 * 3600);

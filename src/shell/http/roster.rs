@@ -4,10 +4,10 @@ use axum::Json;
 use axum::extract::State;
 use base64::prelude::{BASE64_STANDARD, Engine};
 
-use crate::shell::http::Api;
-use crate::shell::http::error::Failure;
-use crate::shell::http::model::{GatewayKey, GatewayKeys};
-use crate::shell::http::rows::rfc3339;
+use crate::http::Api;
+use crate::http::error::Failure;
+use crate::http::model::{GatewayKey, GatewayKeys};
+use crate::http::rows::rfc3339;
 
 /// Tells of gateways alone: what the roster knows tokens by stays here.
 pub(super) async fn roster(State(api): State<Api>) -> Result<Json<GatewayKeys>, Failure> {

@@ -1,16 +1,15 @@
 //! The paths of the API. Each needs a role: a route without one cannot be written down.
 
-use axum::Router;
 use axum::handler::Handler;
 use axum::http::Method;
-use axum::middleware;
 use axum::routing::{MethodFilter, on};
+use axum::{Router, middleware};
 
-use crate::core::roster::Role;
-use crate::shell::http::lasting::Places;
-use crate::shell::http::openapi::Route;
-use crate::shell::http::signature::{Signature, Told};
-use crate::shell::http::{Api, access, body, error, lasting, page};
+use crate::http::lasting::Places;
+use crate::http::openapi::Route;
+use crate::http::signature::{Signature, Told};
+use crate::http::{Api, access, body, error, lasting, page};
+use sensorctl_core::roster::Role;
 
 /// Routes with the roles that they need. Only these become the API's router, and its description.
 #[derive(Default)]
@@ -102,7 +101,7 @@ mod tests {
 
     #[test]
     fn who_may_read_changes_nothing_and_who_may_write_writes_readings_alone() {
-        let routes = crate::shell::http::routes();
+        let routes = crate::http::routes();
         let open: Vec<&str> =
             routes.listed.iter().filter(|route| route.role.is_none()).map(|route| route.path).collect();
         assert_eq!(open, ["/livez", "/readyz", "/ping", "/health", "/v1/sessions"]);

@@ -3,14 +3,14 @@
 use jiff::Timestamp;
 use jiff::fmt::temporal::DateTimePrinter;
 
-use crate::core::id::{GroupId, Hash, Index, RegionId};
-use crate::core::ledger::document::Document;
-use crate::core::reading::json::write_part;
-use crate::core::reading::usual::Usual;
-use crate::core::reading::{Quality, Reading};
-use crate::core::state::entry::{Entry, Key};
-use crate::core::time::Wall;
-use crate::shell::http::model::{CheckpointRow, ReadingRow};
+use crate::http::model::{CheckpointRow, ReadingRow};
+use sensorctl_core::id::{GroupId, Hash, Index, RegionId};
+use sensorctl_core::ledger::document::Document;
+use sensorctl_core::reading::json::write_part;
+use sensorctl_core::reading::usual::Usual;
+use sensorctl_core::reading::{Quality, Reading};
+use sensorctl_core::state::entry::{Entry, Key};
+use sensorctl_core::time::Wall;
 
 /// RFC 3339 in UTC, to the millisecond.
 pub fn rfc3339(wall: Wall) -> String {
@@ -140,8 +140,8 @@ pub(super) fn checkpoint_row(group: &GroupId, index: Index, document: &Document,
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::hlc::Hlc;
-    use crate::core::state::entry::{Scope, Value};
+    use sensorctl_core::hlc::Hlc;
+    use sensorctl_core::state::entry::{Scope, Value};
 
     #[test]
     fn watchers_get_the_same_row_as_those_who_ask() {

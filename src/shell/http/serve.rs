@@ -20,11 +20,11 @@ use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
 
-use crate::shell::http::access::Connection;
-use crate::shell::http::posted::Desk;
-use crate::shell::http::tls::Tls;
-use crate::shell::http::{Api, Door};
-use crate::shell::waiting::Seldom;
+use crate::http::access::Connection;
+use crate::http::posted::Desk;
+use crate::http::tls::Tls;
+use crate::http::{Api, Door};
+use sensorctl_runtime::waiting::Seldom;
 
 /// Connections at a time; the next waits until one ends.
 const CONNECTIONS_MAX: usize = 512;

@@ -11,8 +11,8 @@ use schemars::JsonSchema;
 use schemars::generate::SchemaGenerator;
 use serde_json::{Value, json};
 
-use crate::shell::http::error::Failure;
-use crate::shell::http::watch::Live;
+use crate::http::error::Failure;
+use crate::http::watch::Live;
 
 /// What is known of a route so far, as OpenAPI says it.
 pub(super) struct Told<'a> {

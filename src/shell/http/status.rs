@@ -4,16 +4,14 @@ use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
 
-use crate::core::state::entry::Scope;
-use crate::core::time::{Now, Wall};
-use crate::core::view::{CheckpointView, Liveness, MemberView, RegionView, Role, View};
-use crate::shell::http::error::Failure;
-use crate::shell::http::model::{
-    CheckpointAge, ClusterRef, FaultRow, NodeStatus, OwnStatus, RegionStatus, Sources, Status,
-};
-use crate::shell::http::rows::rfc3339;
-use crate::shell::http::{Api, disk, reasons};
-use crate::shell::intake::diagnosis::StandingFault;
+use crate::http::error::Failure;
+use crate::http::model::{CheckpointAge, ClusterRef, FaultRow, NodeStatus, OwnStatus, RegionStatus, Sources, Status};
+use crate::http::rows::rfc3339;
+use crate::http::{Api, disk, reasons};
+use sensorctl_core::state::entry::Scope;
+use sensorctl_core::time::{Now, Wall};
+use sensorctl_core::view::{CheckpointView, Liveness, MemberView, RegionView, Role, View};
+use sensorctl_runtime::telemetry::fusion::StandingFault;
 
 pub(super) async fn status(State(api): State<Api>) -> Result<Json<Status>, Failure> {
     api.intake.drop_gone().await;

@@ -13,20 +13,20 @@ use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
 use futures_util::stream::{self, FuturesUnordered, StreamExt};
 
-use crate::core::event::{Ack, RefusedCommand, Reply};
-use crate::core::id::Channel;
-use crate::core::reading::Reading;
-use crate::core::time::Wall;
-use crate::shell::http::Api;
-use crate::shell::http::body::discard;
-use crate::shell::http::error::Failure;
-use crate::shell::http::model::{RefusedLines, StreamReply};
-use crate::shell::http::readings::{Acknowledged, PushQuery, acknowledged};
-use crate::shell::intake::Readings;
-use crate::shell::intake::format::{BATCH_MAX, read_line};
-use crate::shell::intake::lines::{Line, Lines};
-use crate::shell::runtime::{AskError, answer};
-use crate::shell::waiting::Silence;
+use crate::http::Api;
+use crate::http::body::discard;
+use crate::http::error::Failure;
+use crate::http::model::{RefusedLines, StreamReply};
+use crate::http::readings::{Acknowledged, PushQuery, acknowledged};
+use crate::intake::Readings;
+use crate::intake::format::{BATCH_MAX, read_line};
+use crate::intake::lines::{Line, Lines};
+use sensorctl_core::event::{Ack, RefusedCommand, Reply};
+use sensorctl_core::id::Channel;
+use sensorctl_core::reading::Reading;
+use sensorctl_core::time::Wall;
+use sensorctl_runtime::runner::{AskError, answer};
+use sensorctl_runtime::waiting::Silence;
 
 /// How long a sender may send nothing, not even a space between lines.
 const LINE_TIMEOUT: Duration = Duration::from_secs(60);

@@ -1,100 +1,19 @@
 //! The API of a closed cluster, as its clients see it.
 
-use std::collections::BTreeMap;
-
 use axum::http::StatusCode;
 use reqwest::Method;
-use tokio::net::TcpListener;
-use tokio_util::sync::CancellationToken;
 
 use super::*;
-use crate::core::id::{Channel, Hash, NodeId};
-use crate::core::reading::Reading;
-use crate::core::roster::{Grant, Line, Place, Role, Roster};
-use crate::core::time::Wall;
-use crate::shell::access::{Identity, Kind, Token};
-use crate::shell::config::{NodeConfig, Overrides};
-use crate::shell::gateway::Gateway;
-use crate::shell::http::openapi::Route;
-use crate::shell::http::overview::model::Overview;
-use crate::shell::intake::diagnosis::Diagnoser;
-
-/// A gateway of a closed cluster with its API.
-pub(crate) struct Closed {
-    pub addr: String,
-    pub keyring: Arc<Keyring>,
-    tokens: BTreeMap<Role, Token>,
-    _gateway: Gateway,
-    stop: CancellationToken,
-}
-
-impl Drop for Closed {
-    fn drop(&mut self) {
-        self.stop.cancel();
-    }
-}
-
-fn place(node: &str) -> Grant {
-    Grant::Gateway(Place { node: NodeId::new(node).unwrap(), region: None })
-}
-
-/// Starts it with these settings in `[access]`.
-pub(crate) async fn closed(access: &str) -> Closed {
-    let text = format!(
-        "[node]\nlisten = \"127.0.0.1:0\"\napi = \"\"\ndata_dir = \":memory:\"\n[cluster.voters]\nmain = [\"gw-1\"]\n\
-         [access]\n{access}\n"
-    );
-    let config = NodeConfig::parse(&text, "node.toml", &Overrides::default()).unwrap();
-    let gateway = Gateway::start(config.clone(), None).await.unwrap();
-    let keyring = Arc::new(Keyring::new(Identity::in_memory(), Roster::default()));
-    let node = gateway.node.clone();
-    let fuser = Fuser::new(node.clone(), 0.0);
-    let intake = Intake::new(node.clone(), Diagnoser::new(node.clone(), fuser.clone(), config.fusion));
-    let sources: SourcesStatus = Arc::new(Vec::new);
-    let health = Health::new(node.clone(), sources.clone(), intake.clone(), Default::default(), None);
-    let entrance = Entrance {
-        gate: Gate::new(Vec::new(), Vec::new()),
-        keyring: keyring.clone(),
-        access: config.access,
-        door: Door::default(),
-    };
-    let api = Api::new(node, sources, health, fuser, intake, entrance, Events::default());
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let addr = listener.local_addr().unwrap().to_string();
-    let stop = CancellationToken::new();
-    tokio::spawn(serve(listener, api, stop.clone()));
-    let mut closed = Closed { addr, keyring, tokens: BTreeMap::new(), _gateway: gateway, stop };
-    closed.admit(closed.keyring.key(), "gw-1");
-    for role in [Role::Read, Role::Write, Role::Admin] {
-        let token = Token::new(Kind::Client, &closed.keyring.key(), [closed.addr.as_str().into()]);
-        closed.grant(&token, role);
-        closed.tokens.insert(role, token);
-    }
-    closed
-}
+use crate::http::openapi::Route;
+use crate::http::overview::model::Overview;
+use crate::testing::{Closed, closed};
+use sensorctl_core::id::{Channel, Hash, NodeId};
+use sensorctl_core::reading::Reading;
+use sensorctl_core::roster::{Role, Roster};
+use sensorctl_core::time::Wall;
+use sensorctl_runtime::access::{Identity, Kind, Token};
 
 impl Closed {
-    /// Puts a gateway's key on the roster.
-    pub fn admit(&self, key: Hash, node: &str) {
-        self.add(key, place(node));
-    }
-
-    /// Puts a client's token on the roster.
-    pub fn grant(&self, token: &Token, role: Role) {
-        self.add(token.id(), Grant::Client { name: format!("{role:?}"), role, until: None });
-    }
-
-    fn add(&self, about: Hash, grant: Grant) {
-        let mut roster = (*self.keyring.roster()).clone();
-        roster.merge([(about, Line::new(grant, &NodeId::new("gw-1").unwrap(), Wall::default()))]);
-        self.keyring.set(Arc::new(roster));
-    }
-
-    /// A token that this gateway has made.
-    pub fn token(&self, role: Role) -> &Token {
-        &self.tokens[&role]
-    }
-
     /// Somebody who knows the gateway by its key, and shows this one.
     fn client(&self, shows: Option<&Keyring>) -> reqwest::Client {
         let key = self.keyring.key();
@@ -223,9 +142,9 @@ async fn the_page_is_for_everybody_and_what_it_shows_is_not() {
 async fn the_overview_shows_a_room_now_and_as_it_was() {
     let closed = closed("local = []").await;
     let ask = async |path: &str| closed.ask(&Method::GET, path, Some(closed.token(Role::Read))).await;
-    let now = closed._gateway.node.clock().now().wall;
+    let now = closed.gateway.node.clock().now().wall;
     let warm = Reading { unit: Some("°C".into()), sigma: Some(0.1), ..Reading::new(21.5, now) };
-    closed._gateway.node.sense(vec![(Channel::new("hall/temp").unwrap(), warm)]).await.unwrap();
+    closed.gateway.node.sense(vec![(Channel::new("hall/temp").unwrap(), warm)]).await.unwrap();
     let shown = async |path: &str| loop {
         let (status, text) = ask(path).await;
         assert_eq!(status, StatusCode::OK, "{text}");

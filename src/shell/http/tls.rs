@@ -17,13 +17,15 @@ use rustls::{
 };
 use tokio::io;
 use tokio::net::TcpStream;
-use tokio_rustls::{TlsAcceptor, server::TlsStream};
+use tokio_rustls::TlsAcceptor;
+use tokio_rustls::server::TlsStream;
 use tokio_util::either::Either;
 
-use crate::core::id::Hash;
-use crate::shell::access::Keyring;
-use crate::shell::http::access::Secured;
-use crate::shell::http::certificate::{self, Renewed};
+use crate::http::access::Secured;
+use crate::http::certificate;
+use crate::http::certificate::Renewed;
+use sensorctl_core::id::Hash;
+use sensorctl_runtime::access::Keyring;
 
 /// How a TLS connection begins: the type of a record with a handshake (RFC 8446, section 5.1).
 const HANDSHAKE: u8 = 0x16;

@@ -8,16 +8,16 @@ use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use serde_json::Value;
 
-use crate::core::event::Command;
-use crate::core::id::{Hash, NodeId};
-use crate::core::roster::{Grant, Role, Roster};
-use crate::core::time::Wall;
-use crate::shell::access::{Kind, Token};
-use crate::shell::http::Api;
-use crate::shell::http::commands::{parse, parse_region, run};
-use crate::shell::http::error::Failure;
-use crate::shell::http::model::{MadeToken, TokenRow, Tokens, WantedToken};
-use crate::shell::http::rows::rfc3339;
+use crate::http::Api;
+use crate::http::commands::{parse, parse_region, run};
+use crate::http::error::Failure;
+use crate::http::model::{MadeToken, TokenRow, Tokens, WantedToken};
+use crate::http::rows::rfc3339;
+use sensorctl_core::event::Command;
+use sensorctl_core::id::{Hash, NodeId};
+use sensorctl_core::roster::{Grant, Role, Roster};
+use sensorctl_core::time::Wall;
+use sensorctl_runtime::access::{Kind, Token};
 
 /// How long the disk may take.
 const TIMEOUT: Duration = Duration::from_secs(10);

@@ -12,19 +12,19 @@ use futures_util::{FutureExt, stream};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use crate::core::id::RegionId;
-use crate::core::node::Node;
-use crate::core::pattern::Pattern;
-use crate::core::system;
-use crate::core::time::Now;
-use crate::shell::clock::Clock;
-use crate::shell::http::Api;
-use crate::shell::http::error::Failure;
-use crate::shell::http::readings::{matching, parse_pattern};
-use crate::shell::http::rows::RowWriter;
-use crate::shell::regions::Regions;
-use crate::shell::runtime::{Change, Changes, Missed};
-use crate::shell::waiting::Silence;
+use crate::http::Api;
+use crate::http::error::Failure;
+use crate::http::readings::{matching, parse_pattern};
+use crate::http::rows::RowWriter;
+use crate::regions::Regions;
+use sensorctl_core::id::RegionId;
+use sensorctl_core::node::Node;
+use sensorctl_core::pattern::Pattern;
+use sensorctl_core::system;
+use sensorctl_core::time::Now;
+use sensorctl_runtime::clock::Clock;
+use sensorctl_runtime::runner::{Change, Changes, Missed};
+use sensorctl_runtime::waiting::Silence;
 
 /// After so long without an event, a comment shows watchers and proxies that the connection stands.
 const SILENCE_MAX: Duration = Duration::from_secs(5);

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 
 use serde_json::{Map, Value, json};
 
-use crate::core::id::Channel;
-use crate::core::time::Wall;
-use crate::shell::intake::Readings;
-use crate::shell::intake::topics::{self, Message};
+use crate::intake::topics::Message;
+use crate::intake::{Readings, topics};
+use sensorctl_core::id::Channel;
+use sensorctl_core::time::Wall;
 
 /// Where zigbee2mqtt lists its devices, and where ESPHome and others tell Home Assistant of each sensor.
 pub const TOPICS: [&str; 2] = ["zigbee2mqtt/bridge/devices", "homeassistant/sensor/+/+/config"];

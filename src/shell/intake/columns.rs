@@ -6,10 +6,10 @@ use std::borrow::Cow;
 
 use jiff::tz::Offset;
 
-use crate::core::fusion::units;
-use crate::core::id::Channel;
-use crate::shell::intake::names::{composed, part};
-use crate::shell::intake::times;
+use crate::intake::names::{composed, part};
+use crate::intake::times;
+use sensorctl_core::fusion::units;
+use sensorctl_core::id::Channel;
 
 /// What a header says.
 #[derive(Clone, Debug, Default, PartialEq)]

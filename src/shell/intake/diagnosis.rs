@@ -10,17 +10,18 @@ use std::time::Duration;
 
 use tokio::time::MissedTickBehavior;
 
-use crate::core::fusion::diagnosis::{Diagnosis, Heard, Limits, Peers, Verdict};
-use crate::core::fusion::groups::quantity;
-use crate::core::fusion::kind::Kind;
-use crate::core::id::Channel;
-use crate::core::node::Node;
-use crate::core::reading::{NOTE_BYTES_MAX, Quality, Reading};
-use crate::core::state::entry::Key;
-use crate::core::time::{Mono, Now};
-use crate::shell::fusion::{Fuser, FusionConfig};
-use crate::shell::program::aside;
-use crate::shell::runtime::{AskError, NodeHandle};
+use crate::fusion::{Fuser, FusionConfig};
+use crate::program::aside;
+use sensorctl_core::fusion::diagnosis::{Diagnosis, Heard, Limits, Peers, Verdict};
+use sensorctl_core::fusion::groups::quantity;
+use sensorctl_core::fusion::kind::Kind;
+use sensorctl_core::id::Channel;
+use sensorctl_core::node::Node;
+use sensorctl_core::reading::{NOTE_BYTES_MAX, Quality, Reading};
+use sensorctl_core::state::entry::Key;
+use sensorctl_core::time::{Mono, Now};
+use sensorctl_runtime::runner::{AskError, NodeHandle};
+use sensorctl_runtime::telemetry::fusion::StandingFault;
 
 /// Time between two estimates of what the peers say.
 const PEERS_INTERVAL: Duration = Duration::from_secs(2);
@@ -61,15 +62,6 @@ struct Setup {
     /// The limits for readings that state no uncertainty of their own.
     limits: Limits,
     is_battery: bool,
-}
-
-/// A fault of an own sensor that stands.
-#[derive(Clone, Debug)]
-pub struct StandingFault {
-    /// The sensor.
-    pub channel: Channel,
-    /// What is wrong, since when, and how sure that is.
-    pub verdict: Verdict,
 }
 
 impl Diagnoser {
@@ -249,16 +241,17 @@ fn note(verdict: &Verdict) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::event::{Ack, Command, Reply};
-    use crate::core::fusion::params::{FusionParams, GroupRule, Rules};
-    use crate::core::id::{NodeId, RegionId};
-    use crate::core::params::Params;
-    use crate::core::time::Wall;
-    use crate::shell::alarms::Teller;
-    use crate::shell::clock::Clock;
-    use crate::shell::runtime::{self, Start};
-    use crate::shell::storage::Storage;
-    use crate::shell::transport::{Listener, listen};
+
+    use sensorctl_core::event::{Ack, Command, Reply};
+    use sensorctl_core::fusion::params::{FusionParams, GroupRule, Rules};
+    use sensorctl_core::id::{NodeId, RegionId};
+    use sensorctl_core::params::Params;
+    use sensorctl_core::time::Wall;
+    use sensorctl_runtime::clock::Clock;
+    use sensorctl_runtime::runner;
+    use sensorctl_runtime::runner::Start;
+    use sensorctl_runtime::storage::Storage;
+    use sensorctl_runtime::transport::{Listener, listen};
 
     const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -275,7 +268,7 @@ mod tests {
         params.initial_voters = BTreeMap::from([(region, vec![node])]);
         let listener = Listener { tcp: Some(tcp), memory: None };
         let (clock, opened) = (Clock::default(), Storage::in_memory());
-        let (node, _) = runtime::start(Start {
+        let (node, _) = runner::start(Start {
             params,
             clock,
             listener,
@@ -283,7 +276,7 @@ mod tests {
             opened,
             history: None,
             seed: 1,
-            teller: Teller::default(),
+            notifier: None,
             observer: None,
         });
         while node.view().await.unwrap().cluster.is_none() {

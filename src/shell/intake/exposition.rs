@@ -1,6 +1,6 @@
 //! Readings out of the text that exporters write for Prometheus: `node_hwmon_temp_celsius{chip="cpu",sensor="temp1"} 45`.
 
-use crate::core::time::Wall;
+use sensorctl_core::time::Wall;
 
 /// One line of it.
 #[derive(Clone, Debug, PartialEq)]

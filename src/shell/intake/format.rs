@@ -6,17 +6,18 @@ use std::fmt;
 use std::time::Duration;
 
 use schemars::JsonSchema;
-use serde::de::{self, IgnoredAny, MapAccess, SeqAccess, Unexpected, Visitor, value::MapAccessDeserializer};
+use serde::de::value::MapAccessDeserializer;
+use serde::de::{self, IgnoredAny, MapAccess, SeqAccess, Unexpected, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::error::Category;
 use serde_json::value::RawValue;
 
-use crate::core::id::Channel;
-use crate::core::reading::{NOTE_BYTES_MAX, Quality, Reading};
-use crate::core::time::Wall;
-use crate::shell::intake::Readings;
-use crate::shell::intake::names::composed;
-use crate::shell::intake::value::{self, Said};
+use crate::intake::names::composed;
+use crate::intake::value::Said;
+use crate::intake::{Readings, value};
+use sensorctl_core::id::Channel;
+use sensorctl_core::reading::{NOTE_BYTES_MAX, Quality, Reading};
+use sensorctl_core::time::Wall;
 
 /// Readings in one request.
 pub const BATCH_MAX: usize = 10_000;

@@ -33,12 +33,13 @@ use std::time::Duration;
 
 use tokio::sync::{mpsc, oneshot};
 
-use crate::core::event::{Ack, Command, Reply};
-use crate::core::id::Channel;
-use crate::core::reading::Reading;
-use crate::core::time::Mono;
-use crate::shell::intake::diagnosis::{Diagnoser, StandingFault};
-use crate::shell::runtime::{AskError, NodeHandle};
+use crate::intake::diagnosis::Diagnoser;
+use sensorctl_core::event::{Ack, Command, Reply};
+use sensorctl_core::id::Channel;
+use sensorctl_core::reading::Reading;
+use sensorctl_core::time::Mono;
+use sensorctl_runtime::runner::{AskError, NodeHandle};
+use sensorctl_runtime::telemetry::fusion::StandingFault;
 
 /// How long the delay of the last readings counts, if no more come.
 const DELAY_SHOWN: Duration = Duration::from_secs(60);

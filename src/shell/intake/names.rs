@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use icu_normalizer::ComposingNormalizerBorrowed;
 
-use crate::core::spelling::{is_letter, spelled};
+use sensorctl_core::spelling::{is_letter, spelled};
 
 /// Longest name of one part, in characters.
 const PART_MAX: usize = 60;

@@ -9,13 +9,13 @@ use jiff::Timestamp;
 use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
 
-use crate::core::id::Channel;
-use crate::core::reading::{Quality, Reading};
-use crate::core::time::Wall;
-use crate::shell::config::sources::ReplaySource;
-use crate::shell::intake::names::{Names, composed, part};
-use crate::shell::intake::table;
-use crate::shell::intake::value::{self, Said};
+use crate::config::sources::ReplaySource;
+use crate::intake::names::{Names, composed, part};
+use crate::intake::value::Said;
+use crate::intake::{table, value};
+use sensorctl_core::id::Channel;
+use sensorctl_core::reading::{Quality, Reading};
+use sensorctl_core::time::Wall;
 
 /// The columns that a recording needs.
 const COLUMNS: [&str; 4] = ["timestamp", "node", "sensor", "value"];

@@ -8,9 +8,9 @@ use std::path::Path;
 
 use csv::{ByteRecord, ReaderBuilder, Trim};
 
-use crate::shell::intake::gunzip::Gunzip;
-use crate::shell::intake::lines::LimitLines;
-use crate::shell::intake::names::composed;
+use crate::intake::gunzip::Gunzip;
+use crate::intake::lines::LimitLines;
+use crate::intake::names::composed;
 
 /// Bytes of a file in which the header must stand.
 const HEAD_BYTES: usize = 16 * 1024;

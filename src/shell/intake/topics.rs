@@ -7,13 +7,12 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use crate::core::id::Channel;
-use crate::core::reading::{DEVICE_BYTES_MAX, Quality, Reading};
-use crate::core::time::Wall;
-use crate::shell::intake::Readings;
-use crate::shell::intake::columns;
-use crate::shell::intake::names::part;
-use crate::shell::intake::value::{self, Said};
+use crate::intake::names::part;
+use crate::intake::value::Said;
+use crate::intake::{Readings, columns, value};
+use sensorctl_core::id::Channel;
+use sensorctl_core::reading::{DEVICE_BYTES_MAX, Quality, Reading};
+use sensorctl_core::time::Wall;
 
 /// Deepest object in which numbers are looked for.
 const DEPTH_MAX: usize = 8;

@@ -1,7 +1,7 @@
 //! What a target is, and how points get there of which it refuses some.
 
-use crate::core::series::{Header, Series};
-use crate::shell::outputs::points::Point;
+use crate::outputs::points::Point;
+use sensorctl_core::series::{Header, Series};
 
 /// A target.
 pub trait Output: Send + Sync + 'static {

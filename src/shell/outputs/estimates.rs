@@ -1,11 +1,11 @@
 //! The estimates of the ledger, from one checkpoint to the next.
 
-use crate::core::archive::THINNED_AFTER;
-use crate::core::hard_state::Position;
-use crate::core::id::{GroupId, Index};
-use crate::core::time::{Now, Wall};
-use crate::shell::outputs::points::{Point, points};
-use crate::shell::storage::{ReadError, Storage};
+use crate::outputs::points::{Point, points};
+use sensorctl_core::archive::THINNED_AFTER;
+use sensorctl_core::hard_state::Position;
+use sensorctl_core::id::{GroupId, Index};
+use sensorctl_core::time::{Now, Wall};
+use sensorctl_runtime::storage::{ReadError, Storage};
 
 /// Points that make a request, together with those of their checkpoint.
 const POINTS: usize = 2_000;

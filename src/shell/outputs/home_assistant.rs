@@ -4,8 +4,8 @@
 
 use serde_json::{Map, Value, json};
 
-use crate::core::fusion::kind::Kind;
-use crate::core::id::Hash;
+use sensorctl_core::fusion::kind::Kind;
+use sensorctl_core::id::Hash;
 
 /// Gateways whose state tells Home Assistant whether anybody sends. More than these hardly fail at once.
 const GATEWAYS_MAX: usize = 10;

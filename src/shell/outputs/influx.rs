@@ -5,10 +5,10 @@ use std::fmt::Write as _;
 use reqwest::{StatusCode, Url};
 use tracing::warn;
 
-use crate::shell::config::outputs::OutputConfig;
-use crate::shell::connect::web::{Answer, Target, ask};
-use crate::shell::outputs::points::{Point, What};
-use crate::shell::outputs::run::{Output, Sent};
+use crate::config::outputs::OutputConfig;
+use crate::connect::web::{Answer, Target, ask};
+use crate::outputs::points::{Point, What};
+use crate::outputs::run::{Output, Sent};
 
 /// What estimates are called there, and readings.
 const ESTIMATE: &str = "sensorctl_estimate";
@@ -123,9 +123,9 @@ fn escaped(value: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::reading::Quality;
-    use crate::core::time::Wall;
-    use crate::shell::outputs::points::Field;
+    use crate::outputs::points::Field;
+    use sensorctl_core::reading::Quality;
+    use sensorctl_core::time::Wall;
 
     #[test]
     fn a_point_is_a_line_of_numbers() {

@@ -26,10 +26,10 @@ use reqwest::Url;
 use tokio::task::JoinHandle;
 use tracing::{Instrument, error};
 
-use crate::shell::config::mqtt::MqttConfig;
-use crate::shell::config::outputs::{OutputConfig, OutputKind};
-use crate::shell::fusion::Fuser;
-use crate::shell::runtime::NodeHandle;
+use crate::config::mqtt::MqttConfig;
+use crate::config::outputs::{OutputConfig, OutputKind};
+use crate::fusion::Fuser;
+use sensorctl_runtime::runner::NodeHandle;
 
 use influx::Influx;
 use nats::Nats;
@@ -130,8 +130,8 @@ mod tests {
     use tokio::net::TcpListener;
 
     use super::*;
-    use crate::shell::config::{NodeConfig, Overrides};
-    use crate::shell::gateway::Gateway;
+    use crate::config::{NodeConfig, Overrides};
+    use crate::gateway::Gateway;
 
     #[tokio::test]
     async fn a_gateway_without_sensors_sends_too() {

@@ -10,23 +10,23 @@ use serde_json::json;
 use tokio::time::{MissedTickBehavior, interval, sleep};
 use tracing::{debug, info, warn};
 
-use crate::core::fusion::estimate::Status;
-use crate::core::fusion::kind::Kind;
-use crate::core::fusion::params::Rules;
-use crate::core::node::Node;
-use crate::core::spelling::written;
-use crate::core::time::Mono;
-use crate::core::view::Liveness;
-use crate::shell::config::mqtt::{MqttConfig, topic_part};
-use crate::shell::connect::mqtt::{Ended, Heard, Link};
-use crate::shell::fusion::{Fuser, Shown, Wanted};
-use crate::shell::http::overview::{rounded, worthy};
-use crate::shell::outputs::Troubles;
-use crate::shell::outputs::home_assistant::{Device, Entity};
-use crate::shell::outputs::sender::{Claim, Table};
-use crate::shell::outputs::told::{Saying, Told};
-use crate::shell::regions::Regions;
-use crate::shell::runtime::{AskError, NodeHandle};
+use crate::config::mqtt::{MqttConfig, topic_part};
+use crate::connect::mqtt::{Ended, Heard, Link};
+use crate::fusion::{Fuser, Shown, Wanted};
+use crate::http::overview::{rounded, worthy};
+use crate::outputs::Troubles;
+use crate::outputs::home_assistant::{Device, Entity};
+use crate::outputs::sender::{Claim, Table};
+use crate::outputs::told::{Saying, Told};
+use crate::regions::Regions;
+use sensorctl_core::fusion::estimate::Status;
+use sensorctl_core::fusion::kind::Kind;
+use sensorctl_core::fusion::params::Rules;
+use sensorctl_core::node::Node;
+use sensorctl_core::spelling::written;
+use sensorctl_core::time::Mono;
+use sensorctl_core::view::Liveness;
+use sensorctl_runtime::runner::{AskError, NodeHandle};
 
 /// Time between two looks at what is new.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
@@ -320,7 +320,7 @@ fn saying(shown: &Shown, topic: String) -> Saying {
     let estimate = &shown.estimate;
     let is_sure = estimate.status == Status::Ok;
     let round = |value| rounded(value, estimate.sigma);
-    let doubted = |sensor: &crate::core::fusion::partial::Rejected| {
+    let doubted = |sensor: &sensorctl_core::fusion::partial::Rejected| {
         format!("{}:{} ({})", sensor.node, sensor.channel.written(), sensor.reason)
     };
     let not_believed: Vec<String> = estimate.rejected.iter().map(doubted).collect();

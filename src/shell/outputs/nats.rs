@@ -4,13 +4,13 @@ use reqwest::Url;
 use serde_json::{Map, Value, json};
 use tokio::sync::Mutex;
 
-use crate::core::id::Hash;
-use crate::shell::config::outputs::OutputConfig;
-use crate::shell::connect::login::Login;
-use crate::shell::connect::nats::{Link, Message, Server, Untaken};
-use crate::shell::http::rfc3339;
-use crate::shell::outputs::points::{Point, What};
-use crate::shell::outputs::run::{Output, Sent};
+use crate::config::outputs::OutputConfig;
+use crate::connect::login::Login;
+use crate::connect::nats::{Link, Message, Server, Untaken};
+use crate::http::rfc3339;
+use crate::outputs::points::{Point, What};
+use crate::outputs::run::{Output, Sent};
+use sensorctl_core::id::Hash;
 
 /// Where servers listen, unless the address says otherwise.
 const PORT: u16 = 4222;
@@ -132,9 +132,9 @@ fn token(name: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::reading::Quality;
-    use crate::core::time::Wall;
-    use crate::shell::outputs::points::Field;
+    use crate::outputs::points::Field;
+    use sensorctl_core::reading::Quality;
+    use sensorctl_core::time::Wall;
 
     fn point(labels: &[(&'static str, &str)]) -> Point {
         let labels = labels.iter().map(|(name, value)| (*name, (*value).to_owned())).collect();

@@ -4,18 +4,18 @@
 
 use tokio::sync::Mutex;
 
-use crate::core::id::RegionId;
-use crate::core::params::Params;
-use crate::core::series::{Header, Series};
-use crate::core::time::Wall;
-use crate::shell::clock::Clock;
-use crate::shell::config::files::Place;
-use crate::shell::config::outputs::OutputConfig;
-use crate::shell::connect::folder::Folder;
-use crate::shell::connect::parquet;
-use crate::shell::connect::s3::Bucket;
-use crate::shell::outputs::deliver::{Output, Sent};
-use crate::shell::outputs::points::Point;
+use crate::config::files::Place;
+use crate::config::outputs::OutputConfig;
+use crate::connect::folder::Folder;
+use crate::connect::parquet;
+use crate::connect::s3::Bucket;
+use crate::outputs::deliver::{Output, Sent};
+use crate::outputs::points::Point;
+use sensorctl_core::id::RegionId;
+use sensorctl_core::params::Params;
+use sensorctl_core::series::{Header, Series};
+use sensorctl_core::time::Wall;
+use sensorctl_runtime::clock::Clock;
 
 /// Digits of a store's name in that of a file: enough for stores of one gateway.
 const STORE_DIGITS: usize = 8;
@@ -113,9 +113,9 @@ fn name(block: &Header) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::id::{Channel, Hash, NodeId, StoreId};
-    use crate::core::reading::Quality;
-    use crate::core::series::{Kind, Sample};
+    use sensorctl_core::id::{Channel, Hash, NodeId, StoreId};
+    use sensorctl_core::reading::Quality;
+    use sensorctl_core::series::{Kind, Sample};
 
     fn block(node: &str, number: u64) -> (Header, Series) {
         let time = Wall::from_millis(1_766_534_400_000);

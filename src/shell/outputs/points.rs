@@ -8,13 +8,13 @@ use std::sync::Arc;
 
 use smol_str::SmolStr;
 
-use crate::core::fusion::estimate::{Estimate, Status, Subject};
-use crate::core::fusion::kind::Kind;
-use crate::core::ledger::document::Document;
-use crate::core::reading::Quality;
-use crate::core::series::{Sample, Source};
-use crate::core::spelling::written;
-use crate::core::time::Wall;
+use sensorctl_core::fusion::estimate::{Estimate, Status, Subject};
+use sensorctl_core::fusion::kind::Kind;
+use sensorctl_core::ledger::document::Document;
+use sensorctl_core::reading::Quality;
+use sensorctl_core::series::{Sample, Source};
+use sensorctl_core::spelling::written;
+use sensorctl_core::time::Wall;
 
 /// What a point is of, by name and in the order of names. None is empty.
 pub type Labels = Arc<[(&'static str, String)]>;
@@ -141,7 +141,7 @@ fn labels(cluster: &str, subject: &Subject) -> Labels {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::id::{Channel, NodeId};
+    use sensorctl_core::id::{Channel, NodeId};
 
     #[test]
     fn a_unit_that_changes_makes_another_series_and_no_value_ends_one() {

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 
 use reqwest::Url;
 
-use crate::shell::config::outputs::OutputConfig;
-use crate::shell::connect::remote_write::{STALE, Series, request};
-use crate::shell::connect::web::{Answer, Target, ask};
-use crate::shell::outputs::points::{Field, Point, What};
-use crate::shell::outputs::run::{Output, Sent};
+use crate::config::outputs::OutputConfig;
+use crate::connect::remote_write::{STALE, Series, request};
+use crate::connect::web::{Answer, Target, ask};
+use crate::outputs::points::{Field, Point, What};
+use crate::outputs::run::{Output, Sent};
 
 /// Where it takes samples, unless the address has a path.
 const PATH: &str = "/api/v1/write";
@@ -83,8 +83,8 @@ fn series(points: &[Point]) -> Vec<Series> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::reading::Quality;
-    use crate::core::time::Wall;
+    use sensorctl_core::reading::Quality;
+    use sensorctl_core::time::Wall;
 
     #[test]
     fn an_estimate_that_ends_leaves_a_marker_in_each_of_its_series() {

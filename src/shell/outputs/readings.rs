@@ -8,18 +8,19 @@ use std::sync::Arc;
 
 use tracing::warn;
 
-use crate::core::history::History as Keeping;
-use crate::core::id::{Channel, NodeId, Voter};
-use crate::core::keeping::{Piece, Place};
-use crate::core::node::Node;
-use crate::core::pattern::Pattern;
-use crate::core::series::{self, Kind, Sample, Series, Source};
-use crate::core::state::entry::KeyRef;
-use crate::core::system::Passed;
-use crate::shell::history::History;
-use crate::shell::outputs::deliver::{Delivered, Output, Sent, deliver};
-use crate::shell::outputs::points::{Point, of_samples};
-use crate::shell::outputs::serving::Table;
+use crate::outputs::deliver::{Delivered, Output, Sent, deliver};
+use crate::outputs::points::{Point, of_samples};
+use crate::outputs::serving::Table;
+use sensorctl_core::history::History as Keeping;
+use sensorctl_core::id::{Channel, NodeId, Voter};
+use sensorctl_core::keeping::{Piece, Place};
+use sensorctl_core::node::Node;
+use sensorctl_core::pattern::Pattern;
+use sensorctl_core::series;
+use sensorctl_core::series::{Kind, Sample, Series, Source};
+use sensorctl_core::state::entry::KeyRef;
+use sensorctl_core::system::Passed;
+use sensorctl_runtime::history::History;
 
 /// Readings that make a request.
 const READINGS: usize = 5_000;
@@ -42,14 +43,13 @@ pub struct Readings {
     pub history: History,
 }
 
-impl Passed {
-    fn place(&self) -> Place {
-        Place { life: self.life, number: self.piece }
-    }
+/// The piece of a chain's tail up to which readings were sent.
+fn place_of(passed: &Passed) -> Place {
+    Place { life: passed.life, number: passed.piece }
+}
 
-    fn set(&mut self, block: u64, place: Place) {
-        (self.block, self.life, self.piece) = (block, place.life, place.number);
-    }
+fn advance(passed: &mut Passed, block: u64, place: Place) {
+    (passed.block, passed.life, passed.piece) = (block, place.life, place.number);
 }
 
 /// What this gateway is to send. A gateway sends what it has measured itself, and one of its keepers does if it cannot.
@@ -63,7 +63,7 @@ pub fn tasks(node: &Node, table: &Table) -> Vec<Task> {
     let task = |chain: &Voter| {
         let passed = table.readings.get(chain).cloned().unwrap_or_else(|| begin(node, history, chain));
         let head = history.heads().get(chain).map_or(0, |head| head.number);
-        let pieces = history.pieces_after(chain, passed.place());
+        let pieces = history.pieces_after(chain, place_of(&passed));
         Task { passed, head, pieces }
     };
     history.held().into_iter().filter(is_mine).map(task).collect()
@@ -145,23 +145,24 @@ impl Readings {
             let Some(group) = blocking(move || group(&history, &of, after, head)).await else { break };
             let mut delivered = Delivered::default();
             // The target may have had them piece by piece.
-            let is_new = O::HAS_BLOCKS || group.covers > passed.place();
+            let is_new = O::HAS_BLOCKS || group.covers > place_of(&passed);
             for number in group.blocks.into_iter().filter(|_| is_new) {
                 delivered.add(self.send_block(output, &chain, number).await?);
             }
-            passed.set(group.last, group.covers.max(passed.place()));
+            let covered = group.covers.max(place_of(&passed));
+            advance(&mut passed, group.last, covered);
             on_passed(&passed, delivered);
         }
-        let covered = passed.place();
+        let covered = place_of(&passed);
         let mut pieces = pieces.into_iter().filter(|piece| piece.place > covered).peekable();
         while !O::HAS_BLOCKS && pieces.peek().is_some() {
-            let (mut points, mut last) = (Vec::new(), passed.place());
+            let (mut points, mut last) = (Vec::new(), place_of(&passed));
             while let Some(piece) = pieces.next_if(|_| points.len() < READINGS) {
                 last = piece.place;
                 points.extend(self.points(self.read(&piece.samples)));
             }
             let delivered = deliver_all(output, points).await?;
-            passed.set(passed.block, last);
+            (passed.life, passed.piece) = (last.life, last.number);
             on_passed(&passed, delivered);
         }
         Ok(())
@@ -221,12 +222,12 @@ async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::hlc::Hlc;
-    use crate::core::id::{Hash, StoreId};
-    use crate::core::keeping::{Block, Keep};
-    use crate::core::series::Header;
-    use crate::core::time::Wall;
-    use crate::shell::storage::Depth;
+    use sensorctl_core::hlc::Hlc;
+    use sensorctl_core::id::{Hash, StoreId};
+    use sensorctl_core::keeping::{Block, Keep};
+    use sensorctl_core::series::Header;
+    use sensorctl_core::time::Wall;
+    use sensorctl_runtime::storage::Depth;
 
     #[test]
     fn blocks_of_one_tail_stay_together_and_rows_are_passed_over() {

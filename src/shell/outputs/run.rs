@@ -9,20 +9,20 @@ use std::time::Duration;
 use tokio::time::{MissedTickBehavior, interval};
 use tracing::{info, warn};
 
-use crate::core::id::{Channel, ClusterId, GroupId, Index, Voter};
-use crate::core::node::Node;
-use crate::core::system::{Passed, Serving};
-use crate::core::time::{Mono, Now};
-use crate::shell::outputs::Troubles;
-use crate::shell::outputs::deliver::{Delivered, deliver};
-pub use crate::shell::outputs::deliver::{Output, Sent};
-use crate::shell::outputs::estimates::{Batch, taken_at};
-use crate::shell::outputs::points::What;
-use crate::shell::outputs::readings::{Readings, tasks, unsent};
-use crate::shell::outputs::serving::{Table, channel, is_due};
-use crate::shell::runtime::{AskError, NodeHandle};
-use crate::shell::storage::ReadError;
-use crate::shell::text::duration;
+use crate::outputs::Troubles;
+use crate::outputs::deliver::{Delivered, deliver};
+pub use crate::outputs::deliver::{Output, Sent};
+use crate::outputs::estimates::{Batch, taken_at};
+use crate::outputs::points::What;
+use crate::outputs::readings::{Readings, tasks, unsent};
+use crate::outputs::serving::{Table, channel, is_due};
+use crate::text::duration;
+use sensorctl_core::id::{Channel, ClusterId, GroupId, Index, Voter};
+use sensorctl_core::node::Node;
+use sensorctl_core::system::{Passed, Serving};
+use sensorctl_core::time::{Mono, Now};
+use sensorctl_runtime::runner::{AskError, NodeHandle};
+use sensorctl_runtime::storage::ReadError;
 
 /// Time between two looks at what is new.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::core::time::Mono;
+use sensorctl_core::time::Mono;
 
 /// What the broker has kept is there after this time.
 const SETTLED: Duration = Duration::from_secs(1);

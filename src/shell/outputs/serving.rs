@@ -5,11 +5,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::core::id::{Channel, ClusterId, Hash, Index, NodeId, RegionId, Voter};
-use crate::core::node::Node;
-use crate::core::state::entry::{Key, KeyRef};
-use crate::core::system::{self, NodeInfo, Passed, Serving};
-use crate::core::view::Liveness;
+use sensorctl_core::id::{Channel, ClusterId, Hash, Index, NodeId, RegionId, Voter};
+use sensorctl_core::node::Node;
+use sensorctl_core::state::entry::{Key, KeyRef};
+use sensorctl_core::system;
+use sensorctl_core::system::{NodeInfo, Passed, Serving};
+use sensorctl_core::view::Liveness;
 
 /// Hexadecimal digits of a target's digest.
 const DIGEST_DIGITS: usize = 16;
@@ -114,8 +115,8 @@ impl Table {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::hlc::Hlc;
-    use crate::core::id::StoreId;
+    use sensorctl_core::hlc::Hlc;
+    use sensorctl_core::id::StoreId;
 
     fn table(said: &[(&str, bool, u64, Option<u64>, bool)]) -> Table {
         let said: Vec<_> = said

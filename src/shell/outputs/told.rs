@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::core::time::Mono;
+use sensorctl_core::time::Mono;
 
 /// Programs that listen may store every message: values follow each other no faster than this.
 const INTERVAL_MIN: Duration = Duration::from_secs(10);

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use crate::core::time::Mono;
+use sensorctl_core::time::Mono;
 
 /// A target that is started again is no trouble yet.
 const SHOWN_AFTER: Duration = Duration::from_secs(60);

@@ -7,15 +7,15 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::process::{Child, Command};
 use tokio::time::{MissedTickBehavior, timeout};
 
-use crate::core::fusion::units::Conversion;
-use crate::core::id::Channel;
-use crate::core::reading::Reading;
-use crate::core::time::Wall;
-use crate::shell::config::sources::ExecSource;
-use crate::shell::intake::Readings;
-use crate::shell::intake::format::{read_line, split};
-use crate::shell::intake::value::{self, Said};
-use crate::shell::sensors::feed::Feed;
+use crate::config::sources::ExecSource;
+use crate::intake::format::{read_line, split};
+use crate::intake::value::Said;
+use crate::intake::{Readings, value};
+use crate::sensors::feed::Feed;
+use sensorctl_core::fusion::units::Conversion;
+use sensorctl_core::id::Channel;
+use sensorctl_core::reading::Reading;
+use sensorctl_core::time::Wall;
 
 /// Longest output, in bytes.
 const OUTPUT_BYTES_MAX: usize = 1024 * 1024;

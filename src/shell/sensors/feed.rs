@@ -6,14 +6,14 @@ use std::sync::Mutex;
 use tokio::sync::{mpsc, oneshot};
 use tracing::{info, warn};
 
-use crate::core::id::Channel;
-use crate::core::reading::{NOTE_BYTES_MAX, Quality, Reading};
-use crate::core::time::{Mono, Wall};
-use crate::shell::clock::Clock;
-use crate::shell::http::model::SourceStatus;
-use crate::shell::intake::format::read_line;
-use crate::shell::intake::lines::Line;
-use crate::shell::intake::{Question, Readings, Sensed};
+use crate::http::model::SourceStatus;
+use crate::intake::format::read_line;
+use crate::intake::lines::Line;
+use crate::intake::{Question, Readings, Sensed};
+use sensorctl_core::id::Channel;
+use sensorctl_core::reading::{NOTE_BYTES_MAX, Quality, Reading};
+use sensorctl_core::time::{Mono, Wall};
+use sensorctl_runtime::clock::Clock;
 
 /// One source's way to the node.
 pub struct Feed {

@@ -13,13 +13,13 @@ use std::time::Duration;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout_at};
 
-use crate::core::id::Channel;
-use crate::core::reading::{Quality, Reading};
-use crate::core::time::Wall;
-use crate::shell::config::sources::HwmonSource;
-use crate::shell::intake::Readings;
-use crate::shell::intake::names::{Names, part};
-use crate::shell::sensors::feed::Feed;
+use crate::config::sources::HwmonSource;
+use crate::intake::Readings;
+use crate::intake::names::{Names, part};
+use crate::sensors::feed::Feed;
+use sensorctl_core::id::Channel;
+use sensorctl_core::reading::{Quality, Reading};
+use sensorctl_core::time::Wall;
 
 /// How long the drivers may take, all together. Some read slow buses.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);

@@ -22,11 +22,11 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tracing::Instrument;
 
-use crate::core::id::NodeId;
-use crate::shell::clock::Clock;
-use crate::shell::config::SourceConfig;
-use crate::shell::http::model::SourceStatus;
-use crate::shell::intake::Sensed;
+use crate::config::SourceConfig;
+use crate::http::model::SourceStatus;
+use crate::intake::Sensed;
+use sensorctl_core::id::NodeId;
+use sensorctl_runtime::clock::Clock;
 
 use feed::Feed;
 pub use file::places::Places;

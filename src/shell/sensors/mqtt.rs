@@ -5,14 +5,15 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
-use crate::core::id::{Channel, NodeId};
-use crate::shell::chance;
-use crate::shell::config::mqtt::Broker;
-use crate::shell::config::sources::MqttSource;
-use crate::shell::connect::mqtt::{Heard, Link, MESSAGE_BYTES_MAX};
-use crate::shell::intake::announced::{self, Announced};
-use crate::shell::intake::topics::{self, Message};
-use crate::shell::sensors::feed::Feed;
+use crate::config::mqtt::Broker;
+use crate::config::sources::MqttSource;
+use crate::connect::mqtt::{Heard, Link, MESSAGE_BYTES_MAX};
+use crate::intake::announced::Announced;
+use crate::intake::topics::Message;
+use crate::intake::{announced, topics};
+use crate::sensors::feed::Feed;
+use sensorctl_core::id::{Channel, NodeId};
+use sensorctl_runtime::chance;
 
 /// First wait before the next connection, and the longest.
 const AGAIN_MIN: Duration = Duration::from_millis(500);

@@ -7,12 +7,12 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tracing::{Span, info};
 
-use crate::core::reading::Reading;
-use crate::core::time::Mono;
-use crate::shell::clock::Clock;
-use crate::shell::config::sources::ReplaySource;
-use crate::shell::intake::recording::{Row, read_rows};
-use crate::shell::sensors::feed::Feed;
+use crate::config::sources::ReplaySource;
+use crate::intake::recording::{Row, read_rows};
+use crate::sensors::feed::Feed;
+use sensorctl_core::reading::Reading;
+use sensorctl_core::time::Mono;
+use sensorctl_runtime::clock::Clock;
 
 /// Rows read ahead.
 const AHEAD: usize = 1024;

@@ -9,18 +9,18 @@ use reqwest::Client;
 use serde::{Deserialize, Serialize};
 use tokio::time::MissedTickBehavior;
 
-use crate::core::id::Channel;
-use crate::core::reading::{Quality, Reading};
-use crate::core::time::Wall;
-use crate::shell::alarms::{authorities, client};
-use crate::shell::config::mqtt::Broker;
-use crate::shell::config::sources::{Finding, Source, interval};
-use crate::shell::config::{SendConfig, Span, paths};
-use crate::shell::intake::Readings;
-use crate::shell::intake::exposition::{self, Sample};
-use crate::shell::intake::names::{Names, part};
-use crate::shell::sensors::feed::Feed;
-use crate::shell::text::chain;
+use crate::alarms::{authorities, client};
+use crate::config::mqtt::Broker;
+use crate::config::sources::{Finding, Source, interval};
+use crate::config::{SendConfig, Span, paths};
+use crate::intake::exposition::Sample;
+use crate::intake::names::{Names, part};
+use crate::intake::{Readings, exposition};
+use crate::sensors::feed::Feed;
+use crate::text::chain;
+use sensorctl_core::id::Channel;
+use sensorctl_core::reading::{Quality, Reading};
+use sensorctl_core::time::Wall;
 
 /// How long an exporter may take.
 const TIMEOUT: Duration = Duration::from_secs(10);

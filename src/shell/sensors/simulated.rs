@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use crate::core::id::{Channel, NodeId};
-use crate::core::reading::Reading;
-use crate::core::rng::Rng;
-use crate::core::time::Wall;
-use crate::shell::config::sources::SimulatedSource;
-use crate::shell::sensors::feed::Feed;
+use crate::config::sources::SimulatedSource;
+use crate::sensors::feed::Feed;
+use sensorctl_core::id::{Channel, NodeId};
+use sensorctl_core::reading::Reading;
+use sensorctl_core::rng::Rng;
+use sensorctl_core::time::Wall;
 
 /// How long a stuck sensor sticks.
 const STUCK_FOR: Duration = Duration::from_secs(60);

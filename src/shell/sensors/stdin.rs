@@ -2,9 +2,9 @@
 
 use tokio::io::{AsyncRead, AsyncReadExt};
 
-use crate::shell::config::sources::StdinSource;
-use crate::shell::intake::lines::Lines;
-use crate::shell::sensors::feed::Feed;
+use crate::config::sources::StdinSource;
+use crate::intake::lines::Lines;
+use crate::sensors::feed::Feed;
 
 /// Bytes that are read at a time.
 const PIECE_BYTES: usize = 16 * 1024;

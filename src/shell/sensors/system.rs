@@ -2,13 +2,13 @@
 
 use sysinfo::{Component, Components, CpuRefreshKind, MemoryRefreshKind, RefreshKind, System};
 
-use crate::core::id::Channel;
-use crate::core::reading::Reading;
-use crate::core::time::Wall;
-use crate::shell::config::sources::SystemSource;
-use crate::shell::intake::Readings;
-use crate::shell::intake::names::part;
-use crate::shell::sensors::feed::Feed;
+use crate::config::sources::SystemSource;
+use crate::intake::Readings;
+use crate::intake::names::part;
+use crate::sensors::feed::Feed;
+use sensorctl_core::id::Channel;
+use sensorctl_core::reading::Reading;
+use sensorctl_core::time::Wall;
 
 pub async fn run(config: SystemSource, feed: &Feed) {
     let kinds = RefreshKind::nothing()

@@ -6,13 +6,13 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use super::*;
-use crate::core::id::Channel;
-use crate::core::reading::{Quality, Reading};
-use crate::core::time::Wall;
-use crate::shell::config::Span;
-use crate::shell::config::sources::{ExecSource, FileSource, HwmonSource, ReplaySource, SimulatedSource, SystemSource};
-use crate::shell::intake::Readings;
-use crate::shell::intake::recording::{Row, read_rows};
+use crate::config::Span;
+use crate::config::sources::{ExecSource, FileSource, HwmonSource, ReplaySource, SimulatedSource, SystemSource};
+use crate::intake::Readings;
+use crate::intake::recording::{Row, read_rows};
+use sensorctl_core::id::Channel;
+use sensorctl_core::reading::{Quality, Reading};
+use sensorctl_core::time::Wall;
 
 const NOW: Wall = Wall::from_millis(1_700_000_000_000);
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -512,7 +512,7 @@ async fn a_recording_that_is_not_there_is_an_error_in_status() {
 #[test]
 fn a_real_recording_is_read() {
     let folder = std::env::var_os("SENSORCTL_DATA").map(PathBuf::from);
-    let folder = folder.unwrap_or_else(|| Path::new(env!("CARGO_MANIFEST_DIR")).join("../shared/data"));
+    let folder = folder.unwrap_or_else(|| Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../shared/data"));
     let path = folder.join("intel-lab-2004-03-04-05.csv.gz");
     if !path.exists() {
         eprintln!("SKIPPED: {} is not there", path.display());

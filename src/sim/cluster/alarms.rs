@@ -1,16 +1,16 @@
 //! Alarms: sensors that are too warm from time to time, and people who are told of it.
 
-use crate::core::alarm::judge::State;
-use crate::core::alarm::post::Letter;
-use crate::core::alarm::rule::Rule;
-use crate::core::event::Event;
-use crate::core::id::{Channel, NodeId};
-use crate::core::node::Node;
-use crate::core::params::AlarmParams;
-use crate::core::state::entry::Key;
-use crate::sim::cluster::state::{Cluster, Phase, exponential};
-use crate::sim::fault::Fault;
-use crate::sim::queue::SimEvent;
+use crate::cluster::state::{Cluster, Phase, exponential};
+use crate::fault::Fault;
+use crate::queue::SimEvent;
+use sensorctl_core::alarm::judge::State;
+use sensorctl_core::alarm::post::Letter;
+use sensorctl_core::alarm::rule::Rule;
+use sensorctl_core::event::Event;
+use sensorctl_core::id::{Channel, NodeId};
+use sensorctl_core::node::Node;
+use sensorctl_core::params::AlarmParams;
+use sensorctl_core::state::entry::Key;
 
 /// The channel that is watched.
 const WATCHED: &str = "c0";

@@ -2,15 +2,15 @@
 
 use std::collections::BTreeSet;
 
-use crate::core::id::NodeId;
-use crate::core::node::Node;
-use crate::core::notice::Notice;
-use crate::core::state::entry::{Entry, Key};
-use crate::core::view::Liveness;
-use crate::sim::cluster::state::{Cluster, Gateway, Phase};
-use crate::sim::oracles::Actor;
-use crate::sim::oracles::arrivals::Place;
-use crate::sim::scenario::Expect;
+use crate::cluster::state::{Cluster, Gateway, Phase};
+use crate::oracles::Actor;
+use crate::oracles::arrivals::Place;
+use crate::scenario::Expect;
+use sensorctl_core::id::NodeId;
+use sensorctl_core::node::Node;
+use sensorctl_core::notice::Notice;
+use sensorctl_core::state::entry::{Entry, Key};
+use sensorctl_core::view::Liveness;
 
 /// For this long after a process has started, others may still say that the gateway is dead: they mean the process
 /// before.

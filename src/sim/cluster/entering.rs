@@ -2,17 +2,17 @@
 
 use std::collections::BTreeSet;
 
-use crate::core::event::{Command, Event, RefusedCommand, Reply};
-use crate::core::id::{Hash, LinkId, RequestId};
-use crate::core::message::access::Roster as RosterMessage;
-use crate::core::message::session::Hello;
-use crate::core::message::{AccessMessage, SessionMessage};
-use crate::core::rng::Rng;
-use crate::core::roster::{Change, Closed, Grant, Line, Newcomer, Place, Roster, Welcome};
-use crate::core::time::Wall;
-use crate::sim::cluster::members::key_of;
-use crate::sim::cluster::state::{Cluster, Entry, Phase};
-use crate::sim::queue::SimEvent;
+use crate::cluster::members::key_of;
+use crate::cluster::state::{Cluster, Entry, Phase};
+use crate::queue::SimEvent;
+use sensorctl_core::event::{Command, Event, RefusedCommand, Reply};
+use sensorctl_core::id::{Hash, LinkId, RequestId};
+use sensorctl_core::message::access::Roster as RosterMessage;
+use sensorctl_core::message::session::Hello;
+use sensorctl_core::message::{AccessMessage, SessionMessage};
+use sensorctl_core::rng::Rng;
+use sensorctl_core::roster::{Change, Closed, Grant, Line, Newcomer, Place, Roster, Welcome};
+use sensorctl_core::time::Wall;
 
 /// An operator tries again with another gateway after this time.
 const TRY_AGAIN_US: u64 = 1_500_000;
@@ -222,7 +222,7 @@ impl Cluster {
             node: claimed.id.clone(),
             store: claimed.voter.store,
             region: claimed.params.region.clone(),
-            start: crate::core::hlc::Hlc::new(now.wall, 0),
+            start: sensorctl_core::hlc::Hlc::new(now.wall, 0),
             life: 7,
             addr: claimed.addr.clone(),
             software: "stranger".to_owned(),

@@ -3,17 +3,18 @@
 
 use std::collections::BTreeMap;
 
-use crate::core::consensus::Group;
-use crate::core::hlc::Hlc;
-use crate::core::id::{GroupId, RegionId};
-use crate::core::node::Node;
-use crate::core::replica::{Replica, Share};
-use crate::core::state::entry::{Entry, Key, Scope};
-use crate::core::system::{self, Meaning};
-use crate::core::view::Liveness;
-use crate::sim::cluster::load::CLIENT_CHANNELS;
-use crate::sim::cluster::state::{Cluster, Phase};
-use crate::sim::oracles::memory;
+use crate::cluster::load::CLIENT_CHANNELS;
+use crate::cluster::state::{Cluster, Phase};
+use crate::oracles::memory;
+use sensorctl_core::consensus::Group;
+use sensorctl_core::hlc::Hlc;
+use sensorctl_core::id::{GroupId, RegionId};
+use sensorctl_core::node::Node;
+use sensorctl_core::replica::{Replica, Share};
+use sensorctl_core::state::entry::{Entry, Key, Scope};
+use sensorctl_core::system;
+use sensorctl_core::system::Meaning;
+use sensorctl_core::view::Liveness;
 
 /// Each group must commit this many checkpoints after everything works again.
 const COMMITS_AFTER: u64 = 2;

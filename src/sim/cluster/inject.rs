@@ -2,16 +2,16 @@
 
 use std::collections::BTreeMap;
 
-use crate::core::event::{Command, Event};
-use crate::core::id::{GroupId, Index, RegionId, Voter};
-use crate::core::rng::Rng;
-use crate::core::system::Addr;
-use crate::sim::cluster::members::key_of;
-use crate::sim::cluster::state::{Cluster, Phase, Undo, exponential};
-use crate::sim::fault::Fault;
-use crate::sim::network::Mangling;
-use crate::sim::oracles::is_quorum;
-use crate::sim::queue::SimEvent;
+use crate::cluster::members::key_of;
+use crate::cluster::state::{Cluster, Phase, Undo, exponential};
+use crate::fault::Fault;
+use crate::network::Mangling;
+use crate::oracles::is_quorum;
+use crate::queue::SimEvent;
+use sensorctl_core::event::{Command, Event};
+use sensorctl_core::id::{GroupId, Index, RegionId, Voter};
+use sensorctl_core::rng::Rng;
+use sensorctl_core::system::Addr;
 
 /// At most this many new gateways join during a run.
 const JOINERS_MAX: usize = 3;

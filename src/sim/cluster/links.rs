@@ -1,13 +1,13 @@
 //! Connections between gateways: dialing, accepting, sending and receiving.
 
-use crate::core::event::Event;
-use crate::core::id::LinkId;
-use crate::core::message::Message;
-use crate::core::system::Addr;
-use crate::sim::cluster::state::Cluster;
-use crate::sim::network::Arrival;
-use crate::sim::oracles::Actor;
-use crate::sim::queue::SimEvent;
+use crate::cluster::state::Cluster;
+use crate::network::Arrival;
+use crate::oracles::Actor;
+use crate::queue::SimEvent;
+use sensorctl_core::event::Event;
+use sensorctl_core::id::LinkId;
+use sensorctl_core::message::Message;
+use sensorctl_core::system::Addr;
 
 impl Cluster {
     pub(super) fn dial(&mut self, m: usize, addr: Addr) {

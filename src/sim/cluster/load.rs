@@ -2,15 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use crate::core::event::{Ack, Command, Event, Reply};
-use crate::core::hlc::Hlc;
-use crate::core::id::{Channel, GroupId, RequestId};
-use crate::core::reading::Reading;
-use crate::core::state::entry::Key;
-use crate::core::time::Wall;
-use crate::sim::cluster::state::{Checkpointed, Cluster, Phase, exponential};
-use crate::sim::oracles::acks::Write;
-use crate::sim::queue::SimEvent;
+use crate::cluster::state::{Checkpointed, Cluster, Phase, exponential};
+use crate::oracles::acks::Write;
+use crate::queue::SimEvent;
+use sensorctl_core::event::{Ack, Command, Event, Reply};
+use sensorctl_core::hlc::Hlc;
+use sensorctl_core::id::{Channel, GroupId, RequestId};
+use sensorctl_core::reading::Reading;
+use sensorctl_core::state::entry::Key;
+use sensorctl_core::time::Wall;
 
 /// Number of channels that clients write on each gateway.
 pub(super) const CLIENT_CHANNELS: usize = 4;

@@ -2,22 +2,21 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::core::effect::StopReason;
-use crate::core::event::Event;
-use crate::core::id::{Channel, Hash, NodeId, RegionId, StoreId, Voter};
-use crate::core::ledger::document::PROTOCOL_VERSION;
-use crate::core::node::Node;
-use crate::core::params::Params;
-use crate::core::state::entry::KeyedEntry;
-use crate::core::system::Addr;
-use crate::sim::clock::NodeClock;
-use crate::sim::cluster::alarms;
-use crate::sim::cluster::past;
-use crate::sim::cluster::state::{Cluster, Gateway};
-use crate::sim::disk::Disk;
-use crate::sim::fault::Fault;
-use crate::sim::oracles::{Actor, OracleResult};
-use crate::sim::queue::SimEvent;
+use crate::clock::NodeClock;
+use crate::cluster::state::{Cluster, Gateway};
+use crate::cluster::{alarms, past};
+use crate::disk::Disk;
+use crate::fault::Fault;
+use crate::oracles::{Actor, OracleResult};
+use crate::queue::SimEvent;
+use sensorctl_core::effect::StopReason;
+use sensorctl_core::event::Event;
+use sensorctl_core::id::{Channel, Hash, NodeId, RegionId, StoreId, Voter};
+use sensorctl_core::ledger::document::PROTOCOL_VERSION;
+use sensorctl_core::node::Node;
+use sensorctl_core::params::Params;
+use sensorctl_core::state::entry::KeyedEntry;
+use sensorctl_core::system::Addr;
 
 /// In a cluster with more gateways than this, the merge oracle watches only some of them: all would take too long.
 const LARGE: usize = 256;
@@ -197,7 +196,7 @@ impl Cluster {
     }
 
     /// Tells the merge oracle which entries of other gateways the new process has taken from the checkpoints on its
-    /// disk. The process emits no [`Effect::Changed`](crate::core::effect::Effect::Changed) for them.
+    /// disk. The process emits no [`Effect::Changed`](sensorctl_core::effect::Effect::Changed) for them.
     fn restored(&mut self, m: usize, agreed: Vec<KeyedEntry>) -> OracleResult {
         let Gateway { node: Some(node), id, .. } = &self.members[m] else { return Ok(()) };
         for (key, entry) in agreed.into_iter().map(KeyedEntry::into_parts).filter(|(key, _)| key.origin != *id) {

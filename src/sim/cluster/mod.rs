@@ -21,18 +21,18 @@ mod phases;
 use std::mem;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use crate::core::effect::Effect;
-use crate::core::event::Event;
-use crate::core::id::GroupId;
-use crate::core::work::Work;
-use crate::sim::clock::truth;
-use crate::sim::cluster::state::{Cluster, Gateway, Phase, exponential};
-use crate::sim::fault::{Fault, PerFault};
-use crate::sim::oracles::spread::Spread;
-use crate::sim::oracles::{Actor, Violation};
-use crate::sim::queue::SimEvent;
-use crate::sim::swarm::Plan;
-use crate::sim::trace::Trace;
+use crate::clock::truth;
+use crate::cluster::state::{Cluster, Gateway, Phase, exponential};
+use crate::fault::{Fault, PerFault};
+use crate::oracles::spread::Spread;
+use crate::oracles::{Actor, Violation};
+use crate::queue::SimEvent;
+use crate::swarm::Plan;
+use crate::trace::Trace;
+use sensorctl_core::effect::Effect;
+use sensorctl_core::event::Event;
+use sensorctl_core::id::GroupId;
+use sensorctl_core::work::Work;
 
 /// Result of a run.
 #[derive(Clone, Debug, PartialEq)]

@@ -4,12 +4,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::core::event::Event;
-use crate::core::id::Voter;
-use crate::core::params::HistoryParams;
-use crate::core::series::Kind;
-use crate::sim::cluster::state::Cluster;
-use crate::sim::oracles::history::{Times, times};
+use crate::cluster::state::Cluster;
+use crate::oracles::history::{Times, times};
+use sensorctl_core::event::Event;
+use sensorctl_core::id::Voter;
+use sensorctl_core::params::HistoryParams;
+use sensorctl_core::series::Kind;
 
 /// Every reading must be held by this many gateways in the end: by its own and by two others.
 const HOLDERS: usize = 3;

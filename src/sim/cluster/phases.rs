@@ -3,11 +3,11 @@
 
 use std::collections::BTreeSet;
 
-use crate::core::id::{GroupId, Index, Voter};
-use crate::sim::cluster::state::{Cluster, Goal, Phase};
-use crate::sim::oracles::is_quorum;
-use crate::sim::oracles::written::Written;
-use crate::sim::queue::SimEvent;
+use crate::cluster::state::{Cluster, Goal, Phase};
+use crate::oracles::is_quorum;
+use crate::oracles::written::Written;
+use crate::queue::SimEvent;
+use sensorctl_core::id::{GroupId, Index, Voter};
 
 /// A quorum that works again must commit within this many election timeouts. That leaves time for elections, for new
 /// links, for clocks to be trusted again, and for fetching what a replaced leader left unfinished.

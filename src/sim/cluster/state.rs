@@ -5,24 +5,24 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::core::effect::Effect;
-use crate::core::event::Command;
-use crate::core::hlc::Hlc;
-use crate::core::id::{Channel, GroupId, Hash, Index, LinkId, NodeId, Voter};
-use crate::core::node::Node;
-use crate::core::params::Params;
-use crate::core::rng::Rng;
-use crate::core::state::entry::Key;
-use crate::core::system::Addr;
-use crate::sim::clock::NodeClock;
-use crate::sim::disk::Disk;
-use crate::sim::fault::{Fault, PerFault};
-use crate::sim::network::Network;
-use crate::sim::oracles::written::Written;
-use crate::sim::oracles::{OracleResult, Oracles, Violation, by_oracle};
-use crate::sim::queue::Queue;
-use crate::sim::swarm::Plan;
-use crate::sim::trace::Trace;
+use crate::clock::NodeClock;
+use crate::disk::Disk;
+use crate::fault::{Fault, PerFault};
+use crate::network::Network;
+use crate::oracles::written::Written;
+use crate::oracles::{OracleResult, Oracles, Violation, by_oracle};
+use crate::queue::Queue;
+use crate::swarm::Plan;
+use crate::trace::Trace;
+use sensorctl_core::effect::Effect;
+use sensorctl_core::event::Command;
+use sensorctl_core::hlc::Hlc;
+use sensorctl_core::id::{Channel, GroupId, Hash, Index, LinkId, NodeId, Voter};
+use sensorctl_core::node::Node;
+use sensorctl_core::params::Params;
+use sensorctl_core::rng::Rng;
+use sensorctl_core::state::entry::Key;
+use sensorctl_core::system::Addr;
 
 /// Part of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,9 +1,9 @@
 //! Gateways that restart once it is their turn.
 
-use crate::core::event::{Command, Event};
-use crate::core::node::TURN_MAX;
-use crate::sim::cluster::state::{Cluster, exponential};
-use crate::sim::queue::SimEvent;
+use crate::cluster::state::{Cluster, exponential};
+use crate::queue::SimEvent;
+use sensorctl_core::event::{Command, Event};
+use sensorctl_core::node::TURN_MAX;
 
 /// Mean time until a gateway that has the turn leaves, in microseconds.
 const LEAVES_AFTER_US: f64 = 20_000.0;

@@ -7,24 +7,25 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::core::consensus::{Contents, Documents, Fact, Group, Member as Candidate, Snapshot};
-use crate::core::cx::Cx;
-use crate::core::effect::Effect;
-use crate::core::hard_state::{HardState, Position, Record};
-use crate::core::hierarchy::{self, Hierarchy, Lead};
-use crate::core::hlc::{Hlc, Stamp};
-use crate::core::id::{GroupId, Hash, NodeId, PersistSeq, Round, StoreId, Term, Voter};
-use crate::core::ledger::document::{Counts, Document};
-use crate::core::message::agreement::{ElectionVote, Heartbeat, HeartbeatAck, Refusal};
-use crate::core::message::relay::{Carried, Relay, RelayAnswer};
-use crate::core::message::{AgreementMessage, Message, RelayMessage};
-use crate::core::notice::Notice;
-use crate::core::params::ConsensusParams;
-use crate::core::rng::Rng;
-use crate::core::time::{Mono, Now, Wall};
-use crate::core::view::Role;
-use crate::core::writes::Writes;
-use crate::sim::model::registry::{Payload, Prints, Registry};
+use crate::model::registry::{Payload, Prints, Registry};
+use sensorctl_core::consensus::{Contents, Documents, Fact, Group, Member as Candidate, Snapshot};
+use sensorctl_core::cx::Cx;
+use sensorctl_core::effect::Effect;
+use sensorctl_core::hard_state::{HardState, Position, Record};
+use sensorctl_core::hierarchy;
+use sensorctl_core::hierarchy::{Hierarchy, Lead};
+use sensorctl_core::hlc::{Hlc, Stamp};
+use sensorctl_core::id::{GroupId, Hash, NodeId, PersistSeq, Round, StoreId, Term, Voter};
+use sensorctl_core::ledger::document::{Counts, Document};
+use sensorctl_core::message::agreement::{ElectionVote, Heartbeat, HeartbeatAck, Refusal};
+use sensorctl_core::message::relay::{Carried, Relay, RelayAnswer};
+use sensorctl_core::message::{AgreementMessage, Message, RelayMessage};
+use sensorctl_core::notice::Notice;
+use sensorctl_core::params::ConsensusParams;
+use sensorctl_core::rng::Rng;
+use sensorctl_core::time::{Mono, Now, Wall};
+use sensorctl_core::view::Role;
+use sensorctl_core::writes::Writes;
 
 /// Each step comes later than any timeout after the step before. So no voter refuses a candidate because it has just
 /// heard from a leader.

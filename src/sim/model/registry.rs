@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use xxhash_rust::xxh3::xxh3_128;
 
-use crate::core::consensus::{Encoder, Names, Token};
-use crate::core::id::{GroupId, Hash, Index, NodeId, RegionId, StoreId, Term, Voter};
-use crate::core::ledger::document::Document;
-use crate::core::message::AgreementMessage;
+use sensorctl_core::consensus::{Encoder, Names, Token};
+use sensorctl_core::id::{GroupId, Hash, Index, NodeId, RegionId, StoreId, Term, Voter};
+use sensorctl_core::ledger::document::Document;
+use sensorctl_core::message::AgreementMessage;
 
 /// Fingerprints of one thing, one for each renaming of the gateways.
 pub type Prints = Box<[u128]>;

@@ -49,7 +49,7 @@ impl Seen {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::rng::Rng;
+    use sensorctl_core::rng::Rng;
 
     #[test]
     fn what_was_seen_is_known_and_what_was_not_is_new() {

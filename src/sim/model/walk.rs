@@ -4,15 +4,15 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use crate::core::hard_state::{HardState, Position};
-use crate::core::id::{Hash, Index, Term, Voter};
-use crate::core::message::AgreementMessage;
-use crate::core::message::agreement::{CheckpointAck, ElectionVote};
-use crate::sim::model::member::{Claim, ModelNode, StepResult};
-use crate::sim::model::registry::{Payload, Prints, Registry};
-use crate::sim::model::seen::Seen;
-use crate::sim::model::{Bounds, ModelReport};
-use crate::sim::oracles::is_quorum;
+use crate::model::member::{Claim, ModelNode, StepResult};
+use crate::model::registry::{Payload, Prints, Registry};
+use crate::model::seen::Seen;
+use crate::model::{Bounds, ModelReport};
+use crate::oracles::is_quorum;
+use sensorctl_core::hard_state::{HardState, Position};
+use sensorctl_core::id::{Hash, Index, Term, Voter};
+use sensorctl_core::message::AgreementMessage;
+use sensorctl_core::message::agreement::{CheckpointAck, ElectionVote};
 
 /// Number of states between two reports of progress.
 const TOLD_EVERY: u64 = 1 << 16;

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use crate::core::event::Ack;
-use crate::core::hlc::Hlc;
-use crate::core::id::{Channel, NodeId};
-use crate::core::state::entry::Key;
-use crate::sim::disk::Store;
-use crate::sim::oracles::OracleResult;
-use crate::sim::oracles::merges::Merges;
+use crate::disk::Store;
+use crate::oracles::OracleResult;
+use crate::oracles::merges::Merges;
+use sensorctl_core::event::Ack;
+use sensorctl_core::hlc::Hlc;
+use sensorctl_core::id::{Channel, NodeId};
+use sensorctl_core::state::entry::Key;
 
 /// A write without an answer yet.
 #[derive(Clone, Debug)]
@@ -135,7 +135,7 @@ impl Acks {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::state::entry::{Entry, KeyedEntry, Scope, Value};
+    use sensorctl_core::state::entry::{Entry, KeyedEntry, Scope, Value};
 
     fn key() -> Key {
         Key::new(NodeId::new("a").unwrap(), Channel::new("t").unwrap())

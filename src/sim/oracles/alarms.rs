@@ -5,11 +5,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::core::alarm::about::About;
-use crate::core::alarm::post::Letter;
-use crate::core::id::{GroupId, Index, RegionId};
-use crate::core::ledger::document::Document;
-use crate::sim::oracles::OracleResult;
+use crate::oracles::OracleResult;
+use sensorctl_core::alarm::about::About;
+use sensorctl_core::alarm::post::Letter;
+use sensorctl_core::id::{GroupId, Index, RegionId};
+use sensorctl_core::ledger::document::Document;
 
 /// A process: its gateway's place, and how many it has had before.
 pub type Process = (usize, u32);
@@ -95,12 +95,13 @@ impl Alarms {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::alarm::about::Sight;
-    use crate::core::alarm::judge::{self, Alarm, State, Told};
-    use crate::core::id::NodeId;
-    use crate::core::ledger::document::Header;
-    use crate::core::time::Wall;
-    use crate::sim::oracles::samples::document;
+    use crate::oracles::samples::document;
+    use sensorctl_core::alarm::about::Sight;
+    use sensorctl_core::alarm::judge;
+    use sensorctl_core::alarm::judge::{Alarm, State, Told};
+    use sensorctl_core::id::NodeId;
+    use sensorctl_core::ledger::document::Header;
+    use sensorctl_core::time::Wall;
 
     fn alarm(rule: &str, told: u64) -> Alarm {
         Alarm {

@@ -5,8 +5,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::core::hlc::Hlc;
-use crate::core::state::entry::{Entry, Key, Scope};
+use sensorctl_core::hlc::Hlc;
+use sensorctl_core::state::entry::{Entry, Key, Scope};
 
 /// Most updates that are followed at the same time, of each scope.
 const FOLLOWED_MAX: usize = 64;
@@ -116,10 +116,10 @@ impl Arrivals {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::id::{Channel, NodeId};
-    use crate::core::reading::Reading;
-    use crate::core::state::entry::Value;
-    use crate::core::time::Wall;
+    use sensorctl_core::id::{Channel, NodeId};
+    use sensorctl_core::reading::Reading;
+    use sensorctl_core::state::entry::Value;
+    use sensorctl_core::time::Wall;
 
     #[test]
     fn only_gateways_count_that_ran_all_the_time_and_that_the_update_is_for() {

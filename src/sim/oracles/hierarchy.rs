@@ -5,13 +5,13 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::core::id::{GroupId, Hash, Index, RegionId, Term, Voter};
-use crate::core::ledger::document::Document;
-use crate::core::message::relay::Carried;
-use crate::core::notice::Notice;
-use crate::sim::oracles::ledger::Ledger;
-use crate::sim::oracles::votes::Votes;
-use crate::sim::oracles::{Actor, OracleResult, is_quorum};
+use crate::oracles::ledger::Ledger;
+use crate::oracles::votes::Votes;
+use crate::oracles::{Actor, OracleResult, is_quorum};
+use sensorctl_core::id::{GroupId, Hash, Index, RegionId, Term, Voter};
+use sensorctl_core::ledger::document::Document;
+use sensorctl_core::message::relay::Carried;
+use sensorctl_core::notice::Notice;
 
 /// Number of voters' answers that are remembered. A relay passes an answer on within seconds.
 const SAID_MAX: usize = 200_000;
@@ -136,15 +136,15 @@ fn print(message: &Carried) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::hard_state::{HardState, Position};
-    use crate::core::hlc::{Hlc, Stamp};
-    use crate::core::id::{NodeId, Round};
-    use crate::core::ledger::document::{Counts, Header, RegionCheckpoint};
-    use crate::core::message::AgreementMessage;
-    use crate::core::message::agreement::HeartbeatAck;
-    use crate::core::notice::StepDown;
-    use crate::sim::disk::Store;
-    use crate::sim::oracles::samples::{document, main_group, voter, voters};
+    use crate::disk::Store;
+    use crate::oracles::samples::{document, main_group, voter, voters};
+    use sensorctl_core::hard_state::{HardState, Position};
+    use sensorctl_core::hlc::{Hlc, Stamp};
+    use sensorctl_core::id::{NodeId, Round};
+    use sensorctl_core::ledger::document::{Counts, Header, RegionCheckpoint};
+    use sensorctl_core::message::AgreementMessage;
+    use sensorctl_core::message::agreement::HeartbeatAck;
+    use sensorctl_core::notice::StepDown;
 
     #[test]
     fn a_campaign_of_somebody_who_leads_no_region_is_seen() {

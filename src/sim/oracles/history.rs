@@ -5,13 +5,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::core::event::{Command, Event};
-use crate::core::id::{Hash, NodeId, Voter};
-use crate::core::keeping::{Keep, Past};
-use crate::core::ledger::document::{Chain, Document};
-use crate::core::series::{self, Header, Kind, Row, Series, Source, Span, Table};
-use crate::core::time::Wall;
-use crate::sim::oracles::OracleResult;
+use crate::oracles::OracleResult;
+use sensorctl_core::event::{Command, Event};
+use sensorctl_core::id::{Hash, NodeId, Voter};
+use sensorctl_core::keeping::{Keep, Past};
+use sensorctl_core::ledger::document::{Chain, Document};
+use sensorctl_core::series;
+use sensorctl_core::series::{Header, Kind, Row, Series, Source, Span, Table};
+use sensorctl_core::time::Wall;
 
 /// Readings by channel and time.
 pub type Times = BTreeSet<(Source, Wall)>;
@@ -207,11 +208,11 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
-    use crate::core::id::{Channel, RequestId};
-    use crate::core::keeping::{Block, Place};
-    use crate::core::reading::Reading;
-    use crate::core::series::{Sample, pack};
-    use crate::sim::oracles::samples::voter;
+    use crate::oracles::samples::voter;
+    use sensorctl_core::id::{Channel, RequestId};
+    use sensorctl_core::keeping::{Block, Place};
+    use sensorctl_core::reading::Reading;
+    use sensorctl_core::series::{Sample, pack};
 
     const SECOND: u64 = 1_000_000;
 
@@ -243,7 +244,7 @@ mod tests {
         let (mut history, mut past) = (told(0), Past::default());
         assert!(history.kept(&past, &[block(1, Header::no_parent(), 2.0)]).unwrap_err().contains("no sensor"));
         let mut history = told(0);
-        let put = Command::Put { readings: vec![(source().1, reading(2.0))], ack: crate::core::event::Ack::Memory };
+        let put = Command::Put { readings: vec![(source().1, reading(2.0))], ack: sensorctl_core::event::Ack::Memory };
         history.told(0, &source().0, &Event::Asked { request: RequestId(1), command: put });
         let first = block(1, Header::no_parent(), 1.0);
         assert_eq!(history.kept(&past, std::slice::from_ref(&first)), Ok(()));
@@ -263,8 +264,8 @@ mod tests {
         let (Voter { node, store }, id) = (first.chain(), first.header.id());
         let named = |number, id| {
             let chain = Chain { node: node.clone(), store, number, id };
-            let sample = crate::sim::oracles::samples::document(1, None, "a");
-            Document::seal(crate::core::ledger::document::Header { history: vec![chain], ..sample.header().clone() })
+            let sample = crate::oracles::samples::document(1, None, "a");
+            Document::seal(sensorctl_core::ledger::document::Header { history: vec![chain], ..sample.header().clone() })
         };
         assert_eq!(history.named(&named(1, id)), Ok(()));
         assert!(history.named(&named(1, Hash::of(b"x"))).is_err() && history.named(&named(2, id)).is_err());

@@ -3,9 +3,9 @@
 
 use std::collections::BTreeMap;
 
-use crate::core::hard_state::Position;
-use crate::core::id::{GroupId, Hash, Index, Term, Voter};
-use crate::sim::oracles::OracleResult;
+use crate::oracles::OracleResult;
+use sensorctl_core::hard_state::Position;
+use sensorctl_core::id::{GroupId, Hash, Index, Term, Voter};
 
 /// All leaders so far, and what they have proposed.
 #[derive(Debug, Default)]
@@ -60,7 +60,7 @@ impl Leaders {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sim::oracles::samples::{main_group, voter};
+    use crate::oracles::samples::{main_group, voter};
 
     #[test]
     fn a_second_leader_of_a_term_is_seen() {

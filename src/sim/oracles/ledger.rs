@@ -3,11 +3,11 @@
 
 use std::collections::BTreeMap;
 
-use crate::core::hard_state::Position;
-use crate::core::hlc::Hlc;
-use crate::core::id::{GroupId, Hash, Index, StoreId};
-use crate::core::ledger::document::Document;
-use crate::sim::oracles::OracleResult;
+use crate::oracles::OracleResult;
+use sensorctl_core::hard_state::Position;
+use sensorctl_core::hlc::Hlc;
+use sensorctl_core::id::{GroupId, Hash, Index, StoreId};
+use sensorctl_core::ledger::document::Document;
 
 /// The committed documents of every group.
 #[derive(Debug, Default)]
@@ -118,7 +118,7 @@ impl Ledger {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sim::oracles::samples::{document, main_group};
+    use crate::oracles::samples::{document, main_group};
 
     fn at(document: &Document) -> Position {
         Position { index: document.header().index, hash: document.hash() }

@@ -3,8 +3,8 @@
 //!
 //! The bounds follow from the number of gateways, channels and regions alone. All queues must be empty.
 
-use crate::core::view::Footprint;
-use crate::sim::oracles::OracleResult;
+use crate::oracles::OracleResult;
+use sensorctl_core::view::Footprint;
 
 /// Size of a cluster, from which the bounds follow.
 #[derive(Clone, Copy, Debug)]

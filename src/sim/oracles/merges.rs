@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use crate::core::hlc::Hlc;
-use crate::core::id::NodeId;
-use crate::core::state::entry::{Entry, Key};
-use crate::sim::oracles::OracleResult;
+use crate::oracles::OracleResult;
+use sensorctl_core::hlc::Hlc;
+use sensorctl_core::id::NodeId;
+use sensorctl_core::state::entry::{Entry, Key};
 
 /// What each gateway holds, and has held.
 #[derive(Debug, Default)]
@@ -85,8 +85,8 @@ impl Merges {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::id::Channel;
-    use crate::core::state::entry::{Scope, Value};
+    use sensorctl_core::id::Channel;
+    use sensorctl_core::state::entry::{Scope, Value};
 
     #[test]
     fn a_merge_that_goes_back_is_seen() {

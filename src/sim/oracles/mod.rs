@@ -24,13 +24,13 @@ pub mod history;
 pub mod alarms;
 pub mod turns;
 
-use crate::core::hard_state::{Position, Record};
-use crate::core::id::{GroupId, Voter};
-use crate::core::message::relay::Carried;
-use crate::core::message::{AgreementMessage, Message, RelayMessage};
-use crate::core::notice::Notice;
-use crate::core::voters::Voters;
-use crate::sim::disk::Store;
+use crate::disk::Store;
+use sensorctl_core::hard_state::{Position, Record};
+use sensorctl_core::id::{GroupId, Voter};
+use sensorctl_core::message::relay::Carried;
+use sensorctl_core::message::{AgreementMessage, Message, RelayMessage};
+use sensorctl_core::notice::Notice;
+use sensorctl_core::voters::Voters;
 
 /// The answer of an oracle: `Ok`, or what is wrong.
 pub type OracleResult = Result<(), String>;
@@ -260,10 +260,10 @@ pub(crate) fn by_oracle<T>(oracle: &'static str, verdict: Result<T, String>) -> 
 pub(crate) mod samples {
     use std::collections::BTreeSet;
 
-    use crate::core::hlc::{Hlc, Stamp};
-    use crate::core::id::{GroupId, Hash, Index, NodeId, RegionId, StoreId, Voter};
-    use crate::core::ledger::document::{Counts, Document, Header};
-    use crate::core::voters::Voters;
+    use sensorctl_core::hlc::{Hlc, Stamp};
+    use sensorctl_core::id::{GroupId, Hash, Index, NodeId, RegionId, StoreId, Voter};
+    use sensorctl_core::ledger::document::{Counts, Document, Header};
+    use sensorctl_core::voters::Voters;
 
     pub fn main_group() -> GroupId {
         GroupId::Region(RegionId::new("main").unwrap())

@@ -3,12 +3,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::core::hard_state::{Accepted, HardState, Position};
-use crate::core::id::{GroupId, Hash, Index, Term, Voter};
-use crate::core::ledger::document::Document;
-use crate::core::message::agreement::CheckpointAck;
-use crate::sim::disk::Store;
-use crate::sim::oracles::{Actor, OracleResult, is_quorum};
+use crate::disk::Store;
+use crate::oracles::{Actor, OracleResult, is_quorum};
+use sensorctl_core::hard_state::{Accepted, HardState, Position};
+use sensorctl_core::id::{GroupId, Hash, Index, Term, Voter};
+use sensorctl_core::ledger::document::Document;
+use sensorctl_core::message::agreement::CheckpointAck;
 
 /// All documents, and which voters have accepted and acknowledged them in which ballot.
 #[derive(Debug, Default)]
@@ -112,7 +112,7 @@ pub fn acknowledged(actor: Actor<'_>, ack: &CheckpointAck) -> OracleResult {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sim::oracles::samples::{document, main_group, voter};
+    use crate::oracles::samples::{document, main_group, voter};
 
     fn ack(name: &str, term: u64, document: &Document) -> CheckpointAck {
         CheckpointAck {

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use crate::core::hard_state::Position;
-use crate::core::id::{GroupId, Index};
-use crate::sim::oracles::OracleResult;
+use crate::oracles::OracleResult;
+use sensorctl_core::hard_state::Position;
+use sensorctl_core::id::{GroupId, Index};
 
 /// Reads without an answer yet, each with the index that it must reach.
 #[derive(Debug, Default)]
@@ -46,8 +46,8 @@ impl Reads {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::id::Hash;
-    use crate::sim::oracles::samples::main_group;
+    use crate::oracles::samples::main_group;
+    use sensorctl_core::id::Hash;
 
     #[test]
     fn a_stale_read_is_seen() {

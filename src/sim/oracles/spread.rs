@@ -3,13 +3,13 @@
 
 use std::collections::BTreeMap;
 
-use crate::core::hlc::Hlc;
-use crate::core::id::{Channel, GroupId, NodeId};
-use crate::core::message::{GossipMessage, Message};
-use crate::core::time::Wall;
-use crate::sim::oracles::OracleResult;
-use crate::sim::oracles::arrivals::Times;
-use crate::sim::scenario::Expect;
+use crate::oracles::OracleResult;
+use crate::oracles::arrivals::Times;
+use crate::scenario::Expect;
+use sensorctl_core::hlc::Hlc;
+use sensorctl_core::id::{Channel, GroupId, NodeId};
+use sensorctl_core::message::{GossipMessage, Message};
+use sensorctl_core::time::Wall;
 
 /// With fewer copies than this, updates were lost or replaced by newer ones on the way, and the measurement says
 /// nothing.
@@ -229,8 +229,8 @@ impl Spread {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::message::SessionMessage;
-    use crate::core::message::session::Keepalive;
+    use sensorctl_core::message::SessionMessage;
+    use sensorctl_core::message::session::Keepalive;
 
     #[test]
     fn each_limit_is_checked() {
@@ -253,7 +253,7 @@ mod tests {
         assert!(unseen.check(&good).is_err(), "nothing measured is no pass");
         assert_eq!(Spread { deaths_expected: 0, ..unseen }.check(&good), Ok(()), "nobody died");
         let gap = Expect { commit_gap_max_ms: Some(3.0), ..good.clone() };
-        let group = GroupId::Region(crate::core::id::RegionId::new("main").unwrap());
+        let group = GroupId::Region(sensorctl_core::id::RegionId::new("main").unwrap());
         let mut commits = spread.clone();
         [5_000, 8_000].into_iter().for_each(|at| commits.committed(at, 0, &group));
         assert_eq!(commits.check(&gap), Ok(()));
@@ -276,20 +276,20 @@ mod tests {
 
     #[test]
     fn what_floods_is_counted_apart_until_its_tree_is_learned() {
-        use crate::core::message::gossip::SensorUpdate;
-        use crate::core::state::entry::{KeyedEntry, Scope};
+        use sensorctl_core::message::gossip::SensorUpdate;
+        use sensorctl_core::state::entry::{KeyedEntry, Scope};
 
         let (origin, channel) = (NodeId::new("gw-1").unwrap(), Channel::new("temp").unwrap());
         let node = Channel::new("@node").unwrap();
         let entry = |channel: &Channel| {
             let (origin, channel) = (origin.clone(), channel.clone());
-            let (stamp, scope, confirm) = (crate::core::hlc::Hlc::ZERO, Scope::Global, false);
+            let (stamp, scope, confirm) = (sensorctl_core::hlc::Hlc::ZERO, Scope::Global, false);
             KeyedEntry {
                 origin,
                 channel,
                 stamp,
                 scope,
-                value: crate::core::state::entry::Value::of(&1),
+                value: sensorctl_core::state::entry::Value::of(&1),
                 confirm,
                 repaired: false,
             }

@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::core::hlc::Hlc;
-use crate::core::id::NodeId;
-use crate::core::state::entry::KeyedEntry;
-use crate::sim::oracles::OracleResult;
+use crate::oracles::OracleResult;
+use sensorctl_core::hlc::Hlc;
+use sensorctl_core::id::NodeId;
+use sensorctl_core::state::entry::KeyedEntry;
 
 /// For each origin, what each stamp was used for, and what was acknowledged to clients.
 #[derive(Debug, Default)]
@@ -79,8 +79,8 @@ impl Stamps {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::id::Channel;
-    use crate::core::state::entry::{Scope, Value};
+    use sensorctl_core::id::Channel;
+    use sensorctl_core::state::entry::{Scope, Value};
 
     fn entry(channel: &str, stamp: u64, value: &str) -> KeyedEntry {
         KeyedEntry {

@@ -3,9 +3,9 @@
 
 use std::collections::BTreeMap;
 
-use crate::core::id::{GroupId, StoreId, Term};
-use crate::sim::disk::Store;
-use crate::sim::oracles::OracleResult;
+use crate::disk::Store;
+use crate::oracles::OracleResult;
+use sensorctl_core::id::{GroupId, StoreId, Term};
 
 /// The highest durable term of every store.
 #[derive(Debug, Default)]
@@ -42,9 +42,9 @@ pub fn still_in(store: &Store, group: &GroupId, term: Term) -> OracleResult {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::hard_state::HardState;
-    use crate::core::id::Hash;
-    use crate::sim::oracles::samples::main_group;
+    use crate::oracles::samples::main_group;
+    use sensorctl_core::hard_state::HardState;
+    use sensorctl_core::id::Hash;
 
     #[test]
     fn a_falling_term_is_seen() {

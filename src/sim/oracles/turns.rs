@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::core::id::RegionId;
-use crate::sim::oracles::OracleResult;
+use crate::oracles::OracleResult;
+use sensorctl_core::id::RegionId;
 
 /// Who has taken a turn and is not back yet.
 #[derive(Debug, Default)]

@@ -5,11 +5,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::core::hard_state::Position;
-use crate::core::id::{GroupId, Hash, Index, StoreId, Voter};
-use crate::core::ledger::document::Document;
-use crate::core::voters::Voters;
-use crate::sim::oracles::{OracleResult, is_quorum};
+use crate::oracles::{OracleResult, is_quorum};
+use sensorctl_core::hard_state::Position;
+use sensorctl_core::id::{GroupId, Hash, Index, StoreId, Voter};
+use sensorctl_core::ledger::document::Document;
+use sensorctl_core::voters::Voters;
 
 /// The voters of all documents so far.
 #[derive(Debug, Default)]
@@ -112,9 +112,9 @@ fn can_share_none(x: usize, y: usize, common: usize) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::id::{NodeId, RegionId, StoreId};
-    use crate::core::rng::Rng;
-    use crate::sim::oracles::samples::{document, main_group, voter};
+    use crate::oracles::samples::{document, main_group, voter};
+    use sensorctl_core::id::{NodeId, RegionId, StoreId};
+    use sensorctl_core::rng::Rng;
 
     #[test]
     fn a_newcomer_that_holds_too_little_is_seen() {
@@ -159,7 +159,7 @@ mod tests {
         let first = document(1, None, "abc");
         let removing = |voters: &str| {
             let header = document(2, Some(&first), voters).header().clone();
-            Document::seal(crate::core::ledger::document::Header {
+            Document::seal(sensorctl_core::ledger::document::Header {
                 removed: [voter("d", u128::from('d'))].into(),
                 ..header
             })

@@ -3,10 +3,10 @@
 
 use std::collections::BTreeMap;
 
-use crate::core::hard_state::HardState;
-use crate::core::id::{GroupId, StoreId, Term, Voter};
-use crate::core::message::agreement::{ElectionRequest, ElectionVote};
-use crate::sim::oracles::{Actor, OracleResult};
+use crate::oracles::{Actor, OracleResult};
+use sensorctl_core::hard_state::HardState;
+use sensorctl_core::id::{GroupId, StoreId, Term, Voter};
+use sensorctl_core::message::agreement::{ElectionRequest, ElectionVote};
 
 /// For each store, group and term, the candidate that got the vote.
 #[derive(Debug, Default)]
@@ -81,10 +81,10 @@ impl Votes {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::hard_state::Accepted;
-    use crate::core::id::{Hash, Index};
-    use crate::sim::disk::Store;
-    use crate::sim::oracles::samples::{main_group, voter};
+    use crate::disk::Store;
+    use crate::oracles::samples::{main_group, voter};
+    use sensorctl_core::hard_state::Accepted;
+    use sensorctl_core::id::{Hash, Index};
 
     fn hard(term: u64, candidate: Option<&Voter>) -> HardState {
         HardState { term: Term(term), voted_for: candidate.cloned(), ..HardState::new(Hash::of(b"genesis")) }

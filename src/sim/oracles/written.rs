@@ -3,8 +3,8 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use crate::core::hlc::Hlc;
-use crate::core::state::entry::Key;
+use sensorctl_core::hlc::Hlc;
+use sensorctl_core::state::entry::Key;
 
 /// Time that an entry may need to reach all gateways, in microseconds.
 const ON_ITS_WAY_US: u64 = 1_000_000;
@@ -36,8 +36,8 @@ impl Written {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::id::{Channel, NodeId};
-    use crate::core::time::Wall;
+    use sensorctl_core::id::{Channel, NodeId};
+    use sensorctl_core::time::Wall;
 
     #[test]
     fn a_gateway_may_lack_what_was_written_within_the_last_second() {

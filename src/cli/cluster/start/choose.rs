@@ -1,10 +1,9 @@
 //! Which cluster is to be started: from a file, of a shape, one that exists, or the default.
 
-use crate::cli::Context;
-use crate::cli::cluster::start::StartArgs;
-use crate::cli::error::{CliError, Kind};
-use crate::cli::values;
-use crate::shell::config::{ClusterConfig, ConfigError};
+use crate::cluster::start::StartArgs;
+use crate::error::{CliError, Kind};
+use crate::{Context, values};
+use sensorctl_shell::config::{ClusterConfig, ConfigError};
 
 /// The configuration to start with. A cluster that exists keeps the gateways that it has gained and lost since it was made.
 pub fn configuration(cx: &Context, args: &StartArgs) -> Result<ClusterConfig, CliError> {
@@ -28,7 +27,7 @@ fn asked_for(cx: &Context, args: &StartArgs) -> Result<ClusterConfig, CliError> 
             let known = cx.home.cluster(name)?;
             ClusterConfig { folder: known.folder, ..parse(&known.config, &format!("cluster {name}"))? }
         }
-        (None, _) => parse(include_str!("../../../../configs/flat-3.toml"), "configs/flat-3.toml")?,
+        (None, _) => parse(include_str!("../../configs/flat-3.toml"), "configs/flat-3.toml")?,
     };
     if let Some(name) = &args.name {
         config.name.clone_from(name);

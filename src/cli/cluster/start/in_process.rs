@@ -3,21 +3,22 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::cli::cluster::process::process_ref;
-use crate::cli::cluster::start::{show, wait};
-use crate::cli::error::{CliError, Kind, chain};
-use crate::cli::home::{LocalCluster, write_json};
-use crate::cli::node::terminated;
-use crate::cli::open_files;
-use crate::cli::progress::{Progress, bar};
-use crate::core::id::RegionId;
-use crate::core::params::CROWD;
-use crate::core::view::{Liveness, MemberView, View};
-use crate::shell::config::{ClusterConfig, NodeConfig, Overrides};
-use crate::shell::gateway::{Gateway, Together};
-use crate::shell::storage::Depth;
-use crate::shell::telemetry::{self, LogFormat};
-use crate::shell::transport::MemoryNet;
+use crate::cluster::process::process_ref;
+use crate::cluster::start::{show, wait};
+use crate::error::{CliError, Kind, chain};
+use crate::home::{LocalCluster, write_json};
+use crate::node::terminated;
+use crate::open_files;
+use crate::progress::{Progress, bar};
+use sensorctl_core::id::RegionId;
+use sensorctl_core::params::CROWD;
+use sensorctl_core::view::{Liveness, MemberView, View};
+use sensorctl_runtime::storage::Depth;
+use sensorctl_runtime::telemetry;
+use sensorctl_runtime::telemetry::LogFormat;
+use sensorctl_runtime::transport::MemoryNet;
+use sensorctl_shell::config::{ClusterConfig, NodeConfig, Overrides};
+use sensorctl_shell::gateway::{Gateway, Together};
 
 /// Open files of a gateway whose links are no sockets: its store, two listeners, and clients.
 const FILES_PER_GATEWAY: u64 = 8;

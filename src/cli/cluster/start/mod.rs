@@ -12,11 +12,10 @@ use std::time::Duration;
 
 use clap::Args;
 
-use crate::cli::Context;
-use crate::cli::client::{Client, Target};
-use crate::cli::error::CliError;
-use crate::cli::home::LocalCluster;
-use crate::cli::values;
+use crate::client::{Client, Target};
+use crate::error::CliError;
+use crate::home::LocalCluster;
+use crate::{Context, values};
 
 #[derive(Args)]
 pub struct StartArgs {

@@ -3,13 +3,13 @@
 use std::net::TcpListener;
 use std::path::Path;
 
-use crate::cli::Context;
-use crate::cli::cluster::process;
-use crate::cli::cluster::start::StartArgs;
-use crate::cli::enter::local;
-use crate::cli::error::CliError;
-use crate::cli::home::{LocalCluster, LocalNode};
-use crate::shell::config::{ClusterConfig, SourceConfig};
+use crate::Context;
+use crate::cluster::process;
+use crate::cluster::start::StartArgs;
+use crate::enter::local;
+use crate::error::CliError;
+use crate::home::{LocalCluster, LocalNode};
+use sensorctl_shell::config::{ClusterConfig, SourceConfig};
 
 /// Writes the files of the cluster and its gateways, after making sure that nothing stands in their way.
 pub fn prepare(cx: &Context, config: &ClusterConfig, args: &StartArgs) -> Result<LocalCluster, CliError> {

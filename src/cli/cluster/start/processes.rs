@@ -3,12 +3,12 @@
 use std::process::Child;
 use std::time::Duration;
 
-use crate::cli::cluster::process;
-use crate::cli::cluster::start::{show, wait};
-use crate::cli::error::{CliError, Kind};
-use crate::cli::home::{LocalCluster, LocalNode};
-use crate::cli::node::terminated;
-use crate::cli::output::say;
+use crate::cluster::process;
+use crate::cluster::start::{show, wait};
+use crate::error::{CliError, Kind};
+use crate::home::{LocalCluster, LocalNode};
+use crate::node::terminated;
+use crate::output::say;
 
 /// How long killed processes may take to be gone.
 const KILL_TIMEOUT: Duration = Duration::from_secs(5);

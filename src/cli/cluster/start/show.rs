@@ -3,14 +3,14 @@
 use std::io::{IsTerminal, Write as _};
 use std::time::Duration;
 
-use crate::cli::cluster::start::client;
-use crate::cli::error::CliError;
-use crate::cli::home::LocalCluster;
-use crate::cli::node::terminated;
-use crate::cli::output::{duration_ms, say};
-use crate::cli::progress::Progress;
-use crate::cli::status;
-use crate::shell::http::model::Status;
+use crate::cluster::start::client;
+use crate::error::CliError;
+use crate::home::LocalCluster;
+use crate::node::terminated;
+use crate::output::{duration_ms, say};
+use crate::progress::Progress;
+use crate::status;
+use sensorctl_shell::http::model::Status;
 
 /// Time between looks while the cluster runs.
 const LOOK: Duration = Duration::from_secs(1);

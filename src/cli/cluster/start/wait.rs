@@ -3,12 +3,12 @@
 use std::path::Path;
 use std::time::Duration;
 
-use crate::cli::cluster::start::client;
-use crate::cli::error::CliError;
-use crate::cli::home::LocalCluster;
-use crate::cli::progress::{Progress, bar};
-use crate::cli::status;
-use crate::shell::http::model::Status;
+use crate::cluster::start::client;
+use crate::error::CliError;
+use crate::home::LocalCluster;
+use crate::progress::{Progress, bar};
+use crate::status;
+use sensorctl_shell::http::model::Status;
 
 /// How long a cluster may take to become healthy, and how much longer for each gateway.
 const START_TIMEOUT: Duration = Duration::from_secs(60);

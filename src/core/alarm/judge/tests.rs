@@ -1,5 +1,5 @@
 use super::*;
-use crate::core::alarm::rule::{Rule, When};
+use crate::alarm::rule::{Rule, When};
 
 const MINUTE: u64 = 60_000;
 

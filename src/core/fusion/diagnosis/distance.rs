@@ -5,8 +5,8 @@
 
 use std::time::Duration;
 
-use crate::core::fusion::diagnosis::Peers;
-use crate::core::time::Wall;
+use crate::fusion::diagnosis::Peers;
+use crate::time::Wall;
 
 /// Averages in `drift_after`: one an hour by default.
 pub const AVERAGES: f64 = 12.0;

@@ -3,7 +3,7 @@
 //!
 //! A number such as 85 °C or 32767 can be a true value too. It is one if the sensor was near it before.
 
-use crate::core::fusion::diagnosis::nature::Nature;
+use crate::fusion::diagnosis::nature::Nature;
 
 /// Why a value cannot be.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -3,7 +3,7 @@
 //! A steady rise is foretold by its slope. A load that is switched has levels to which it returns and at which it
 //! stays. Neither is a fault: only leaps that last for a reading or two are.
 
-use crate::core::fusion::diagnosis::pace::Passed;
+use crate::fusion::diagnosis::pace::Passed;
 
 /// So many readings at a new place make it a level, and no spike.
 const STAYS: u8 = 3;

@@ -19,20 +19,20 @@ mod scatter;
 mod tests;
 mod words;
 
-use crate::core::fusion::diagnosis::distance::{AVERAGES, Apart, Distance, Gauge};
-use crate::core::fusion::diagnosis::faults::Scores;
-use crate::core::fusion::diagnosis::leaps::{Leaps, Step};
-use crate::core::fusion::diagnosis::nature::Nature;
-use crate::core::fusion::diagnosis::pace::{Pace, Passed};
-use crate::core::fusion::diagnosis::runs::{Runs, Steps};
-use crate::core::fusion::diagnosis::scatter::Scatter;
-use crate::core::fusion::diagnosis::words::{Reason, Words};
-use crate::core::fusion::estimate::Estimate;
-use crate::core::fusion::kind::Kind;
-use crate::core::fusion::units::Conversion;
-use crate::core::time::Wall;
+use crate::fusion::diagnosis::distance::{AVERAGES, Apart, Distance, Gauge};
+use crate::fusion::diagnosis::faults::Scores;
+use crate::fusion::diagnosis::leaps::{Leaps, Step};
+use crate::fusion::diagnosis::nature::Nature;
+use crate::fusion::diagnosis::pace::{Pace, Passed};
+use crate::fusion::diagnosis::runs::{Runs, Steps};
+use crate::fusion::diagnosis::scatter::Scatter;
+use crate::fusion::diagnosis::words::{Reason, Words};
+use crate::fusion::estimate::Estimate;
+use crate::fusion::kind::Kind;
+use crate::fusion::units::Conversion;
+use crate::time::Wall;
 
-pub use crate::core::fusion::diagnosis::faults::{ABSOLVED, CONDEMNED, Fault};
+pub use crate::fusion::diagnosis::faults::{ABSOLVED, CONDEMNED, Fault};
 
 /// What is known of a sensor beforehand, in its own unit.
 #[derive(Clone, Copy, Debug, PartialEq)]

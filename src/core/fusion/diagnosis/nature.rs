@@ -1,7 +1,8 @@
 //! What a quantity can do, as far as its kind, unit and name tell: which values it cannot have, and whether it leaps.
 
-use crate::core::fusion::kind::{Kind, Measure};
-use crate::core::fusion::units::{self, Conversion};
+use crate::fusion::kind::{Kind, Measure};
+use crate::fusion::units;
+use crate::fusion::units::Conversion;
 
 /// What is physically known of a quantity.
 #[derive(Clone, Copy, Debug, PartialEq)]

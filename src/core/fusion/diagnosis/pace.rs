@@ -1,6 +1,6 @@
 //! How much time passes between readings, although a sensor's clock may be wrong.
 
-use crate::core::time::Wall;
+use crate::time::Wall;
 
 /// A sensor's clock may be this much ahead of the gateway's.
 const AHEAD_MAX_MS: i64 = 60_000;

@@ -1,7 +1,7 @@
 //! Runs of equal values, and the step: the smallest difference that a sensor shows.
 
-use crate::core::fusion::diagnosis::Peers;
-use crate::core::time::Wall;
+use crate::fusion::diagnosis::Peers;
+use crate::time::Wall;
 
 /// A difference must have been seen so often before it is taken for the sensor's step.
 const STEP_SEEN: u8 = 3;

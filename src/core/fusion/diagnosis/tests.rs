@@ -1,6 +1,6 @@
 use super::*;
-use crate::core::fusion::diagnosis::impossible::Impossible;
-use crate::core::rng::Rng;
+use crate::fusion::diagnosis::impossible::Impossible;
+use crate::rng::Rng;
 
 mod days;
 
@@ -277,7 +277,7 @@ fn reasons_name_the_place_that_is_usual_and_fit_into_a_note() {
     assert_eq!(say(3.42, [-0.3, 0.4], 5.0, true), "3.4 °C above the others and growing for 5 h");
     assert_eq!(say(-2.0, [-7.3, -6.7], 6.2, true), "2 °C below the others and moving for 6 h; 7 °C below is usual");
     assert_eq!(say(-7.0, [-0.3, 0.4], 49.0, false), "7 °C below the others for 2 days");
-    let unit = "u".repeat(crate::core::reading::UNIT_BYTES_MAX);
+    let unit = "u".repeat(crate::reading::UNIT_BYTES_MAX);
     for value in [f64::MAX, -9_876_543_210.123_456, 1.0 / 3.0, -1e-300] {
         for reason in [
             Reason::Apart { distance: value, usual: [value, value], for_ms: 1e12, grows: true },
@@ -290,7 +290,7 @@ fn reasons_name_the_place_that_is_usual_and_fit_into_a_note() {
             },
         ] {
             let why = Words(reason, Some(&unit)).to_string();
-            assert!(why.len() + "battery: ".len() <= crate::core::reading::NOTE_BYTES_MAX, "{why}");
+            assert!(why.len() + "battery: ".len() <= crate::reading::NOTE_BYTES_MAX, "{why}");
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::core::fusion::diagnosis::impossible::Impossible;
+use crate::fusion::diagnosis::impossible::Impossible;
 
 /// What led to a verdict. Values are in the sensor's unit, times in milliseconds.
 #[derive(Clone, Copy, Debug, PartialEq)]

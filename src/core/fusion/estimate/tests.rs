@@ -1,12 +1,12 @@
 use proptest::prelude::*;
 
 use super::*;
-use crate::core::fusion::interval::faults_tolerated;
-use crate::core::fusion::kind::Measure;
-use crate::core::fusion::params::{FusionParams, Rules};
-use crate::core::fusion::partial::{Content, EXACT_MAX, Member, Share};
-use crate::core::id::{Channel, NodeId};
-use crate::core::rng::Rng;
+use crate::fusion::interval::faults_tolerated;
+use crate::fusion::kind::Measure;
+use crate::fusion::params::{FusionParams, Rules};
+use crate::fusion::partial::{Content, EXACT_MAX, Member, Share};
+use crate::id::{Channel, NodeId};
+use crate::rng::Rng;
 
 const NOW: Wall = Wall::from_millis(1_700_000_000_000);
 

@@ -3,18 +3,15 @@
 //! A group's scatter stands for the uncertainty of those who state none, whatever their number; the interval may exclude
 //! the value; and angles, states and counters are averaged as amounts are.
 
-use crate::core::fusion::estimate::{Estimate, OUTLIER, Part, Status, Subject, blank, budget, data_of, span};
-use crate::core::fusion::interval::{self, Interval};
-use crate::core::fusion::partial::{Member, Rejected, Sketch, Sorted, Terms, rejected};
-use crate::core::fusion::robust::{self, Datum, HUBER_C};
-use crate::core::time::Wall;
+use crate::fusion::estimate::{Estimate, OUTLIER, Part, Status, Subject, blank, budget, data_of, span};
+use crate::fusion::interval::Interval;
+use crate::fusion::partial::{Member, Rejected, Sketch, Sorted, Terms, rejected};
+use crate::fusion::robust::{Datum, HUBER_C};
+use crate::fusion::{interval, robust};
+use crate::time::Wall;
 
 /// The fresh members whose uncertainty is known, with it.
-pub(in crate::core::fusion) fn voters<'a>(
-    fresh: &[(&'a Member, f64)],
-    terms: &Terms,
-    at: Wall,
-) -> Vec<(&'a Member, Datum)> {
+pub(in crate::fusion) fn voters<'a>(fresh: &[(&'a Member, f64)], terms: &Terms, at: Wall) -> Vec<(&'a Member, Datum)> {
     let unknown = unstated_sigma(fresh);
     let voter = |(member, value): &(&'a Member, f64)| {
         let sigma = member.sigma.or(unknown)?;
@@ -28,7 +25,7 @@ pub(in crate::core::fusion) fn voters<'a>(
 }
 
 /// The estimate of members, and everybody's part in it.
-pub(in crate::core::fusion) fn exact<'a>(
+pub(in crate::fusion) fn exact<'a>(
     subject: Subject,
     sorted: &Sorted<'a>,
     terms: &Terms,
@@ -65,7 +62,7 @@ pub(in crate::core::fusion) fn exact<'a>(
 }
 
 /// The estimate of everybody in a sketch.
-pub(in crate::core::fusion) fn of_sketch(subject: Subject, sketch: &Sketch, terms: &Terms) -> Estimate {
+pub(in crate::fusion) fn of_sketch(subject: Subject, sketch: &Sketch, terms: &Terms) -> Estimate {
     let voters = sketch.grid.n();
     let mut estimate = blank(subject, sketch.faulty, voters, sketch.stale, terms);
     estimate.rejected = sketch.named.clone();

@@ -1,12 +1,12 @@
 //! Ledgers that a gateway of edition 1 wrote, computed again.
 
-use crate::core::fusion::document::{summarize_again, verify, verify_global};
-use crate::core::fusion::params::Edition;
-use crate::core::id::{Channel, GroupId, Index, NodeId, RegionId};
-use crate::core::ledger::document::{Document, Header};
-use crate::core::reading::Reading;
-use crate::core::state::entry::{Entry, Key, KeyRef, KeyedEntry, Scope, Value};
-use crate::core::time::Wall;
+use crate::fusion::document::{summarize_again, verify, verify_global};
+use crate::fusion::params::Edition;
+use crate::id::{Channel, GroupId, Index, NodeId, RegionId};
+use crate::ledger::document::{Document, Header};
+use crate::reading::Reading;
+use crate::state::entry::{Entry, Key, KeyRef, KeyedEntry, Scope, Value};
+use crate::time::Wall;
 
 /// A global document, and that of each of its two regions: with rules, units as people write them, and faulty sensors.
 const DOCUMENTS: &str = include_str!("ledger/documents.jsonl");

@@ -5,7 +5,7 @@
 
 use std::sync::LazyLock;
 
-use crate::core::fusion::units::{Conversion, UnitError};
+use crate::fusion::units::{Conversion, UnitError};
 
 /// Units by dimension: `[dimension]`, and below it the names of each unit with its scale and offset to the base unit.
 const TABLE: &str = include_str!("units.tsv");
@@ -37,7 +37,7 @@ static DIMENSIONS: LazyLock<Vec<(&'static str, Vec<Named>)>> = LazyLock::new(|| 
 ///
 /// # Errors
 /// [`UnitError`] names both if they measure different things, or the table does not have one of them.
-pub(in crate::core::fusion) fn between(from: Option<&str>, to: &str) -> Result<Conversion, UnitError> {
+pub(in crate::fusion) fn between(from: Option<&str>, to: &str) -> Result<Conversion, UnitError> {
     let from_text = from.unwrap_or_default();
     if from_text == to || alias(from_text) == alias(to) {
         return Ok(Conversion::IDENTITY);
@@ -49,7 +49,7 @@ pub(in crate::core::fusion) fn between(from: Option<&str>, to: &str) -> Result<C
 }
 
 /// A unit that is written exactly so: its dimension, its name in the table, and its conversion to the base unit.
-pub(in crate::core::fusion) fn find(unit: &str) -> Option<(&'static str, &'static str, Conversion)> {
+pub(in crate::fusion) fn find(unit: &str) -> Option<(&'static str, &'static str, Conversion)> {
     DIMENSIONS.iter().find_map(|(dimension, units)| {
         let (name, base) = named(units, unit)?;
         Some((*dimension, name, base))

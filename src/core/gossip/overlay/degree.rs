@@ -3,14 +3,14 @@
 
 use std::time::Duration;
 
-use crate::core::cx::Cx;
-use crate::core::effect::Effect;
-use crate::core::gossip::overlay::links::Neighbour;
-use crate::core::gossip::overlay::{Overlay, dials};
-use crate::core::id::{LinkId, NodeId};
-use crate::core::message::GossipMessage;
-use crate::core::message::gossip::Release;
-use crate::core::time::Mono;
+use crate::cx::Cx;
+use crate::effect::Effect;
+use crate::gossip::overlay::links::Neighbour;
+use crate::gossip::overlay::{Overlay, dials};
+use crate::id::{LinkId, NodeId};
+use crate::message::GossipMessage;
+use crate::message::gossip::Release;
+use crate::time::Mono;
 
 /// How long a neighbour may take to give up a link after RELEASE.
 const ASKED_FOR: Duration = Duration::from_secs(5);

@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::core::cx::Cx;
-use crate::core::effect::Effect;
-use crate::core::id::{LinkId, NodeId};
-use crate::core::rng::Rng;
-use crate::core::system::Addr;
-use crate::core::time::Mono;
+use crate::cx::Cx;
+use crate::effect::Effect;
+use crate::id::{LinkId, NodeId};
+use crate::rng::Rng;
+use crate::system::Addr;
+use crate::time::Mono;
 
 /// For this long a dial counts as a neighbour, so that no other one is dialed in its place.
 pub(super) const COUNTS_FOR: Duration = Duration::from_secs(1);

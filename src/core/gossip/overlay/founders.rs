@@ -6,8 +6,8 @@
 
 use std::collections::BTreeSet;
 
-use crate::core::id::{Hash, NodeId};
-use crate::core::params::Params;
+use crate::id::{Hash, NodeId};
+use crate::params::Params;
 
 /// With at most this many times `cross_links` other founders, every link stays.
 const ALL_STAY: usize = 4;
@@ -44,7 +44,7 @@ impl Founders {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::id::RegionId;
+    use crate::id::RegionId;
 
     fn founders(n: usize) -> (Founders, Vec<NodeId>) {
         founders_with(n, 2)

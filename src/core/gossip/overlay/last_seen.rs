@@ -8,9 +8,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::core::id::NodeId;
-use crate::core::system::Addr;
-use crate::core::time::Mono;
+use crate::id::NodeId;
+use crate::system::Addr;
+use crate::time::Mono;
 
 /// Number of members whose addresses are kept.
 pub(super) const KEPT: usize = 32;

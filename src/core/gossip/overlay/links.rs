@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use crate::core::id::{LinkId, NodeId};
-use crate::core::system::Addr;
-use crate::core::time::Mono;
+use crate::id::{LinkId, NodeId};
+use crate::system::Addr;
+use crate::time::Mono;
 
 /// All links in use.
 #[derive(Debug, Default)]

@@ -26,20 +26,20 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::core::cx::Cx;
-use crate::core::gossip::overlay::dials::{Dials, Retry};
-use crate::core::gossip::overlay::founders::Founders;
-use crate::core::gossip::overlay::last_seen::LastSeen;
-use crate::core::gossip::overlay::links::{Links, Neighbour};
-use crate::core::gossip::overlay::members::{Members, Place};
-use crate::core::gossip::overlay::untold::Untold;
-use crate::core::id::{LinkId, NodeId, RegionId};
-use crate::core::params::Params;
-use crate::core::rng::Rng;
-use crate::core::session::Peer;
-use crate::core::system::Addr;
-use crate::core::time::Mono;
-use crate::core::view::Liveness as Life;
+use crate::cx::Cx;
+use crate::gossip::overlay::dials::{Dials, Retry};
+use crate::gossip::overlay::founders::Founders;
+use crate::gossip::overlay::last_seen::LastSeen;
+use crate::gossip::overlay::links::{Links, Neighbour};
+use crate::gossip::overlay::members::{Members, Place};
+use crate::gossip::overlay::untold::Untold;
+use crate::id::{LinkId, NodeId, RegionId};
+use crate::params::Params;
+use crate::rng::Rng;
+use crate::session::Peer;
+use crate::system::Addr;
+use crate::time::Mono;
+use crate::view::Liveness as Life;
 
 /// Time between rounds that correct the number of neighbours. Others dial us as well, and need this time to do so.
 const SETTLE: Duration = Duration::from_secs(1);

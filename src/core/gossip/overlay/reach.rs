@@ -1,12 +1,12 @@
 //! Nodes that must be reached: bootstrap addresses, pinned nodes, ends of temporary links, everyone in a small region,
 //! lost neighbours, and now and then a dead member.
 
-use crate::core::cx::Cx;
-use crate::core::gossip::overlay::members::Place;
-use crate::core::gossip::overlay::{Contact, Overlay, SETTLE, WANTED_FOR};
-use crate::core::id::NodeId;
-use crate::core::system::Addr;
-use crate::core::time::Mono;
+use crate::cx::Cx;
+use crate::gossip::overlay::members::Place;
+use crate::gossip::overlay::{Contact, Overlay, SETTLE, WANTED_FOR};
+use crate::id::NodeId;
+use crate::system::Addr;
+use crate::time::Mono;
 
 /// A node that founds no cluster dials this many bootstrap addresses at a time (O9).
 pub(super) const FIRST_AT_ONCE: usize = 8;

@@ -1,10 +1,10 @@
 use super::*;
-use crate::core::effect::Effect;
-use crate::core::hlc::Hlc;
-use crate::core::id::StoreId;
-use crate::core::message::{GossipMessage, Message};
-use crate::core::time::{Now, Wall};
-use crate::core::writes::Writes;
+use crate::effect::Effect;
+use crate::hlc::Hlc;
+use crate::id::StoreId;
+use crate::message::{GossipMessage, Message};
+use crate::time::{Now, Wall};
+use crate::writes::Writes;
 
 struct World {
     overlay: Overlay,

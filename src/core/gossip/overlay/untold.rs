@@ -6,12 +6,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::core::gossip::overlay::dials::Retry;
-use crate::core::id::NodeId;
-use crate::core::params::Params;
-use crate::core::rng::Rng;
-use crate::core::system::Addr;
-use crate::core::time::Mono;
+use crate::gossip::overlay::dials::Retry;
+use crate::id::NodeId;
+use crate::params::Params;
+use crate::rng::Rng;
+use crate::system::Addr;
+use crate::time::Mono;
 
 /// Number of addresses that are dialed at a time. One answer is enough.
 pub(super) const AT_ONCE: usize = 2;

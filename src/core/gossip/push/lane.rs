@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::core::cx::Cx;
-use crate::core::gossip::push::bits::Bits;
-use crate::core::gossip::push::outbox::Outbox;
-use crate::core::id::{LinkId, NodeId};
-use crate::core::message::GossipMessage;
-use crate::core::message::gossip::{Graft, Prune};
-use crate::core::time::Mono;
+use crate::cx::Cx;
+use crate::gossip::push::bits::Bits;
+use crate::gossip::push::outbox::Outbox;
+use crate::id::{LinkId, NodeId};
+use crate::message::GossipMessage;
+use crate::message::gossip::{Graft, Prune};
+use crate::time::Mono;
 
 /// From this many unwanted origins on, the first PRUNE may name the wanted ones instead (`all_but`),
 const MANY: usize = 32;

@@ -19,20 +19,20 @@ mod search;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::core::cx::Cx;
-use crate::core::gossip::push::busy::Busy;
-use crate::core::gossip::push::lag::Lag;
-use crate::core::gossip::push::lane::Lane;
-use crate::core::gossip::push::outbox::Mark;
-use crate::core::hlc::Hlc;
-use crate::core::id::{LinkId, NodeId};
-use crate::core::lookup::Positions;
-use crate::core::message::GossipMessage;
-use crate::core::message::gossip::{Graft, Prune, SensorUpdate};
-use crate::core::params::Params;
-use crate::core::replica::Replica;
-use crate::core::state::entry::{Key, Scope};
-use crate::core::time::Mono;
+use crate::cx::Cx;
+use crate::gossip::push::busy::Busy;
+use crate::gossip::push::lag::Lag;
+use crate::gossip::push::lane::Lane;
+use crate::gossip::push::outbox::Mark;
+use crate::hlc::Hlc;
+use crate::id::{LinkId, NodeId};
+use crate::lookup::Positions;
+use crate::message::GossipMessage;
+use crate::message::gossip::{Graft, Prune, SensorUpdate};
+use crate::params::Params;
+use crate::replica::Replica;
+use crate::state::entry::{Key, Scope};
+use crate::time::Mono;
 
 /// PRUNEs are collected for this many times `push_delay`, since many come at once when trees are learned.
 const WISHES_WAIT: u32 = 5;

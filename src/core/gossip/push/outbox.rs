@@ -3,9 +3,9 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use crate::core::id::{Channel, NodeId};
-use crate::core::replica::Replica;
-use crate::core::state::entry::{Key, KeyedEntry};
+use crate::id::{Channel, NodeId};
+use crate::replica::Replica;
+use crate::state::entry::{Key, KeyedEntry};
 
 /// Bytes of an entry on the wire besides its names and value, roughly.
 const ENTRY_OVERHEAD: usize = 72;

@@ -3,10 +3,10 @@
 
 use std::time::Duration;
 
-use crate::core::gossip::push::lane::Lane;
-use crate::core::gossip::push::{Origin, Push};
-use crate::core::id::{LinkId, NodeId};
-use crate::core::time::Mono;
+use crate::gossip::push::lane::Lane;
+use crate::gossip::push::{Origin, Push};
+use crate::id::{LinkId, NodeId};
+use crate::time::Mono;
 
 /// Number of neighbours that get a GRAFT when a parent is lost. They are chosen among those that do not depend on us
 /// for the origin.

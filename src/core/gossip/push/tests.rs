@@ -1,13 +1,13 @@
 use super::*;
-use crate::core::effect::Effect;
-use crate::core::gossip::push::search::ASKED;
-use crate::core::id::{Channel, RegionId};
-use crate::core::message::Message;
-use crate::core::reading::Reading;
-use crate::core::rng::Rng;
-use crate::core::state::entry::{Entry, Value};
-use crate::core::time::{Now, Wall};
-use crate::core::writes::Writes;
+use crate::effect::Effect;
+use crate::gossip::push::search::ASKED;
+use crate::id::{Channel, RegionId};
+use crate::message::Message;
+use crate::reading::Reading;
+use crate::rng::Rng;
+use crate::state::entry::{Entry, Value};
+use crate::time::{Now, Wall};
+use crate::writes::Writes;
 
 struct World {
     push: Push,

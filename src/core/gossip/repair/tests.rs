@@ -1,17 +1,17 @@
 use std::time::Duration;
 
 use super::*;
-use crate::core::effect::Effect;
-use crate::core::hlc::Hlc;
-use crate::core::id::{Channel, RegionId, StoreId};
-use crate::core::message::Message;
-use crate::core::reading::Reading;
-use crate::core::replica::Outcome;
-use crate::core::rng::Rng;
-use crate::core::state::entry::Value;
-use crate::core::system;
-use crate::core::time::Now;
-use crate::core::writes::Writes;
+use crate::effect::Effect;
+use crate::hlc::Hlc;
+use crate::id::{Channel, RegionId, StoreId};
+use crate::message::Message;
+use crate::reading::Reading;
+use crate::replica::Outcome;
+use crate::rng::Rng;
+use crate::state::entry::Value;
+use crate::system;
+use crate::time::Now;
+use crate::writes::Writes;
 
 const LINK: LinkId = LinkId(1);
 /// The clock of these tests: everything written before it has settled, unless it says otherwise.

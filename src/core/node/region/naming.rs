@@ -6,11 +6,11 @@
 
 use std::collections::BTreeMap;
 
-use crate::core::id::{NodeId, Voter};
-use crate::core::ledger::document::{Anchor, Chain};
-use crate::core::state::entry::Entry;
-use crate::core::system::Chains;
-use crate::core::time::Wall;
+use crate::id::{NodeId, Voter};
+use crate::ledger::document::{Anchor, Chain};
+use crate::state::entry::Entry;
+use crate::system::Chains;
+use crate::time::Wall;
 
 /// Most chains that a document names: they take about 150 bytes each. The next one names the others.
 const CHAINS_MAX: usize = 1024;
@@ -55,7 +55,7 @@ pub(super) fn newest<'a>(said: impl Iterator<Item = (&'a NodeId, &'a Entry)>) ->
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::id::{Hash, Index, StoreId};
+    use crate::id::{Hash, Index, StoreId};
 
     const HOUR_MS: u64 = 3_600_000;
 

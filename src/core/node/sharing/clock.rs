@@ -3,13 +3,13 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use crate::core::cx::Cx;
-use crate::core::hard_state::Record;
-use crate::core::hlc::{Clock, Hlc, MARK_STEP};
-use crate::core::id::{NodeId, PersistSeq};
-use crate::core::notice::Notice;
-use crate::core::params::Params;
-use crate::core::time::{Mono, Now, Wall};
+use crate::cx::Cx;
+use crate::hard_state::Record;
+use crate::hlc::{Clock, Hlc, MARK_STEP};
+use crate::id::{NodeId, PersistSeq};
+use crate::notice::Notice;
+use crate::params::Params;
+use crate::time::{Mono, Now, Wall};
 
 /// Our hybrid clock, and the wall clocks of the neighbours.
 #[derive(Debug)]
@@ -241,7 +241,7 @@ impl Timekeeper {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::id::RegionId;
+    use crate::id::RegionId;
 
     #[test]
     fn the_median_is_of_what_each_neighbour_has_told_last() {

@@ -2,12 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::core::fusion::document::{Fused, Summary, fuse_global};
-use crate::core::id::RegionId;
-use crate::core::ledger::document::RegionCheckpoint;
-use crate::core::node::sharing::Sharing;
-use crate::core::system::{self, Meaning};
-use crate::core::time::Wall;
+use crate::fusion::document::{Fused, Summary, fuse_global};
+use crate::id::RegionId;
+use crate::ledger::document::RegionCheckpoint;
+use crate::node::sharing::Sharing;
+use crate::system;
+use crate::system::Meaning;
+use crate::time::Wall;
 
 impl Sharing {
     /// The estimates across these regions at the time `at`, from the newest summaries. The result says by which

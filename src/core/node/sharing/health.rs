@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
-use crate::core::cx::Cx;
-use crate::core::id::NodeId;
-use crate::core::node::sharing::Sharing;
-use crate::core::state::entry::{Key, Value};
-use crate::core::system::{self, Health};
+use crate::cx::Cx;
+use crate::id::NodeId;
+use crate::node::sharing::Sharing;
+use crate::state::entry::{Key, Value};
+use crate::system;
+use crate::system::Health;
 
 /// Reasons that are published; and characters of each.
 const REASONS_MAX: usize = 16;

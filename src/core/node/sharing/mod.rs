@@ -13,22 +13,23 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::core::consensus::Member;
-use crate::core::cx::Cx;
-use crate::core::gossip::{self, Gossip};
-use crate::core::hlc::Hlc;
-use crate::core::id::{Channel, LinkId, NodeId, Voter};
-use crate::core::ledger::body::Body;
-use crate::core::liveness::{self, Liveness};
-use crate::core::message::GossipMessage;
-use crate::core::notice::{Notice, SuspicionCause};
-use crate::core::params::Params;
-use crate::core::replica::Replica;
-use crate::core::session::Peer;
-use crate::core::state::entry::{Entry, EntryRefusal, Key, KeyRef, KeyedEntry};
-use crate::core::system::{self, Addr, Meaning, NodeInfo, Suspicion};
-use crate::core::time::{Mono, Now, Wall};
-use crate::core::view::{Footprint, Liveness as Life};
+use crate::consensus::Member;
+use crate::cx::Cx;
+use crate::gossip::Gossip;
+use crate::hlc::Hlc;
+use crate::id::{Channel, LinkId, NodeId, Voter};
+use crate::ledger::body::Body;
+use crate::liveness::Liveness;
+use crate::message::GossipMessage;
+use crate::notice::{Notice, SuspicionCause};
+use crate::params::Params;
+use crate::replica::Replica;
+use crate::session::Peer;
+use crate::state::entry::{Entry, EntryRefusal, Key, KeyRef, KeyedEntry};
+use crate::system::{Addr, Meaning, NodeInfo, Suspicion};
+use crate::time::{Mono, Now, Wall};
+use crate::view::{Footprint, Liveness as Life};
+use crate::{gossip, liveness, system};
 
 use clock::Timekeeper;
 use own::Own;
@@ -462,7 +463,7 @@ impl Sharing {
     }
 
     /// Restarts with another scope of readings, as far as that matters here.
-    pub fn set_scope(&mut self, scope: crate::core::state::entry::Scope) {
+    pub fn set_scope(&mut self, scope: crate::state::entry::Scope) {
         Arc::make_mut(&mut self.params).scope = scope;
     }
 }

@@ -4,19 +4,20 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use crate::core::cx::Cx;
-use crate::core::effect::Effect;
-use crate::core::hard_state::Record;
-use crate::core::hlc::Hlc;
-use crate::core::id::{Channel, LinkId, NodeId, PersistSeq};
-use crate::core::lookup::Lookup;
-use crate::core::node::sharing::unwritten::Unwritten;
-use crate::core::node::sharing::{Part, Sharing};
-use crate::core::reading::{Quality, Reading};
-use crate::core::replica::Share;
-use crate::core::state::entry::{Entry, Key, KeyedEntry, Scope, Value};
-use crate::core::system::{self, Forget, ForgetChannel, NodeInfo};
-use crate::core::time::{Mono, Wall};
+use crate::cx::Cx;
+use crate::effect::Effect;
+use crate::hard_state::Record;
+use crate::hlc::Hlc;
+use crate::id::{Channel, LinkId, NodeId, PersistSeq};
+use crate::lookup::Lookup;
+use crate::node::sharing::unwritten::Unwritten;
+use crate::node::sharing::{Part, Sharing};
+use crate::reading::{Quality, Reading};
+use crate::replica::Share;
+use crate::state::entry::{Entry, Key, KeyedEntry, Scope, Value};
+use crate::system;
+use crate::system::{Forget, ForgetChannel, NodeInfo};
+use crate::time::{Mono, Wall};
 
 /// Own channels and the stamps under which they were written.
 pub type Stamped = Vec<(Channel, Hlc)>;
@@ -69,7 +70,7 @@ impl Own {
 }
 
 /// Own entries that were stamped while our clock was ahead. Everybody refuses them, so they are taken back.
-pub(in crate::core::node) struct TakenBack {
+pub(in crate::node) struct TakenBack {
     /// All entries with later stamps were taken back.
     pub bound: Hlc,
     entries: Vec<(Key, Entry)>,

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::core::id::Channel;
+use crate::id::Channel;
 
 /// A set of channels.
 #[derive(Debug, Default)]

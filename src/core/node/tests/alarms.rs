@@ -1,8 +1,8 @@
 //! Alarms of several regions.
 
 use super::*;
-use crate::core::alarm::rule::{Rule, When};
-use crate::core::params::AlarmParams;
+use crate::alarm::rule::{Rule, When};
+use crate::params::AlarmParams;
 
 /// Regions of one node each. The first has the rules, and can tell `duty`.
 fn regions(names: &[&str], rule: Rule) -> World {

@@ -1,7 +1,7 @@
 //! Work that is done beside a node, which goes on meanwhile.
 
 use super::*;
-use crate::core::work::Done;
+use crate::work::Done;
 
 /// A cluster that has a leader and a checkpoint, and whose work waits from now on.
 fn waiting() -> (World, String) {

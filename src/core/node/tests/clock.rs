@@ -1,8 +1,8 @@
 //! Clocks that are wrong, are set, and have forgotten what they stamped.
 
 use super::*;
-use crate::core::message::GossipMessage;
-use crate::core::message::gossip::SensorUpdate;
+use crate::message::GossipMessage;
+use crate::message::gossip::SensorUpdate;
 
 #[test]
 fn what_was_stamped_in_a_future_that_was_left_is_stamped_anew_and_who_waits_for_that_is_told() {

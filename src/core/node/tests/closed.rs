@@ -108,13 +108,13 @@ fn whoever_was_off_learns_of_removals_from_the_first_that_it_meets() {
 fn an_open_cluster_takes_no_tokens_and_is_not_closed_by_whoever_reaches_it() {
     let mut world = World::new(&THREE);
     world.run_until(SECONDS(20), |w| linked(w, "gw-1", "gw-2"));
-    let grant = Grant::Client { name: "grafana".to_owned(), role: crate::core::roster::Role::Read, until: None };
+    let grant = Grant::Client { name: "grafana".to_owned(), role: crate::roster::Role::Read, until: None };
     let asked = world.ask("gw-1", Command::Grant { token: Hash::of(b"x"), grant });
     assert_eq!(world.reply(asked), Some(&Reply::Refused { why: RefusedCommand::IsOpen }));
     let line = Line::new(Grant::Gateway(Place { node: name("gw-9"), region: None }), &name("gw-9"), Wall::default());
-    let lines = crate::core::message::access::Roster { fingerprint: None, lines: vec![(key_of("gw-9"), line)] };
+    let lines = crate::message::access::Roster { fingerprint: None, lines: vec![(key_of("gw-9"), line)] };
     let link = world.nodes["gw-1"].sessions.link_of(&name("gw-2")).unwrap();
-    let message = Box::new(crate::core::message::AccessMessage::Roster(lines).into());
+    let message = Box::new(crate::message::AccessMessage::Roster(lines).into());
     world.queue.push_back(("gw-1".to_owned(), Event::Received { link, message }));
     world.drain();
     assert!(!world.nodes["gw-1"].access.roster().is_closed(), "gw-1 is not on that roster");
@@ -184,8 +184,8 @@ fn an_outpost_never_votes_and_nobody_listens_to_it_about_the_roster() {
     assert_eq!(world.reply(asked), Some(&Reply::Refused { why: RefusedCommand::OutpostAsked }));
     let lines = world.nodes["gw-4"].roster().removing([key_of("gw-1")], &name("gw-4"), world.now.wall);
     let link = world.nodes["gw-2"].sessions.link_of(&name("gw-4")).unwrap();
-    let message = crate::core::message::access::Roster { fingerprint: None, lines };
-    let message = Box::new(crate::core::message::AccessMessage::Roster(message).into());
+    let message = crate::message::access::Roster { fingerprint: None, lines };
+    let message = Box::new(crate::message::AccessMessage::Roster(message).into());
     world.queue.push_back(("gw-2".to_owned(), Event::Received { link, message }));
     world.drain();
     assert!(linked(&world, "gw-2", "gw-1"));

@@ -1,10 +1,11 @@
 //! The past is held by three, whatever becomes of one.
 
 use super::*;
-use crate::core::keeping::Block;
-use crate::core::message::HistoryMessage;
-use crate::core::reading::NOTE_BYTES_MAX;
-use crate::core::series::{self, Kind, Series};
+use crate::keeping::Block;
+use crate::message::HistoryMessage;
+use crate::reading::NOTE_BYTES_MAX;
+use crate::series;
+use crate::series::{Kind, Series};
 
 /// Everything that a node holds of the past.
 fn held(world: &World, node: &str) -> Series {

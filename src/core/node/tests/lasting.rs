@@ -1,11 +1,11 @@
 //! What lasts, and what does not: with age, when it is forgotten, after a loss, and when clusters meet.
 
 use super::*;
-use crate::core::fusion::document::Summary;
-use crate::core::id::Term;
-use crate::core::ledger::document::{Counts, RegionCheckpoint};
-use crate::core::message::GossipMessage;
-use crate::core::message::gossip::SensorUpdate;
+use crate::fusion::document::Summary;
+use crate::id::Term;
+use crate::ledger::document::{Counts, RegionCheckpoint};
+use crate::message::GossipMessage;
+use crate::message::gossip::SensorUpdate;
 
 pub(super) fn at(seconds: u64) -> Now {
     Now { mono: Mono::from_micros(1 + seconds * 1_000_000), wall: Wall::from_millis(WALL_MS + seconds * 1000) }

@@ -2,13 +2,13 @@
 //! cluster.
 
 use super::*;
-use crate::core::hard_state::Position;
-use crate::core::id::Channel;
-use crate::core::message::RelayMessage;
-use crate::core::message::gossip::SensorUpdate;
-use crate::core::message::relay::{Carried, Relay};
-use crate::core::replica::Share;
-use crate::core::view::Role;
+use crate::hard_state::Position;
+use crate::id::Channel;
+use crate::message::RelayMessage;
+use crate::message::gossip::SensorUpdate;
+use crate::message::relay::{Carried, Relay};
+use crate::replica::Share;
+use crate::view::Role;
 
 fn region(text: &str) -> RegionId {
     RegionId::new(text).unwrap()

@@ -1,7 +1,7 @@
 //! The end of an upgrade.
 
 use super::*;
-use crate::core::params::Params;
+use crate::params::Params;
 
 /// Whether the store of `node` may take the newest layout.
 fn is_finished(world: &World, node: &str) -> bool {

@@ -1,7 +1,7 @@
 //! Nodes and what is between them.
 
 use super::*;
-use crate::core::alarm::post::Letter;
+use crate::alarm::post::Letter;
 
 /// Nodes on a perfect network and perfect disks: every effect happens at once, in order.
 pub(super) struct World {

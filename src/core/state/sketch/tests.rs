@@ -3,7 +3,7 @@ use std::collections::BTreeSet;
 use proptest::prelude::*;
 
 use super::*;
-use crate::core::rng::Rng;
+use crate::rng::Rng;
 
 fn sketch<'a>(of: impl IntoIterator<Item = &'a u64>, len: usize) -> Sketch {
     let mut sketch = Sketch::default();

@@ -8,19 +8,20 @@ use clap::Args;
 use indicatif::ProgressBar;
 use serde::Serialize;
 
-use crate::cli::Context;
-use crate::cli::error::CliError;
-use crate::cli::output::{self, Column, duration_us, number, text, wide};
-use crate::lab::bench::bar;
-use crate::lab::bench::crew::Crew;
-use crate::lab::bench::crew::orders::Told;
-use crate::lab::bench::failover::{Times, round_trip, us, virtual_time};
-use crate::lab::bench::host::Host;
-use crate::lab::bench::mark::Mark;
-use crate::lab::bench::world::{self, Transport, WorldArgs};
-use crate::lab::figure::{self, Figure, Measured, time};
-use crate::lab::threshold::Threshold;
-use crate::sim::crowd::{Crowd, Plan};
+use crate::bench::crew::Crew;
+use crate::bench::crew::orders::Told;
+use crate::bench::failover::{Times, round_trip, us, virtual_time};
+use crate::bench::host::Host;
+use crate::bench::mark::Mark;
+use crate::bench::world::{Transport, WorldArgs};
+use crate::bench::{bar, world};
+use crate::figure;
+use crate::figure::{Figure, Measured, time};
+use crate::threshold::Threshold;
+use sensorctl_cli::error::CliError;
+use sensorctl_cli::output::{Column, duration_us, number, text, wide};
+use sensorctl_cli::{Context, output};
+use sensorctl_sim::crowd::{Crowd, Plan};
 
 use stages::{Stages, Watched, watch};
 

@@ -2,11 +2,11 @@
 
 use std::path::Path;
 
-use crate::cli::error::CliError;
-use crate::cli::output::NONE;
-use crate::cli::output::{self, Column, number, text};
-use crate::lab::bench::convergence::result::{FIGURES, Report, Run};
-use crate::lab::figure;
+use crate::bench::convergence::result::{FIGURES, Report, Run};
+use crate::figure;
+use sensorctl_cli::error::CliError;
+use sensorctl_cli::output;
+use sensorctl_cli::output::{Column, NONE, number, text};
 
 /// The run of the baseline with the same settings, if there is one, and the new run.
 type Pair<'a> = (Option<&'a Run>, &'a Run);

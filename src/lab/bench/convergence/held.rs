@@ -8,9 +8,9 @@ use std::collections::BTreeMap;
 use hdrhistogram::Histogram;
 use serde::{Deserialize, Serialize};
 
-use crate::lab::bench::crew::orders::Notes;
-use crate::lab::bench::crew::plan::Schedule;
-use crate::lab::bench::{histogram, record};
+use crate::bench::crew::orders::Notes;
+use crate::bench::crew::plan::Schedule;
+use crate::bench::{histogram, record};
 
 /// Times in µs of one repetition.
 #[derive(Clone)]

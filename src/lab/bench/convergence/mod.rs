@@ -13,13 +13,14 @@ use std::path::PathBuf;
 use clap::Args;
 use indicatif::ProgressBar;
 
-use crate::cli::Context;
-use crate::cli::error::CliError;
-use crate::cli::output::{self, Column, NONE, duration_us, number, text, wide};
-use crate::lab::bench::bar;
-use crate::lab::bench::host::Host;
-use crate::lab::figure::{self, Measured};
-use crate::lab::threshold::Threshold;
+use crate::bench::bar;
+use crate::bench::host::Host;
+use crate::figure;
+use crate::figure::Measured;
+use crate::threshold::Threshold;
+use sensorctl_cli::error::CliError;
+use sensorctl_cli::output::{Column, NONE, duration_us, number, text, wide};
+use sensorctl_cli::{Context, output};
 
 use real::Effort;
 use result::{FIGURES, Report, Run};

@@ -4,16 +4,16 @@ use std::time::Duration;
 
 use indicatif::ProgressBar;
 
-use crate::cli::error::CliError;
-use crate::cli::open_files;
-use crate::core::params::crowd_factor;
-use crate::lab::bench::convergence::held::Times;
-use crate::lab::bench::convergence::result::{Repetition, Run};
-use crate::lab::bench::convergence::setting::{Setting, Transport};
-use crate::lab::bench::crew::orders::{Order, Share, Told};
-use crate::lab::bench::crew::plan::{Schedule, Traffic};
-use crate::lab::bench::crew::{Crew, CrewPlan, Place};
-use crate::shell::clock::machine_micros;
+use crate::bench::convergence::held::Times;
+use crate::bench::convergence::result::{Repetition, Run};
+use crate::bench::convergence::setting::{Setting, Transport};
+use crate::bench::crew::orders::{Order, Share, Told};
+use crate::bench::crew::plan::{Schedule, Traffic};
+use crate::bench::crew::{Crew, CrewPlan, Place};
+use sensorctl_cli::error::CliError;
+use sensorctl_cli::open_files;
+use sensorctl_core::params::crowd_factor;
+use sensorctl_runtime::clock::machine_micros;
 
 /// How much is measured for each setting.
 #[derive(Clone, Copy)]

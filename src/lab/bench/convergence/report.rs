@@ -2,12 +2,12 @@
 
 use std::fmt::Write as _;
 
-use crate::cli::output::duration_us;
-use crate::lab::bench::Percentiles;
-use crate::lab::bench::convergence::result::{Report, Run};
-use crate::lab::bench::convergence::setting::Transport;
-use crate::lab::bench::convergence::{MEASURED, compare};
-use crate::lab::bench::svg::{self, Axis, Line, STYLE, escape, percent, trim, us};
+use crate::bench::convergence::result::{Report, Run};
+use crate::bench::convergence::setting::Transport;
+use crate::bench::convergence::{MEASURED, compare};
+use crate::bench::svg::{Axis, Line, STYLE, escape, percent, trim, us};
+use crate::bench::{Percentiles, svg};
+use sensorctl_cli::output::duration_us;
 
 /// The whole page. With a baseline, it shows both results.
 pub fn page(report: &Report, baseline: Option<&Report>) -> String {
@@ -252,8 +252,8 @@ fn table(report: &Report, baseline: Option<&Report>) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::lab::bench::convergence::result::Repetition;
-    use crate::lab::bench::convergence::setting::Setting;
+    use crate::bench::convergence::result::Repetition;
+    use crate::bench::convergence::setting::Setting;
 
     fn run(nodes: usize) -> Run {
         let setting =

@@ -4,13 +4,14 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::cli::output::NONE;
-use crate::lab::bench::Percentiles;
-use crate::lab::bench::convergence::held::{Heat, Times};
-use crate::lab::bench::convergence::setting::Setting;
-use crate::lab::bench::crew::plan::Traffic;
-use crate::lab::bench::host::Host;
-use crate::lab::figure::{self, Figure, memory, number, time};
+use crate::bench::Percentiles;
+use crate::bench::convergence::held::{Heat, Times};
+use crate::bench::convergence::setting::Setting;
+use crate::bench::crew::plan::Traffic;
+use crate::bench::host::Host;
+use crate::figure;
+use crate::figure::{Figure, memory, number, time};
+use sensorctl_cli::output::NONE;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Report {
@@ -215,8 +216,8 @@ impl Run {
 
 fn raw_percentiles(repetitions: &[Repetition]) -> Option<Percentiles> {
     let of = |r: &Repetition| {
-        let mut times = crate::lab::bench::histogram();
-        r.raw.iter().for_each(|us| crate::lab::bench::record(&mut times, *us));
+        let mut times = crate::bench::histogram();
+        r.raw.iter().for_each(|us| crate::bench::record(&mut times, *us));
         Percentiles::of(&times)
     };
     let measured: Vec<Percentiles> = repetitions.iter().filter(|r| !r.raw.is_empty()).map(of).collect();

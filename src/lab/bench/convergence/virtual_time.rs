@@ -2,18 +2,20 @@
 
 use indicatif::ProgressBar;
 
-use crate::cli::error::CliError;
-use crate::core::rng::Rng;
-use crate::lab::bench::convergence::held::Times;
-use crate::lab::bench::convergence::real::{self, Effort};
-use crate::lab::bench::convergence::result::{Repetition, Run};
-use crate::lab::bench::convergence::setting::Setting;
-use crate::lab::bench::crew::nodes::{resident_kib, update_of};
-use crate::lab::bench::crew::orders::Notes;
-use crate::lab::bench::crew::plan::{Schedule, Traffic};
-use crate::lab::bench::record;
-use crate::sim::crowd::{Crowd, DISK_US, Links, Plan};
-use crate::sim::flood::{self, Flood};
+use crate::bench::convergence::held::Times;
+use crate::bench::convergence::real;
+use crate::bench::convergence::real::Effort;
+use crate::bench::convergence::result::{Repetition, Run};
+use crate::bench::convergence::setting::Setting;
+use crate::bench::crew::nodes::{resident_kib, update_of};
+use crate::bench::crew::orders::Notes;
+use crate::bench::crew::plan::{Schedule, Traffic};
+use crate::bench::record;
+use sensorctl_cli::error::CliError;
+use sensorctl_core::rng::Rng;
+use sensorctl_sim::crowd::{Crowd, DISK_US, Links, Plan};
+use sensorctl_sim::flood;
+use sensorctl_sim::flood::Flood;
 
 /// Virtual time between the starts of two gateways.
 const APART_US: u64 = 1000;
@@ -167,7 +169,7 @@ pub fn model(setting: Setting, effort: Effort, progress: &ProgressBar) -> Result
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::lab::bench::convergence::setting::Transport;
+    use crate::bench::convergence::setting::Transport;
 
     #[test]
     fn a_payload_is_carried() {

@@ -3,15 +3,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::cli::error::CliError;
-use crate::core::id::{Channel, NodeId};
-use crate::core::state::entry::{Entry, Key};
-use crate::lab::bench::crew::nodes::{self, Flooded, HOT, Nodes, flooded};
-use crate::lab::bench::crew::orders::{FLOOD_TIMEOUT, Flood, FloodShare, Heard, Heat, Kept, Stream, Streamed};
-use crate::lab::bench::crew::plan::name;
-use crate::lab::pace;
-use crate::shell::clock::machine_micros;
-use crate::shell::runtime::{AskError, NodeHandle};
+use crate::bench::crew::nodes;
+use crate::bench::crew::nodes::{Flooded, HOT, Nodes, flooded};
+use crate::bench::crew::orders::{FLOOD_TIMEOUT, Flood, FloodShare, Heard, Heat, Kept, Stream, Streamed};
+use crate::bench::crew::plan::name;
+use crate::pace;
+use sensorctl_cli::error::CliError;
+use sensorctl_core::id::{Channel, NodeId};
+use sensorctl_core::state::entry::{Entry, Key};
+use sensorctl_runtime::clock::machine_micros;
+use sensorctl_runtime::runner::{AskError, NodeHandle};
 
 /// Time between two checks whether everything has arrived. No result depends on it.
 const HELD_LOOK: Duration = Duration::from_millis(2);

@@ -19,12 +19,13 @@ use tokio::process::{Child, ChildStdin, Command};
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
-use crate::cli::error::CliError;
-use crate::core::id::{Hash, NodeId};
-use crate::core::params::CROWD;
-use crate::core::roster::{self, Change, Grant, Line};
-use crate::core::time::Wall;
-use crate::shell::transport::MemoryNet;
+use sensorctl_cli::error::CliError;
+use sensorctl_core::id::{Hash, NodeId};
+use sensorctl_core::params::CROWD;
+use sensorctl_core::roster;
+use sensorctl_core::roster::{Change, Grant, Line};
+use sensorctl_core::time::Wall;
+use sensorctl_runtime::transport::MemoryNet;
 
 use orders::{Order, Told};
 use plan::{ClusterPlan, NodePlan, name};

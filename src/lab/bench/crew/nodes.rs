@@ -3,17 +3,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 
-use crate::core::id::{Channel, NodeId};
-use crate::core::message::Message;
-use crate::core::reading::{NOTE_BYTES_MAX, Reading};
-use crate::core::state::entry::{Entry, Key};
-use crate::core::system;
-use crate::core::time::Wall;
-use crate::core::view::Seen;
-use crate::lab::bench::crew::orders::Heard;
-use crate::lab::bench::crew::plan::{CHANNEL, Traffic, place};
-use crate::shell::clock::machine_micros;
-use crate::shell::runtime::NodeHandle;
+use crate::bench::crew::orders::Heard;
+use crate::bench::crew::plan::{CHANNEL, Traffic, place};
+use sensorctl_core::id::{Channel, NodeId};
+use sensorctl_core::message::Message;
+use sensorctl_core::reading::{NOTE_BYTES_MAX, Reading};
+use sensorctl_core::state::entry::{Entry, Key};
+use sensorctl_core::system;
+use sensorctl_core::time::Wall;
+use sensorctl_core::view::Seen;
+use sensorctl_runtime::clock::machine_micros;
+use sensorctl_runtime::runner::NodeHandle;
 
 /// Prefix of the channels that a flood writes.
 const FLOODED: &str = "flood/";

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::core::id::Hash;
-use crate::core::roster::Change;
-use crate::lab::bench::crew::plan::{ClusterPlan, NodePlan, Schedule, Traffic};
-use crate::lab::bench::mark::Mark;
+use crate::bench::crew::plan::{ClusterPlan, NodePlan, Schedule, Traffic};
+use crate::bench::mark::Mark;
+use sensorctl_core::id::Hash;
+use sensorctl_core::roster::Change;
 
 /// How long a flood may take to reach all gateways.
 pub const FLOOD_TIMEOUT: Duration = Duration::from_secs(60);

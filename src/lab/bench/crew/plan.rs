@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
-use crate::core::rng::Rng;
+use sensorctl_core::rng::Rng;
 
 /// The channel whose updates are measured.
 pub const CHANNEL: &str = "bench";

@@ -7,10 +7,10 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 
-use crate::cli::error::CliError;
-use crate::lab::bench::crew::plan::Schedule;
-use crate::lab::pace;
-use crate::shell::clock::machine_micros;
+use crate::bench::crew::plan::Schedule;
+use crate::pace;
+use sensorctl_cli::error::CliError;
+use sensorctl_runtime::clock::machine_micros;
 
 /// Time to wait after a connection could not be accepted.
 const ACCEPT_AGAIN: Duration = Duration::from_millis(10);

@@ -10,27 +10,26 @@ use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 
-use crate::cli::error::CliError;
-use crate::core::id::{Channel, NodeId, RegionId, Voter};
-use crate::core::params::{CROWD, LivenessParams, Params};
-use crate::core::reading::Reading;
-use crate::core::roster::Roster;
-use crate::core::view::{Liveness, Seen};
-use crate::lab::bench::crew::nodes::{Nodes, SharedHeld, cpu_us, note, resident_kib, update_of};
-use crate::lab::bench::crew::orders::{Notes, Order, Share, Told};
-use crate::lab::bench::crew::plan::{CHANNEL, ClusterPlan, NodePlan, Schedule};
-use crate::lab::bench::crew::raw;
-use crate::lab::bench::mark::Mark;
-use crate::lab::pace;
-use crate::shell::access::{Identity, Keyring};
-use crate::shell::alarms::Teller;
-use crate::shell::chance;
-use crate::shell::clock::{Clock, machine_micros};
-use crate::shell::history::{self, History};
-use crate::shell::program;
-use crate::shell::runtime::{self, NodeHandle, Start};
-use crate::shell::storage::{Depth, Storage};
-use crate::shell::transport::{Listener, MemoryNet};
+use crate::bench::crew::nodes::{Nodes, SharedHeld, cpu_us, note, resident_kib, update_of};
+use crate::bench::crew::orders::{Notes, Order, Share, Told};
+use crate::bench::crew::plan::{CHANNEL, ClusterPlan, NodePlan, Schedule};
+use crate::bench::crew::raw;
+use crate::bench::mark::Mark;
+use crate::pace;
+use sensorctl_cli::error::CliError;
+use sensorctl_core::id::{Channel, NodeId, RegionId, Voter};
+use sensorctl_core::params::{CROWD, LivenessParams, Params};
+use sensorctl_core::reading::Reading;
+use sensorctl_core::roster::Roster;
+use sensorctl_core::view::{Liveness, Seen};
+use sensorctl_runtime::access::{Identity, Keyring};
+use sensorctl_runtime::clock::{Clock, machine_micros};
+use sensorctl_runtime::history::History;
+use sensorctl_runtime::runner::{NodeHandle, Start};
+use sensorctl_runtime::storage::{Depth, Storage};
+use sensorctl_runtime::transport::{Listener, MemoryNet};
+use sensorctl_runtime::{chance, history, runner};
+use sensorctl_shell::program;
 
 /// How long the last updates may take to reach all gateways.
 const HELD_TIMEOUT: Duration = Duration::from_secs(20);
@@ -133,7 +132,7 @@ impl Worker {
     }
 
     async fn bind(&mut self, nodes: Vec<NodePlan>, cluster: &ClusterPlan) -> Result<Told, CliError> {
-        let wrong = |error: crate::core::id::NameError| CliError::usage(error.to_string());
+        let wrong = |error: sensorctl_core::id::NameError| CliError::usage(error.to_string());
         let mut voters = BTreeMap::new();
         for (region, names) in &cluster.voters {
             let names = names.iter().map(|name| NodeId::new(name).map_err(wrong)).collect::<Result<Vec<_>, _>>()?;
@@ -209,7 +208,7 @@ impl Worker {
                 history
             });
             let held = SharedHeld::default();
-            let observer: runtime::Observer = Box::new({
+            let observer: runner::Observer = Box::new({
                 let (held, marks, node) = (held.clone(), marks.cloned(), plan.place);
                 let name = plan.id();
                 move |observed| {
@@ -221,7 +220,7 @@ impl Worker {
             });
             let seed = chance::seed();
             let clock = Clock::default();
-            let (handle, _) = runtime::start(Start {
+            let (handle, _) = runner::start(Start {
                 params,
                 clock,
                 listener,
@@ -229,7 +228,7 @@ impl Worker {
                 opened,
                 history,
                 seed,
-                teller: Teller::default(),
+                notifier: None,
                 observer: Some(observer),
             });
             if let Some(interval) = background_ms {
@@ -296,7 +295,7 @@ impl Worker {
                 let reading = update_of(update, schedule.payload, node.clock().now().wall);
                 tasks.block_on(node.sense(vec![(channel.clone(), reading)]))?;
             }
-            Ok::<_, runtime::AskError>(missed)
+            Ok::<_, runner::AskError>(missed)
         });
         written.await.map_err(|error| CliError::because("a node has stopped", &error))
     }

@@ -10,15 +10,16 @@ use std::path::PathBuf;
 use clap::Args;
 use serde::Serialize;
 
-use crate::cli::Context;
-use crate::cli::error::CliError;
-use crate::cli::output::{self, Column, NONE, number, text, wide};
-use crate::lab::bench::host::Host;
-use crate::lab::bench::world::{self, Transport, WorldArgs};
-use crate::lab::bench::{Percentiles, bar, histogram, record};
-use crate::lab::figure::{self, Figure, Measured, time};
-use crate::lab::threshold::Threshold;
-use crate::sim::crowd::Plan;
+use crate::bench::host::Host;
+use crate::bench::world::{Transport, WorldArgs};
+use crate::bench::{Percentiles, bar, histogram, record, world};
+use crate::figure;
+use crate::figure::{Figure, Measured, time};
+use crate::threshold::Threshold;
+use sensorctl_cli::error::CliError;
+use sensorctl_cli::output::{Column, NONE, number, text, wide};
+use sensorctl_cli::{Context, output};
+use sensorctl_sim::crowd::Plan;
 
 use hunt::{Failover, Victim};
 
@@ -270,7 +271,7 @@ fn judge(report: &Report, thresholds: &[Threshold]) -> Result<(), CliError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::lab::bench::convergence::List;
+    use crate::bench::convergence::List;
 
     fn world(transport: Transport) -> WorldArgs {
         WorldArgs { transport, link_ms: 1.0, far_ms: List(vec![5.0]), disk_ms: 2.0 }

@@ -5,13 +5,12 @@ use std::time::Duration;
 
 use indicatif::ProgressBar;
 
-use crate::cli::error::CliError;
-use crate::core::rng::Rng;
-use crate::lab::bench::crew::orders::Told;
-use crate::lab::bench::crew::plan::{self};
-use crate::lab::bench::crew::{Crew, CrewPlan};
-use crate::lab::bench::failover::hunt::{Agreement, Failover, Hunt, Victim, groups};
-use crate::shell::clock::machine_micros;
+use crate::bench::crew::orders::Told;
+use crate::bench::crew::{Crew, CrewPlan, plan};
+use crate::bench::failover::hunt::{Agreement, Failover, Hunt, Victim, groups};
+use sensorctl_cli::error::CliError;
+use sensorctl_core::rng::Rng;
+use sensorctl_runtime::clock::machine_micros;
 
 /// How long the workers may send nothing at all.
 const TIMEOUT: Duration = Duration::from_secs(60);

@@ -2,9 +2,10 @@
 
 use std::fmt::Write as _;
 
-use crate::lab::bench::failover::hunt::Victim;
-use crate::lab::bench::failover::{Failovers, MEASURED, Report};
-use crate::lab::bench::svg::{self, Axis, Line, STYLE, escape, percent, trim, us};
+use crate::bench::failover::hunt::Victim;
+use crate::bench::failover::{Failovers, MEASURED, Report};
+use crate::bench::svg;
+use crate::bench::svg::{Axis, Line, STYLE, escape, percent, trim, us};
 
 /// The whole page.
 pub fn page(report: &Report) -> String {

@@ -6,12 +6,12 @@ use std::rc::Rc;
 
 use indicatif::ProgressBar;
 
-use crate::cli::error::CliError;
-use crate::core::rng::Rng;
-use crate::lab::bench::crew::plan;
-use crate::lab::bench::failover::hunt::{Agreement, Failover, Hunt, Victim, groups};
-use crate::lab::bench::mark::Mark;
-use crate::sim::crowd::{Crowd, Plan};
+use crate::bench::crew::plan;
+use crate::bench::failover::hunt::{Agreement, Failover, Hunt, Victim, groups};
+use crate::bench::mark::Mark;
+use sensorctl_cli::error::CliError;
+use sensorctl_core::rng::Rng;
+use sensorctl_sim::crowd::{Crowd, Plan};
 
 /// Virtual time between the starts of two gateways.
 const APART_US: u64 = 1000;
@@ -105,7 +105,7 @@ fn failover(plan: &Plan, victim: Victim, turn: usize) -> Result<Failover, CliErr
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::lab::bench::world::three_regions;
+    use crate::bench::world::three_regions;
 
     #[test]
     fn another_region_takes_over_when_the_leading_one_is_killed() {

@@ -17,14 +17,14 @@ use std::path::PathBuf;
 use clap::Args;
 use serde::Serialize;
 
-use crate::cli::Context;
-use crate::cli::error::CliError;
-use crate::cli::output::{self, Column, number, or_dash, text, wide};
-use crate::core::fusion::estimate::{Estimate, Subject, estimate};
-use crate::core::fusion::partial::{EXACT_MAX, Member, Partial, Sensor, Share, Terms};
-use crate::core::id::{Channel, NodeId, RegionId};
-use crate::core::time::Wall;
-use crate::lab::bench::fusion::rivals::Rivals;
+use crate::bench::fusion::rivals::Rivals;
+use sensorctl_cli::error::CliError;
+use sensorctl_cli::output::{Column, number, or_dash, text, wide};
+use sensorctl_cli::{Context, output};
+use sensorctl_core::fusion::estimate::{Estimate, Subject, estimate};
+use sensorctl_core::fusion::partial::{EXACT_MAX, Member, Partial, Sensor, Share, Terms};
+use sensorctl_core::id::{Channel, NodeId, RegionId};
+use sensorctl_core::time::Wall;
 
 #[derive(Args)]
 pub struct FusionArgs {
@@ -152,7 +152,7 @@ pub fn run(cx: &Context, args: FusionArgs) -> Result<(), CliError> {
         sensors: args.sensors,
         windows: args.windows,
         seed: args.seed,
-        tolerates: crate::core::fusion::interval::faults_tolerated(u64::from(args.sensors)),
+        tolerates: sensorctl_core::fusion::interval::faults_tolerated(u64::from(args.sensors)),
         synthetic,
         detection,
         recorded,
@@ -263,7 +263,7 @@ impl Tally {
     fn add(&mut self, window: &Window<'_>, terms: &Terms) {
         let fused = fuse(window.all, terms, window.at);
         let (Some(value), Some(sigma), Some(interval)) = (fused.value, fused.sigma, fused.interval) else { return };
-        let marzullo = Terms { method: crate::core::fusion::interval::Method::Marzullo, ..*terms };
+        let marzullo = Terms { method: sensorctl_core::fusion::interval::Method::Marzullo, ..*terms };
         let smallest = fuse(window.all, &marzullo, window.at).interval;
         let said: Vec<(f64, f64)> =
             window.all.iter().filter_map(|m| Some((m.value?, width(m, terms, window.at)))).collect();
@@ -277,11 +277,11 @@ impl Tally {
         self.mean_within += u64::from((rivals.mean - truth).abs() <= reach);
         self.covered += u64::from(interval.holds(truth));
         self.covered_marzullo += u64::from(smallest.is_some_and(|interval| interval.holds(truth)));
-        self.inconsistent += u64::from(fused.status != crate::core::fusion::estimate::Status::Ok);
+        self.inconsistent += u64::from(fused.status != sensorctl_core::fusion::estimate::Status::Ok);
         if let Some(alone) = fuse(window.healthy, terms, window.at).sigma {
             self.ratios.push(sigma / alone);
         }
-        if fused.status != crate::core::fusion::estimate::Status::Ok {
+        if fused.status != sensorctl_core::fusion::estimate::Status::Ok {
             return;
         }
         let widest =

@@ -7,22 +7,22 @@ use std::path::{Path, PathBuf};
 use indicatif::ProgressBar;
 use serde::Serialize;
 
-use crate::cli::error::CliError;
-use crate::core::fusion::diagnosis::{Diagnosis, Fault, Heard, Limits, Peers};
-use crate::core::fusion::groups::quantity;
-use crate::core::fusion::params::Rules;
-use crate::core::fusion::partial::{Member, Terms};
-use crate::core::fusion::robust;
-use crate::core::rng::Rng;
-use crate::core::time::Wall;
-use crate::lab::bench::bar;
-use crate::lab::bench::fusion::rooms::{self, Room};
-use crate::lab::bench::fusion::{Detection, Point, Tally, Window, fuse, member};
-use crate::shell::config::sources::ReplaySource;
-use crate::shell::http::rfc3339;
-use crate::shell::intake::recording::read_rows;
-use crate::shell::intake::table;
-use crate::shell::intake::value::{self, Said};
+use crate::bench::bar;
+use crate::bench::fusion::rooms::Room;
+use crate::bench::fusion::{Detection, Point, Tally, Window, fuse, member, rooms};
+use sensorctl_cli::error::CliError;
+use sensorctl_core::fusion::diagnosis::{Diagnosis, Fault, Heard, Limits, Peers};
+use sensorctl_core::fusion::groups::quantity;
+use sensorctl_core::fusion::params::Rules;
+use sensorctl_core::fusion::partial::{Member, Terms};
+use sensorctl_core::fusion::robust;
+use sensorctl_core::rng::Rng;
+use sensorctl_core::time::Wall;
+use sensorctl_shell::config::sources::ReplaySource;
+use sensorctl_shell::http::rfc3339;
+use sensorctl_shell::intake::recording::read_rows;
+use sensorctl_shell::intake::value::Said;
+use sensorctl_shell::intake::{table, value};
 
 /// Length of a window.
 pub(super) const WINDOW_MS: u64 = 300_000;

@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 
-use crate::core::fusion::robust;
+use sensorctl_core::fusion::robust;
 
 /// Root mean square errors of other ways to make one value, in the sensors' unit.
 #[derive(Clone, Copy, Debug, Default, Serialize)]

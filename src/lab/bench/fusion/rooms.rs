@@ -6,15 +6,15 @@
 
 use serde::Serialize;
 
-use crate::cli::output::{Column, number, text};
-use crate::core::fusion::diagnosis::{Limits, Peers};
-use crate::core::fusion::params::Rules;
-use crate::core::fusion::partial::Member;
-use crate::core::rng::Rng;
-use crate::core::time::Wall;
-use crate::lab::bench::fusion::recorded::{BEGINS, Node, Plan, WINDOW_MS, watch};
-use crate::lab::bench::fusion::rivals::Rivals;
-use crate::lab::bench::fusion::{fuse, member, percent};
+use crate::bench::fusion::recorded::{BEGINS, Node, Plan, WINDOW_MS, watch};
+use crate::bench::fusion::rivals::Rivals;
+use crate::bench::fusion::{fuse, member, percent};
+use sensorctl_cli::output::{Column, number, text};
+use sensorctl_core::fusion::diagnosis::{Limits, Peers};
+use sensorctl_core::fusion::params::Rules;
+use sensorctl_core::fusion::partial::Member;
+use sensorctl_core::rng::Rng;
+use sensorctl_core::time::Wall;
 
 /// Nodes in a part, about.
 const NODES: usize = 17;

@@ -1,16 +1,16 @@
 //! Measures with simulated sensors and faults. Their true value is known.
 
-use crate::cli::error::CliError;
-use crate::core::fusion::diagnosis::{Diagnosis, Fault, Heard, Limits, Peers};
-use crate::core::fusion::params::Rules;
-use crate::core::fusion::partial::Member;
-use crate::core::id::NodeId;
-use crate::core::rng::Rng;
-use crate::core::time::Wall;
-use crate::lab::bench::fusion::{Detection, Point, Tally, Window, member};
-use crate::shell::config::Span;
-use crate::shell::config::sources::SimulatedSource;
-use crate::shell::sensors::Simulated;
+use crate::bench::fusion::{Detection, Point, Tally, Window, member};
+use sensorctl_cli::error::CliError;
+use sensorctl_core::fusion::diagnosis::{Diagnosis, Fault, Heard, Limits, Peers};
+use sensorctl_core::fusion::params::Rules;
+use sensorctl_core::fusion::partial::Member;
+use sensorctl_core::id::NodeId;
+use sensorctl_core::rng::Rng;
+use sensorctl_core::time::Wall;
+use sensorctl_shell::config::Span;
+use sensorctl_shell::config::sources::SimulatedSource;
+use sensorctl_shell::sensors::Simulated;
 
 /// Standard uncertainty of every simulated sensor.
 const SIGMA: f64 = 0.1;
@@ -193,7 +193,7 @@ fn watch(sensors: usize, kind: Kind, fault: Fault, seed: u64) -> (Option<(f64, b
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::fusion::interval::faults_tolerated;
+    use sensorctl_core::fusion::interval::faults_tolerated;
 
     /// Up to a third of the sensors may be faulty. With more, fusion must say that the sensors contradict each other.
     #[test]

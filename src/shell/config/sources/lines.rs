@@ -8,9 +8,9 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::{Finding, Setting, Source, channel, interval, not_negative, path};
-use crate::core::id::Channel;
-use crate::shell::config::duration::Span;
-use crate::shell::config::text;
+use crate::config::duration::Span;
+use crate::config::text;
+use sensorctl_core::id::Channel;
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]

@@ -5,8 +5,8 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 
 use super::{Finding, Source};
-use crate::shell::config::mqtt::{Broker, Said};
-use crate::shell::intake::topics::Pick;
+use crate::config::mqtt::{Broker, Said};
+use crate::intake::topics::Pick;
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]

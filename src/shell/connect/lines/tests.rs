@@ -1,5 +1,5 @@
 use super::*;
-use crate::core::reading::Reading;
+use sensorctl_core::reading::Reading;
 
 const NOW: Wall = Wall::from_millis(1_700_000_000_000);
 

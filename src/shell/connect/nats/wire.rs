@@ -5,9 +5,9 @@ use tokio::net::TcpStream;
 use tokio_rustls::client::TlsStream;
 use tokio_util::either::Either;
 
-use crate::shell::connect::nats::Server;
-use crate::shell::connect::nats::said::{Said, cut};
-use crate::shell::connect::tls::secure;
+use crate::connect::nats::Server;
+use crate::connect::nats::said::{Said, cut};
+use crate::connect::tls::secure;
 
 /// A connection to a server.
 pub struct Wire {

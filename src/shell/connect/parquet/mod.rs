@@ -17,9 +17,9 @@ mod thrift;
 #[cfg(test)]
 mod tests;
 
-use crate::core::id::NodeId;
-use crate::core::series::{Sample, Series};
 use column::{Values, chunk, schema};
+use sensorctl_core::id::NodeId;
+use sensorctl_core::series::{Sample, Series};
 use thrift::{Kind, Struct};
 
 const MAGIC: &[u8] = b"PAR1";

@@ -1,10 +1,10 @@
 //! What readers make of the files is tried by `tools/connect/parquet.py`, with DuckDB, pandas and polars.
 
 use super::*;
-use crate::core::id::{Channel, Hash};
-use crate::core::reading::Quality;
-use crate::core::series::pack;
-use crate::core::time::Wall;
+use sensorctl_core::id::{Channel, Hash};
+use sensorctl_core::reading::Quality;
+use sensorctl_core::series::pack;
+use sensorctl_core::time::Wall;
 
 const HOUR: u64 = 1_700_006_400_000;
 

@@ -5,9 +5,9 @@ use flate2::write::GzEncoder;
 use reqwest::{Client, Response};
 
 use super::*;
-use crate::core::roster::Role;
-use crate::shell::http::tests::{Closed, closed};
-use crate::shell::http::tls;
+use crate::http::tls;
+use crate::testing::{Closed, closed};
+use sensorctl_core::roster::Role;
 
 fn client() -> Client {
     tls::client(|_| true, None).build().unwrap()

@@ -3,8 +3,8 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::shell::events::Event;
-use crate::shell::http::model::ClusterRef;
+use crate::events::Event;
+use crate::http::model::ClusterRef;
 
 /// `GET /v1/overview`: what the first screen of the page shows, as of one time.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]

@@ -9,25 +9,24 @@ use std::time::Duration;
 
 use tokio::sync::Mutex as AsyncMutex;
 
-use crate::core::fusion::estimate::{Estimate, Status, Subject};
-use crate::core::fusion::groups::Groups;
-use crate::core::fusion::partial::Sensor;
-use crate::core::id::{Channel, NodeId};
-use crate::core::node::Node;
-use crate::core::reading::Reading;
-use crate::core::time::Wall;
-use crate::shell::http::Api;
-use crate::shell::http::band;
-use crate::shell::http::error::Failure;
-use crate::shell::http::history::{LIMIT_MAX, moment, page};
-use crate::shell::http::model::HistoryRow;
-use crate::shell::http::overview::model::Line;
-use crate::shell::http::overview::rooms::rounded;
-use crate::shell::http::past::Asked;
-use crate::shell::http::readings::parse_pattern;
-use crate::shell::http::rows::rfc3339;
-use crate::shell::program::aside;
-use crate::shell::regions::Regions;
+use crate::http::error::Failure;
+use crate::http::history::{LIMIT_MAX, moment, page};
+use crate::http::model::HistoryRow;
+use crate::http::overview::model::Line;
+use crate::http::overview::rooms::rounded;
+use crate::http::past::Asked;
+use crate::http::readings::parse_pattern;
+use crate::http::rows::rfc3339;
+use crate::http::{Api, band};
+use crate::program::aside;
+use crate::regions::Regions;
+use sensorctl_core::fusion::estimate::{Estimate, Status, Subject};
+use sensorctl_core::fusion::groups::Groups;
+use sensorctl_core::fusion::partial::Sensor;
+use sensorctl_core::id::{Channel, NodeId};
+use sensorctl_core::node::Node;
+use sensorctl_core::reading::Reading;
+use sensorctl_core::time::Wall;
 
 /// Points of a line.
 const POINTS: u64 = 90;
@@ -43,7 +42,7 @@ const SLOTS_MAX: usize = 1000;
 
 /// Times of equal length: which ones a line shows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::shell::http) struct Window {
+pub(in crate::http) struct Window {
     step: u64,
     first: u64,
     last: u64,
@@ -67,7 +66,7 @@ type Point = [f64; 3];
 
 /// The points that are known.
 #[derive(Clone, Default)]
-pub(in crate::shell::http) struct Past {
+pub(in crate::http) struct Past {
     lines: Arc<Mutex<BTreeMap<u64, Lines>>>,
     /// Held by whoever computes some.
     filling: Arc<AsyncMutex<()>>,

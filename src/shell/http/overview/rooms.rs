@@ -6,16 +6,16 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::core::fusion::estimate::{COPY, Contribution, Status};
-use crate::core::fusion::groups::{GroupKey, Groups};
-use crate::core::fusion::kind::Kind;
-use crate::core::fusion::partial::Sensor;
-use crate::core::id::RegionId;
-use crate::core::spelling::written;
-use crate::core::time::Wall;
-use crate::shell::fusion::{Fuser, Shown};
-use crate::shell::http::overview::model::{DoubtedRow, Line, PartRow, RoomRow};
-use crate::shell::runtime::AskError;
+use crate::fusion::{Fuser, Shown};
+use crate::http::overview::model::{DoubtedRow, Line, PartRow, RoomRow};
+use sensorctl_core::fusion::estimate::{COPY, Contribution, Status};
+use sensorctl_core::fusion::groups::{GroupKey, Groups};
+use sensorctl_core::fusion::kind::Kind;
+use sensorctl_core::fusion::partial::Sensor;
+use sensorctl_core::id::RegionId;
+use sensorctl_core::spelling::written;
+use sensorctl_core::time::Wall;
+use sensorctl_runtime::runner::AskError;
 
 /// Estimates of one answer.
 const ROOMS_MAX: usize = 200;
@@ -188,10 +188,10 @@ pub fn rounded(value: f64, sigma: Option<f64>) -> f64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::fusion::estimate::Subject;
-    use crate::core::fusion::params::{FusionParams, GroupRule, Rules};
-    use crate::core::id::{Channel, NodeId};
-    use crate::core::reading::Reading;
+    use sensorctl_core::fusion::estimate::Subject;
+    use sensorctl_core::fusion::params::{FusionParams, GroupRule, Rules};
+    use sensorctl_core::id::{Channel, NodeId};
+    use sensorctl_core::reading::Reading;
 
     const NOW: Wall = Wall::from_millis(1_700_000_000_000);
 

@@ -4,17 +4,17 @@ use std::collections::BTreeMap;
 
 use axum::http::StatusCode;
 
-use crate::core::fusion::groups::Groups;
-use crate::core::id::{Index, NodeId};
-use crate::core::time::Wall;
-use crate::core::view::{Liveness, View};
-use crate::shell::events::Event;
-use crate::shell::fusion::Shown;
-use crate::shell::http::Api;
-use crate::shell::http::error::Failure;
-use crate::shell::http::history::moment;
-use crate::shell::http::overview::past::said;
-use crate::shell::http::overview::rooms::worthy;
+use crate::events::Event;
+use crate::fusion::Shown;
+use crate::http::Api;
+use crate::http::error::Failure;
+use crate::http::history::moment;
+use crate::http::overview::past::said;
+use crate::http::overview::rooms::worthy;
+use sensorctl_core::fusion::groups::Groups;
+use sensorctl_core::id::{Index, NodeId};
+use sensorctl_core::time::Wall;
+use sensorctl_core::view::{Liveness, View};
 
 /// Readings are summed up for so long. One that is older than [`LEAD_MS`] takes no part.
 const EVERY_MS: u64 = 10_000;

@@ -9,12 +9,13 @@ use std::path::{Path, PathBuf};
 
 use jiff::tz::TimeZone;
 
-use crate::core::id::Channel;
-use crate::shell::intake::columns::{self, Columns};
-use crate::shell::intake::names::{Names, part};
-use crate::shell::intake::table::{self, Cells};
-use crate::shell::intake::times::{self, Dates, Moment, Order, Passes};
-use crate::shell::intake::value::{self, Said};
+use crate::intake::columns::Columns;
+use crate::intake::names::{Names, part};
+use crate::intake::table::Cells;
+use crate::intake::times::{Dates, Moment, Order, Passes};
+use crate::intake::value::Said;
+use crate::intake::{columns, table, times, value};
+use sensorctl_core::id::Channel;
 
 /// Rows from which a habit is learned, such as how decimals are written.
 const LEARNED_ROWS: u64 = 1000;

@@ -3,7 +3,7 @@ use std::fs;
 use jiff::{Timestamp, ToSpan};
 
 use super::*;
-use crate::core::rng::Rng;
+use sensorctl_core::rng::Rng;
 
 struct Told {
     /// Channel, time, value and unit of each reading.

@@ -1,14 +1,14 @@
 use std::sync::{Arc, Mutex};
 
 use super::*;
-use crate::core::event::{Ack, Command, Reply};
-use crate::core::keeping::Place;
-use crate::core::pattern::Pattern;
-use crate::core::reading::{Quality, Reading};
-use crate::core::time::Wall;
-use crate::shell::config::{NodeConfig, Overrides};
-use crate::shell::gateway::Gateway;
-use crate::shell::outputs::points::{Field, Point, What};
+use crate::config::{NodeConfig, Overrides};
+use crate::gateway::Gateway;
+use crate::outputs::points::{Field, Point, What};
+use sensorctl_core::event::{Ack, Command, Reply};
+use sensorctl_core::keeping::Place;
+use sensorctl_core::pattern::Pattern;
+use sensorctl_core::reading::{Quality, Reading};
+use sensorctl_core::time::Wall;
 
 /// A database that may be away, and never takes some points.
 #[derive(Clone, Default)]

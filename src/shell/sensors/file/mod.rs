@@ -19,10 +19,10 @@ use tokio::io::AsyncReadExt;
 use tokio::net::unix::pipe::Receiver;
 use tokio::time::{Instant, MissedTickBehavior, timeout};
 
-use crate::shell::config::sources::FileSource;
-use crate::shell::intake::format::is_whole;
-use crate::shell::intake::lines::{LINE_BYTES_MAX, Lines};
-use crate::shell::sensors::feed::Feed;
+use crate::config::sources::FileSource;
+use crate::intake::format::is_whole;
+use crate::intake::lines::{LINE_BYTES_MAX, Lines};
+use crate::sensors::feed::Feed;
 
 use places::Places;
 use tail::Tail;

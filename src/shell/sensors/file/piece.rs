@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::core::id::Channel;
-use crate::core::time::Wall;
-use crate::shell::intake::Readings;
-use crate::shell::intake::format::parse_line;
-use crate::shell::intake::lines::Line;
+use crate::intake::Readings;
+use crate::intake::format::parse_line;
+use crate::intake::lines::Line;
+use sensorctl_core::id::Channel;
+use sensorctl_core::time::Wall;
 
 /// A part of a file that was read at once. Read again as the same piece, its lines have the same times.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -90,7 +90,7 @@ impl Piece {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::shell::intake::lines::Lines;
+    use crate::intake::lines::Lines;
 
     #[test]
     fn lines_without_a_time_are_spread_over_the_time_in_which_they_were_written() {

@@ -16,9 +16,9 @@ use std::time::{Duration, SystemTime};
 use serde::{Deserialize, Serialize};
 use tracing::warn;
 
-use crate::core::time::Wall;
-use crate::shell::sensors::file::piece::Piece;
-use crate::shell::sensors::file::reading::wall;
+use crate::sensors::file::piece::Piece;
+use crate::sensors::file::reading::wall;
+use sensorctl_core::time::Wall;
 
 const FILE: &str = "positions";
 

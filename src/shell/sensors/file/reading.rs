@@ -9,13 +9,14 @@ use tokio::fs::File;
 use tokio::io::{AsyncReadExt, AsyncSeekExt};
 use tokio::task::spawn_blocking;
 
-use crate::core::time::Wall;
-use crate::shell::intake::format::is_whole;
-use crate::shell::intake::lines::{LINE_BYTES_MAX, Line, Lines};
-use crate::shell::sensors::feed::Feed;
-use crate::shell::sensors::file::piece::Piece;
-use crate::shell::sensors::file::places::{Place, Places};
-use crate::shell::sensors::file::rotated::{self, Found};
+use crate::intake::format::is_whole;
+use crate::intake::lines::{LINE_BYTES_MAX, Line, Lines};
+use crate::sensors::feed::Feed;
+use crate::sensors::file::piece::Piece;
+use crate::sensors::file::places::{Place, Places};
+use crate::sensors::file::rotated;
+use crate::sensors::file::rotated::Found;
+use sensorctl_core::time::Wall;
 
 /// Bytes that are read at a time, so that a long file is never in memory whole.
 const PIECE_BYTES: u64 = 4 * LINE_BYTES_MAX as u64;

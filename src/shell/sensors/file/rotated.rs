@@ -6,8 +6,8 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
-use crate::core::id::Hash;
-use crate::shell::sensors::file::places::Place;
+use crate::sensors::file::places::Place;
+use sensorctl_core::id::Hash;
 
 /// A file that is there.
 #[derive(Clone, Debug)]

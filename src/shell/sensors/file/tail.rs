@@ -10,11 +10,11 @@ use tokio::sync::oneshot::error::TryRecvError;
 use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 
-use crate::shell::config::sources::FileSource;
-use crate::shell::sensors::feed::Feed;
-use crate::shell::sensors::file::places::{Place, Places};
-use crate::shell::sensors::file::reading::Reading;
-use crate::shell::sensors::file::rotated::{Found, files_since};
+use crate::config::sources::FileSource;
+use crate::sensors::feed::Feed;
+use crate::sensors::file::places::{Place, Places};
+use crate::sensors::file::reading::Reading;
+use crate::sensors::file::rotated::{Found, files_since};
 
 /// How far a source has read.
 pub struct Tail<'a> {
@@ -208,7 +208,7 @@ mod tests {
     use tokio::sync::mpsc;
 
     use super::*;
-    use crate::shell::clock::Clock;
+    use sensorctl_runtime::clock::Clock;
 
     #[tokio::test]
     async fn lines_without_a_time_stay_in_order_when_their_file_is_rotated() {

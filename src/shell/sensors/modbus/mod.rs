@@ -7,13 +7,12 @@ use std::time::Duration;
 
 use tokio::time::{MissedTickBehavior, sleep};
 
-use crate::core::id::Channel;
-use crate::core::reading::{Quality, Reading};
-use crate::core::time::Wall;
-use crate::shell::connect::modbus::{Failure, Refusal, Server, Table};
-use crate::shell::intake::Readings;
-use crate::shell::intake::registers;
-use crate::shell::sensors::feed::Feed;
+use crate::connect::modbus::{Failure, Refusal, Server, Table};
+use crate::intake::{Readings, registers};
+use crate::sensors::feed::Feed;
+use sensorctl_core::id::Channel;
+use sensorctl_core::reading::{Quality, Reading};
+use sensorctl_core::time::Wall;
 
 use plan::{Plan, Want};
 pub use settings::{ModbusSource, Register};

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use crate::shell::connect::modbus::{Failure, Refusal, Server, Table};
+use crate::connect::modbus::{Failure, Refusal, Server, Table};
 
 /// Registers that are read though nobody asked for them, if that saves a request.
 const GAP_MAX: usize = 16;

@@ -5,10 +5,10 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
-use crate::shell::config::Span;
-use crate::shell::config::sources::{Finding, Setting, Source, channel, interval};
-use crate::shell::connect::modbus::Table;
-use crate::shell::intake::registers::{Order, Type};
+use crate::config::Span;
+use crate::config::sources::{Finding, Setting, Source, channel, interval};
+use crate::connect::modbus::Table;
+use crate::intake::registers::{Order, Type};
 
 /// The port of Modbus TCP.
 const PORT: u16 = 502;

@@ -7,9 +7,9 @@ use tokio::sync::mpsc;
 use tokio::time::timeout;
 
 use super::*;
-use crate::shell::clock::Clock;
-use crate::shell::config::SourceConfig;
-use crate::shell::intake::Sensed;
+use crate::config::SourceConfig;
+use crate::intake::Sensed;
+use sensorctl_runtime::clock::Clock;
 
 /// How many connections a device has had, and how many requests.
 #[derive(Default)]
@@ -62,8 +62,8 @@ fn settings(port: u16, unit: u8, read: &str) -> ModbusSource {
 async fn first_words(sources: Vec<ModbusSource>, channels: &[&str]) -> Vec<String> {
     let (out, mut sensed) = mpsc::channel::<Sensed>(16);
     let sources: Vec<SourceConfig> = sources.into_iter().map(SourceConfig::Modbus).collect();
-    let node = crate::core::id::NodeId::new("gw-1").unwrap();
-    let _running = crate::shell::sensors::start(&sources, &node, Clock::default(), &out);
+    let node = sensorctl_core::id::NodeId::new("gw-1").unwrap();
+    let _running = crate::sensors::start(&sources, &node, Clock::default(), &out);
     let mut words = vec![None; channels.len()];
     let all = async {
         while words.contains(&None) {
@@ -121,7 +121,7 @@ async fn devices_behind_one_server_share_a_connection() {
 
 #[test]
 fn mistakes_in_the_settings_are_named() {
-    use crate::shell::config::sources::Source as _;
+    use crate::config::sources::Source as _;
     let said = |read: &str| {
         let found = settings(1, 1, read).findings().into_iter().flatten().next();
         found.map(|(key, why)| format!("{key} {why}")).unwrap_or_default()
@@ -141,7 +141,7 @@ fn mistakes_in_the_settings_are_named() {
         assert!(said(read).contains(part), "{read}: {}", said(read));
     }
     let named: ModbusSource = toml::from_str("every = \"5s\"").unwrap();
-    assert_eq!(named.interval, crate::shell::config::Span::secs(5), "it has two names");
+    assert_eq!(named.interval, crate::config::Span::secs(5), "it has two names");
     let doubts = settings(1, 1, "{ holding = 40011, channel = \"a\" }").doubts(std::path::Path::new(""));
     assert_eq!(doubts, [("read", "has holding 40011; if the manual says 40011, write holding = 10".to_owned())]);
     for (text, meant) in

@@ -5,13 +5,14 @@ use std::time::Duration;
 
 use tokio::time::{Instant, MissedTickBehavior, sleep};
 
-use crate::core::id::Channel;
-use crate::core::reading::{Quality, Reading};
-use crate::core::time::Wall;
-use crate::shell::connect::opcua::{Link, PUBLISHED_EVERY, Place, Told};
-use crate::shell::intake::Readings;
-use crate::shell::sensors::feed::Feed;
-use crate::shell::sensors::opcua::settings::{self, OpcuaSource, Variable};
+use crate::connect::opcua::{Link, PUBLISHED_EVERY, Place, Told};
+use crate::intake::Readings;
+use crate::sensors::feed::Feed;
+use crate::sensors::opcua::settings;
+use crate::sensors::opcua::settings::{OpcuaSource, Variable};
+use sensorctl_core::id::Channel;
+use sensorctl_core::reading::{Quality, Reading};
+use sensorctl_core::time::Wall;
 
 /// First wait before the next connection, and the longest.
 const AGAIN_MIN: Duration = Duration::from_secs(1);

@@ -6,9 +6,9 @@ use std::path::Path;
 use reqwest::Url;
 use serde::{Deserialize, Serialize};
 
-use crate::shell::config::mqtt::Broker;
-use crate::shell::config::sources::{Finding, Source, channel, interval};
-use crate::shell::config::{Span, paths};
+use crate::config::mqtt::Broker;
+use crate::config::sources::{Finding, Source, channel, interval};
+use crate::config::{Span, paths};
 
 /// With what addresses begin, and the port of OPC UA.
 const SCHEME: &str = "opc.tcp://";

@@ -1,0 +1,38 @@
+//! The laboratory: commands that measure clusters, put load on them, simulate them and cause faults in them. A gateway
+//! does not need it (cargo feature `lab`).
+
+mod bench;
+mod chaos;
+mod figure;
+mod load;
+mod pace;
+mod sim;
+mod threshold;
+
+use clap::Subcommand;
+
+use sensorctl_cli::Context;
+use sensorctl_cli::error::CliError;
+
+// A doc comment here would become the description in `--help`.
+#[derive(Subcommand)]
+pub enum Verb {
+    /// Measure a cluster of real processes on this machine
+    Bench(bench::BenchArgs),
+    /// Measure latency under load through the API of a running cluster
+    Load(Box<load::LoadArgs>),
+    /// Run the same nodes under virtual time and faults, from a seed
+    Sim(sim::SimArgs),
+    /// Hurt a running local cluster, and judge what its clients saw
+    Chaos(chaos::ChaosArgs),
+}
+
+/// Runs a command.
+pub fn run(cx: &Context, verb: Verb) -> Result<(), CliError> {
+    match verb {
+        Verb::Bench(args) => bench::run(cx, args),
+        Verb::Load(args) => load::run(cx, *args),
+        Verb::Sim(args) => sim::run(cx, args),
+        Verb::Chaos(args) => chaos::run(cx, &args),
+    }
+}

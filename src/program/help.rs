@@ -1,0 +1,103 @@
+//! `sensorctl completions` and `sensorctl man`.
+
+use std::path::PathBuf;
+use std::{fs, io};
+
+use clap::error::{ContextKind, ContextValue};
+use clap::{Args, CommandFactory};
+use clap_complete::Shell;
+use clap_complete::env::{CompleteEnv, Shells};
+
+use crate::program::Cli;
+use sensorctl_cli::error::CliError;
+use sensorctl_cli::values;
+
+/// Set by the script of `sensorctl completions` when it asks. It is no setting of a gateway, so it has another beginning.
+const VARIABLE: &str = "_SENSORCTL_COMPLETE";
+
+#[derive(Args)]
+pub struct CompletionsArgs {
+    /// Shell whose completions to print. Load them when it starts: bash with `source <(sensorctl completions bash)` in
+    /// ~/.bashrc, zsh with the same for zsh in ~/.zshrc, fish with `sensorctl completions fish | source` in
+    /// ~/.config/fish/config.fish
+    shell: Shell,
+}
+
+#[derive(Args)]
+pub struct ManArgs {
+    /// Write one page a verb into this directory instead of the main page to stdout
+    #[arg(long, value_parser = values::path(), value_name = "DIR")]
+    dir: Option<PathBuf>,
+}
+
+pub fn completions(args: CompletionsArgs) -> Result<(), CliError> {
+    Ok(io::Write::write_all(&mut io::stdout(), &script(&args.shell.to_string())?)?)
+}
+
+/// Answers the shell and ends the program, if it is the shell that asks.
+pub fn answer_completion() {
+    CompleteEnv::with_factory(Cli::command).var(VARIABLE).complete();
+}
+
+/// The script that makes this shell ask.
+///
+/// # Errors
+/// If the shell is not known.
+fn script(shell: &str) -> Result<Vec<u8>, CliError> {
+    let shells = Shells::builtins();
+    let Some(shell) = shells.completer(shell) else {
+        return Err(CliError::usage(format!("there are no completions for {shell}")));
+    };
+    let mut script = Vec::new();
+    shell.write_registration(VARIABLE, "sensorctl", "sensorctl", "sensorctl", &mut script)?;
+    Ok(script)
+}
+
+/// Adds to "unrecognized subcommand" the verb below `cluster` that has this name, if there is one.
+pub fn with_cluster_verbs(mut error: clap::Error) -> clap::Error {
+    if let Some(ContextValue::String(name)) = error.get(ContextKind::InvalidSubcommand) {
+        let all = Cli::command();
+        let known = all.find_subcommand("cluster").and_then(|cluster| cluster.find_subcommand(name));
+        if let Some(known) = known.map(|verb| format!("cluster {}", verb.get_name())) {
+            error.insert(ContextKind::SuggestedSubcommand, ContextValue::Strings(vec![known]));
+        }
+    }
+    error
+}
+
+pub fn man(args: ManArgs) -> Result<(), CliError> {
+    let command = Cli::command().propagate_version(true);
+    match args.dir {
+        None => Ok(clap_mangen::Man::new(command).render(&mut io::stdout())?),
+        Some(dir) => {
+            fs::create_dir_all(&dir)?;
+            Ok(clap_mangen::generate_to(command, dir)?)
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser as _;
+
+    use super::*;
+
+    #[test]
+    fn the_script_of_every_shell_asks_the_program() {
+        for shell in ["bash", "zsh", "fish", "elvish", "powershell"] {
+            let script = String::from_utf8(script(shell).unwrap()).unwrap();
+            assert!(script.contains(VARIABLE) && script.contains("sensorctl"), "{shell}: {script}");
+        }
+    }
+
+    #[test]
+    fn a_verb_of_clusters_is_found_without_its_first_word() {
+        let said = |verb: &str| {
+            let error = Cli::try_parse_from(["sensorctl", verb]).map(|_| ()).unwrap_err();
+            with_cluster_verbs(error).to_string()
+        };
+        assert!(said("start").contains("'cluster start'"), "{}", said("start"));
+        assert!(said("logs").contains("'cluster logs'"));
+        assert!(said("statu").contains("'status'"));
+    }
+}

@@ -1,0 +1,78 @@
+//! The program `sensorctl`: joins the commands of `sensorctl-cli` and `sensorctl-lab` into one command line.
+
+mod help;
+
+use std::process::ExitCode;
+
+use clap::{Parser, Subcommand};
+
+use sensorctl_cli::error::CliError;
+use sensorctl_cli::{Context, Global, values};
+use sensorctl_runtime::storage::abort_on_panic;
+use sensorctl_shell::program::allow_large_pages;
+
+/// Gateways that share sensor readings, agree on checkpoints, and say how sure they are.
+#[derive(Parser)]
+#[command(name = "sensorctl", version, max_term_width = 100, infer_subcommands = false)]
+#[command(after_help = "Begin with `sensorctl cluster start`. Exit codes: 0 done, 1 failed, 2 usage, 3 unhealthy, \
+    4 unreachable or timed out, 5 threshold missed, 78 configuration, 130 interrupted.")]
+pub struct Cli {
+    #[command(flatten)]
+    global: Global,
+    #[command(subcommand)]
+    verb: Verb,
+}
+
+#[derive(Subcommand)]
+enum Verb {
+    #[command(flatten)]
+    Gateway(Box<sensorctl_cli::Verb>),
+    #[cfg(feature = "lab")]
+    #[command(flatten)]
+    Lab(Box<sensorctl_lab::Verb>),
+    /// Print completions for a shell
+    Completions(help::CompletionsArgs),
+    /// Print manual pages
+    Man(help::ManArgs),
+}
+
+/// Parses the command line, runs it, prints what went wrong, and gives the exit code.
+pub fn main() -> ExitCode {
+    abort_on_panic();
+    help::answer_completion();
+    let cli = Cli::try_parse_from(std::env::args_os().map(values::not_an_option));
+    let cli = cli.unwrap_or_else(|error| help::with_cluster_verbs(error).exit());
+    match dispatch(cli) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => sensorctl_cli::report(&error),
+    }
+}
+
+fn dispatch(cli: Cli) -> Result<(), CliError> {
+    let cx = Context::new(cli.global)?;
+    allow_large_pages(!matches!(&cli.verb, Verb::Gateway(verb) if matches!(**verb, sensorctl_cli::Verb::Node(_))));
+    match cli.verb {
+        Verb::Gateway(verb) => sensorctl_cli::run(cx, *verb),
+        #[cfg(feature = "lab")]
+        Verb::Lab(verb) => sensorctl_lab::run(&cx, *verb),
+        Verb::Completions(args) => help::completions(args),
+        Verb::Man(args) => help::man(args),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_negative_value_is_no_option() {
+        let put = |value: &str| {
+            let line = ["sensorctl", "put", "lobby/temp", value].map(|word| values::not_an_option(word.into()));
+            Cli::try_parse_from(line).map(|_| ()).map_err(|error| error.to_string())
+        };
+        for value in ["-5.5", "-5,5", "-5°C", "-1e3"] {
+            assert_eq!(put(value), Ok(()), "{value}");
+        }
+        assert!(put("--qualty").unwrap_err().contains("'--quality'"), "the option that was meant is named");
+    }
+}

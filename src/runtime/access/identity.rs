@@ -1,0 +1,246 @@
+//! A gateway's key, and the file that holds it.
+//!
+//! The file lies beside the store, and not in it: a gateway whose store is damaged remains who it is.
+
+use std::fmt;
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, Write};
+use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use base64::prelude::{BASE64_STANDARD, Engine};
+use ring::rand::SystemRandom;
+use ring::signature::{ECDSA_P256_SHA256_ASN1_SIGNING, EcdsaKeyPair};
+use rustls::SignatureAlgorithm;
+use rustls::crypto::ring::sign::any_ecdsa_type;
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer};
+use rustls::sign::SigningKey;
+use tracing::warn;
+
+use sensorctl_core::id::Hash;
+
+const IDENTITY_FILE: &str = "identity.pem";
+/// A key that is to take the place of the other.
+const NEXT_FILE: &str = "identity.next.pem";
+/// Bytes of a key's file at most. Ours have 241.
+const FILE_BYTES_MAX: u64 = 64 * 1024;
+/// Letters in a line of a PEM file (RFC 7468, section 2).
+const PEM_LINE: usize = 64;
+
+/// Why a gateway has no key. The file is as it was.
+#[derive(Debug, thiserror::Error)]
+pub enum IdentityError {
+    /// It cannot be read or written.
+    #[error("the key in {path} cannot be {done}: the user that runs sensorctl needs this file, readable and writable")]
+    Io { path: PathBuf, done: &'static str, source: io::Error },
+    /// There is something else in it.
+    #[error(
+        "{path} is damaged: {why}. Restore it from a backup, or delete it: the gateway then makes a new key, and needs a \
+         new token if its cluster is closed"
+    )]
+    Damaged { path: PathBuf, why: String },
+}
+
+/// The secret key that makes a gateway what it is: P-256.
+pub struct Identity {
+    pkcs8: PrivatePkcs8KeyDer<'static>,
+    signing: Arc<dyn SigningKey>,
+    public: Vec<u8>,
+    key: Hash,
+}
+
+impl Identity {
+    /// The key of the gateway whose data directory is `dir`. The first time both are made.
+    ///
+    /// # Errors
+    /// [`IdentityError`] if the key is not to be had.
+    pub fn open(dir: &Path) -> Result<Self, IdentityError> {
+        Self::open_or_make(dir, IDENTITY_FILE)
+    }
+
+    /// The key that is to take the place of this gateway's own, if one was made.
+    ///
+    /// # Errors
+    /// See [`Identity::open`].
+    pub fn next(dir: &Path) -> Result<Option<Self>, IdentityError> {
+        Self::read_from(dir.join(NEXT_FILE))
+    }
+
+    /// The same; the first time it is made.
+    ///
+    /// # Errors
+    /// See [`Identity::open`].
+    pub fn make_next(dir: &Path) -> Result<Self, IdentityError> {
+        Self::open_or_make(dir, NEXT_FILE)
+    }
+
+    /// Puts the next key in the place of the gateway's own.
+    ///
+    /// # Errors
+    /// If the directory cannot be written.
+    pub fn take_next(dir: &Path) -> io::Result<()> {
+        fs::rename(dir.join(NEXT_FILE), dir.join(IDENTITY_FILE))?;
+        File::open(dir)?.sync_all()
+    }
+
+    fn open_or_make(dir: &Path, name: &str) -> Result<Self, IdentityError> {
+        let path = dir.join(name);
+        if let Some(held) = Self::read_from(path.clone())? {
+            return Ok(held);
+        }
+        let made = Self::in_memory();
+        let written = write(dir, &path, made.pem().as_bytes());
+        written.map_err(|source| IdentityError::Io { path, done: "written", source })?;
+        Ok(made)
+    }
+
+    fn read_from(path: PathBuf) -> Result<Option<Self>, IdentityError> {
+        match read(&path) {
+            Ok(text) => Self::from_pem(&text).map(Some).map_err(|why| IdentityError::Damaged { path, why }),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            Err(source) => Err(IdentityError::Io { path, done: "read", source }),
+        }
+    }
+
+    /// Whether the gateway whose data directory is `dir` has a key already.
+    pub fn exists(dir: &Path) -> bool {
+        dir.join(IDENTITY_FILE).exists()
+    }
+
+    /// A new key that ends with the process.
+    ///
+    /// # Panics
+    /// If the operating system has no randomness to give.
+    pub fn in_memory() -> Self {
+        let made = EcdsaKeyPair::generate_pkcs8(&ECDSA_P256_SHA256_ASN1_SIGNING, &SystemRandom::new());
+        let made = made.expect("the operating system gives random bytes");
+        Self::from_pkcs8(made.as_ref().to_vec().into()).expect("a key that was just made is one")
+    }
+
+    fn from_pem(text: &[u8]) -> Result<Self, String> {
+        let pkcs8 = PrivatePkcs8KeyDer::from_pem_slice(text).map_err(|error| match error {
+            rustls::pki_types::pem::Error::NoItemsFound => "it holds no private key".to_owned(),
+            other => other.to_string(),
+        })?;
+        Self::from_pkcs8(pkcs8)
+    }
+
+    fn from_pkcs8(pkcs8: PrivatePkcs8KeyDer<'static>) -> Result<Self, String> {
+        let key = PrivateKeyDer::Pkcs8(pkcs8.clone_key());
+        let signing = any_ecdsa_type(&key).map_err(|_| "its key is not of the kind P-256".to_owned())?;
+        let p256 = signing.choose_scheme(&[rustls::SignatureScheme::ECDSA_NISTP256_SHA256]);
+        if signing.algorithm() != SignatureAlgorithm::ECDSA || p256.is_none() {
+            return Err("its key is not of the kind P-256".to_owned());
+        }
+        let public = signing.public_key().expect("such keys know their public half").to_vec();
+        let key = Hash::of(&public);
+        Ok(Self { pkcs8, signing, public, key })
+    }
+
+    /// By which others know it: the SHA-256 of its SubjectPublicKeyInfo.
+    pub fn key(&self) -> Hash {
+        self.key
+    }
+
+    /// Its SubjectPublicKeyInfo.
+    pub fn public(&self) -> &[u8] {
+        &self.public
+    }
+
+    /// Signs with it.
+    pub fn signing(&self) -> &Arc<dyn SigningKey> {
+        &self.signing
+    }
+
+    /// The secret key itself, as PKCS#8: for those who make a certificate of it.
+    pub fn pkcs8(&self) -> &PrivatePkcs8KeyDer<'static> {
+        &self.pkcs8
+    }
+
+    fn pem(&self) -> String {
+        let text = BASE64_STANDARD.encode(self.pkcs8.secret_pkcs8_der());
+        let lines = text.as_bytes().chunks(PEM_LINE).map(|line| std::str::from_utf8(line).expect("base64 is ASCII"));
+        let lines: Vec<&str> = lines.collect();
+        format!("-----BEGIN PRIVATE KEY-----\n{}\n-----END PRIVATE KEY-----\n", lines.join("\n"))
+    }
+}
+
+impl fmt::Debug for Identity {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Identity").field("key", &self.key).finish_non_exhaustive()
+    }
+}
+
+fn read(path: &Path) -> io::Result<Vec<u8>> {
+    let file = File::open(path)?;
+    if file.metadata()?.permissions().mode() & 0o077 != 0 {
+        warn!(path = %path.display(), "other users of this machine can read the gateway's key; `chmod 600` keeps it secret");
+    }
+    let mut text = Vec::new();
+    io::Read::read_to_end(&mut io::Read::take(file, FILE_BYTES_MAX), &mut text)?;
+    Ok(text)
+}
+
+/// Writes the whole file or none, for this user alone.
+fn write(dir: &Path, path: &Path, text: &[u8]) -> io::Result<()> {
+    fs::create_dir_all(dir)?;
+    let fresh = path.with_extension("pem.new");
+    // What an interrupted start has left may have another owner's permissions.
+    match fs::remove_file(&fresh) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+        _ => {}
+    }
+    let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&fresh)?;
+    file.write_all(text)?;
+    file.sync_all()?;
+    fs::rename(&fresh, path)?;
+    File::open(dir)?.sync_all()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_gateway_keeps_its_key_and_nobody_else_reads_it() {
+        let dir = tempfile::tempdir().unwrap();
+        let home = dir.path().join("new/gw-1");
+        let made = Identity::open(&home).unwrap();
+        let mode = fs::metadata(home.join(IDENTITY_FILE)).unwrap().permissions().mode();
+        assert_eq!(mode & 0o777, 0o600);
+        assert_eq!(Identity::open(&home).unwrap().key(), made.key());
+        assert_eq!(fs::read_dir(&home).unwrap().count(), 1, "nothing else is left");
+        assert_ne!(Identity::in_memory().key(), made.key());
+    }
+
+    #[test]
+    fn what_an_interrupted_start_has_left_is_in_nobodys_way() {
+        let dir = tempfile::tempdir().unwrap();
+        fs::write(dir.path().join("identity.pem.new"), "half").unwrap();
+        let made = Identity::open(dir.path()).unwrap();
+        assert_eq!(Identity::open(dir.path()).unwrap().key(), made.key());
+    }
+
+    #[test]
+    fn a_damaged_file_is_left_as_it_is_and_the_error_names_the_way_out() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join(IDENTITY_FILE);
+        let whole = Identity::in_memory().pem();
+        let other = "-----BEGIN PRIVATE KEY-----\nMC4CAQAwBQYDK2VwBCIEIA==\n-----END PRIVATE KEY-----\n";
+        for text in ["", "junk", &whole[..100], &whole.replace("MIG", "MIH"), other] {
+            fs::write(&path, text).unwrap();
+            let error = Identity::open(dir.path()).unwrap_err().to_string();
+            assert!(error.contains("identity.pem is damaged") && error.contains("delete it"), "{error}");
+            assert_eq!(fs::read_to_string(&path).unwrap(), text);
+        }
+    }
+
+    #[test]
+    fn the_secret_is_in_no_log() {
+        let identity = Identity::in_memory();
+        let shown = format!("{identity:?}");
+        assert_eq!(shown, format!("Identity {{ key: {:?}, .. }}", identity.key()));
+    }
+}

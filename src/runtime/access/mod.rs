@@ -1,0 +1,63 @@
+//! Access: who this gateway is, whom it knows, and the text of tokens.
+//!
+//! The core says who is on the roster. This keeps the gateway's own secret, and the roster as it is now, for those who
+//! have to judge a key at once: links, and the API.
+
+pub mod seed;
+
+mod identity;
+mod token;
+
+use std::sync::{Arc, RwLock};
+
+use sensorctl_core::id::Hash;
+use sensorctl_core::roster::{Change, Roster};
+
+pub use identity::{Identity, IdentityError};
+pub use token::{Kind, Secret, Token, TokenError};
+
+/// A gateway's own key, and those that it knows.
+#[derive(Debug)]
+pub struct Keyring {
+    identity: Identity,
+    roster: RwLock<Arc<Roster>>,
+}
+
+impl Keyring {
+    /// A keyring with the roster as it was when the gateway stopped.
+    pub fn new(identity: Identity, roster: Roster) -> Self {
+        Self { identity, roster: RwLock::new(Arc::new(roster)) }
+    }
+
+    /// By which others know this gateway.
+    pub fn key(&self) -> Hash {
+        self.identity.key()
+    }
+
+    /// The key itself.
+    pub fn identity(&self) -> &Identity {
+        &self.identity
+    }
+
+    /// The roster as it is now.
+    pub fn roster(&self) -> Arc<Roster> {
+        self.roster.read().expect("no holder panics").clone()
+    }
+
+    /// Puts another roster in the place of the last. It counts for everything that is judged from now on.
+    pub fn set(&self, roster: Arc<Roster>) {
+        *self.roster.write().expect("no holder panics") = roster;
+    }
+
+    /// Takes over changes. They count for everything that is judged from now on.
+    pub fn merge(&self, changes: Vec<Change>) {
+        let mut roster = (*self.roster()).clone();
+        roster.merge(changes);
+        self.set(Arc::new(roster));
+    }
+
+    /// True if only those on the roster belong to the cluster.
+    pub fn is_closed(&self) -> bool {
+        self.roster.read().expect("no holder panics").is_closed()
+    }
+}

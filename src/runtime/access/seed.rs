@@ -1,0 +1,77 @@
+//! The roster with which a gateway begins: the file `roster.json` in its data directory.
+//!
+//! Whoever founds a cluster or joins one writes it before the gateway starts. It stays there: a gateway whose store is
+//! damaged still knows those that can tell it the rest.
+
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::path::Path;
+
+use sensorctl_core::roster::{Change, Roster};
+
+const SEED_FILE: &str = "roster.json";
+
+/// Writes a roster into a data directory, in place of the one that may be there.
+///
+/// # Errors
+/// If the directory cannot be written.
+pub fn write(dir: &Path, roster: &Roster) -> io::Result<()> {
+    let lines: Vec<Change> = roster.lines().map(|(about, line)| (*about, line.clone())).collect();
+    let text = serde_json::to_string_pretty(&lines).expect("lines are JSON");
+    replace(dir, SEED_FILE, (text + "\n").as_bytes())
+}
+
+/// Writes a file of a data directory: there is the old one or the whole new one, also if the machine fails meanwhile.
+///
+/// # Errors
+/// If the directory cannot be written.
+pub fn replace(dir: &Path, name: &str, bytes: &[u8]) -> io::Result<()> {
+    fs::create_dir_all(dir)?;
+    let (path, fresh) = (dir.join(name), dir.join(name).with_extension("new"));
+    let mut file = File::create(&fresh)?;
+    file.write_all(bytes)?;
+    file.sync_all()?;
+    fs::rename(&fresh, path)?;
+    File::open(dir)?.sync_all()
+}
+
+/// Whether there is a roster in a data directory.
+pub fn exists(dir: &Path) -> bool {
+    dir.join(SEED_FILE).exists()
+}
+
+/// The roster in a data directory; empty if there is none.
+///
+/// # Errors
+/// If there is one, and it cannot be read.
+pub fn read(dir: &Path) -> io::Result<Roster> {
+    let text = match fs::read_to_string(dir.join(SEED_FILE)) {
+        Ok(text) => text,
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Roster::default()),
+        Err(error) => return Err(error),
+    };
+    let lines: Vec<Change> = serde_json::from_str(&text)?;
+    Ok(lines.into_iter().collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use sensorctl_core::id::{Hash, NodeId};
+    use sensorctl_core::roster::{Grant, Line, Place};
+    use sensorctl_core::time::Wall;
+
+    #[test]
+    fn a_roster_is_read_as_it_was_written_and_a_damaged_one_is_no_empty_one() {
+        let dir = tempfile::tempdir().unwrap();
+        let data = dir.path().join("data");
+        assert_eq!(read(&data).unwrap(), Roster::default());
+        let node = NodeId::new("gw-1").unwrap();
+        let grant = Grant::Gateway(Place { node: node.clone(), region: None });
+        let roster: Roster = [(Hash::of(b"key"), Line::new(grant, &node, Wall::from_millis(7)))].into_iter().collect();
+        write(&data, &roster).unwrap();
+        assert_eq!(read(&data).unwrap(), roster);
+        fs::write(data.join(SEED_FILE), "[[").unwrap();
+        assert!(read(&data).is_err());
+    }
+}

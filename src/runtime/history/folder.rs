@@ -1,0 +1,136 @@
+//! The files of a history: on disk, or in memory for a gateway that writes nothing to disk.
+//!
+//! A file is opened for each use: that takes some microseconds, and many gateways in one process need no more files than
+//! one.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File, OpenOptions};
+use std::io;
+use std::os::unix::fs::FileExt;
+use std::path::PathBuf;
+use std::sync::Mutex;
+
+use crate::storage::Depth;
+
+pub(super) enum Folder {
+    Disk { dir: PathBuf, depth: Depth },
+    Memory(Mutex<BTreeMap<String, Vec<u8>>>),
+}
+
+impl Folder {
+    /// The whole file.
+    ///
+    /// # Errors
+    /// What the operating system says; [`io::ErrorKind::NotFound`] if there is none.
+    pub fn read(&self, name: &str) -> io::Result<Vec<u8>> {
+        match self {
+            Self::Disk { dir, .. } => fs::read(dir.join(name)),
+            Self::Memory(files) => files.lock().expect("no holder panics").get(name).cloned().ok_or_else(missing),
+        }
+    }
+
+    /// A part of the file.
+    ///
+    /// # Errors
+    /// What the operating system says, or that the file ends before.
+    pub fn read_at(&self, name: &str, at: u64, length: usize) -> io::Result<Vec<u8>> {
+        match self {
+            Self::Disk { dir, .. } => {
+                let mut bytes = vec![0; length];
+                File::open(dir.join(name))?.read_exact_at(&mut bytes, at)?;
+                Ok(bytes)
+            }
+            Self::Memory(files) => {
+                let (files, at) = (files.lock().expect("no holder panics"), at as usize);
+                files.get(name).and_then(|file| file.get(at..at + length)).map(<[u8]>::to_vec).ok_or_else(missing)
+            }
+        }
+    }
+
+    /// Writes into the file, and makes it if there is none. It is durable when this returns.
+    ///
+    /// # Errors
+    /// What the operating system says. Some of the bytes may have been written.
+    pub fn write_at(&self, name: &str, at: u64, bytes: &[u8]) -> io::Result<()> {
+        match self {
+            Self::Disk { dir, depth } => {
+                let path = dir.join(name);
+                let (file, is_new) = match OpenOptions::new().write(true).open(&path) {
+                    Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                        fs::create_dir_all(dir)?;
+                        (File::create(&path)?, true)
+                    }
+                    file => (file?, false),
+                };
+                file.write_all_at(bytes, at)?;
+                if *depth == Depth::Disk {
+                    file.sync_data()?;
+                }
+                if is_new { self.sync() } else { Ok(()) }
+            }
+            Self::Memory(files) => {
+                let (mut files, at) = (files.lock().expect("no holder panics"), at as usize);
+                let file = files.entry(name.to_owned()).or_default();
+                file.resize(file.len().max(at + bytes.len()), 0);
+                file[at..at + bytes.len()].copy_from_slice(bytes);
+                Ok(())
+            }
+        }
+    }
+
+    /// Replaces the file as a whole, or leaves it as it is. `aside` gets what it was.
+    ///
+    /// # Errors
+    /// What the operating system says.
+    pub fn replace(&self, name: &str, bytes: &[u8], aside: Option<&str>) -> io::Result<()> {
+        let Self::Disk { dir, .. } = self else { return self.write_at(name, 0, bytes) };
+        if let Some(aside) = aside {
+            fs::copy(dir.join(name), dir.join(aside))?;
+        }
+        let fresh = format!("{name}.new");
+        File::create(dir.join(&fresh))?;
+        self.write_at(&fresh, 0, bytes)?;
+        fs::rename(dir.join(fresh), dir.join(name))?;
+        self.sync()
+    }
+
+    /// Deletes the file.
+    ///
+    /// # Errors
+    /// What the operating system says.
+    pub fn remove(&self, name: &str) -> io::Result<()> {
+        match self {
+            Self::Disk { dir, .. } => fs::remove_file(dir.join(name)),
+            Self::Memory(files) => {
+                files.lock().expect("no holder panics").remove(name);
+                Ok(())
+            }
+        }
+    }
+
+    /// All files and their lengths.
+    ///
+    /// # Errors
+    /// What the operating system says. A folder that is not there has no files.
+    pub fn list(&self) -> io::Result<Vec<(String, u64)>> {
+        let Self::Disk { dir, .. } = self else { return Ok(Vec::new()) };
+        let files = match fs::read_dir(dir) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
+            files => files?,
+        };
+        let file = |file: fs::DirEntry| Ok((file.file_name().to_string_lossy().into_owned(), file.metadata()?.len()));
+        files.map(|entry| entry.and_then(file)).collect()
+    }
+
+    /// Makes names durable: those of new files, and new names.
+    fn sync(&self) -> io::Result<()> {
+        let Self::Disk { dir, depth: Depth::Disk } = self else { return Ok(()) };
+        File::open(dir)?.sync_all()?;
+        // The folder itself may be new.
+        dir.parent().map_or(Ok(()), |parent| File::open(parent)?.sync_all())
+    }
+}
+
+fn missing() -> io::Error {
+    io::ErrorKind::NotFound.into()
+}

@@ -1,0 +1,71 @@
+//! The file of headers: a line for each block that was ever kept, which stays when the payload goes.
+//!
+//! A line is the checksum of the rest in hexadecimal digits, a space, and JSON.
+
+use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::history::index::Spot;
+use sensorctl_core::keeping::Block;
+
+pub(super) const FILE: &str = "headers";
+const SUM_DIGITS: usize = 16;
+
+/// What a line says.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Line {
+    /// The block, without its payload.
+    pub block: Block,
+    /// The file of payloads and where its payload begins there; absent if it was kept without.
+    pub payload: Option<(u32, u64)>,
+}
+
+impl Line {
+    pub fn write(&self) -> Vec<u8> {
+        let json = serde_json::to_string(self).expect("our own types are JSON");
+        format!("{:0SUM_DIGITS$x} {json}\n", xxh3_64(json.as_bytes())).into_bytes()
+    }
+
+    /// What [`write`](Self::write) wrote, unless it is damaged.
+    pub fn read(line: &[u8]) -> Option<Self> {
+        let (sum, json) = line.strip_suffix(b"\n")?.split_at_checked(SUM_DIGITS + 1)?;
+        let sum = u64::from_str_radix(std::str::from_utf8(sum).ok()?.trim_end(), 16).ok()?;
+        (sum == xxh3_64(json)).then(|| serde_json::from_slice(json).ok())?
+    }
+
+    /// Where the payload stands, if there is one.
+    pub fn spot(&self) -> Option<(u32, Spot)> {
+        let length = u32::try_from(self.block.header.len).ok()?;
+        self.payload.map(|(segment, at)| (segment, Spot { at, length }))
+    }
+}
+
+/// What a file is like.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct State {
+    /// Length of all sound lines.
+    pub sound: u64,
+    /// Damaged lines. A last one that was cut short is none: nobody was told that it was durable.
+    pub damaged: usize,
+}
+
+/// Hands over each sound line, and where it stands once the others are left out.
+pub(super) fn read(file: &[u8], mut each: impl FnMut(Spot, Line)) -> State {
+    let mut state = State::default();
+    let mut lines = file.split_inclusive(|byte| *byte == b'\n').peekable();
+    while let Some(bytes) = lines.next() {
+        match Line::read(bytes) {
+            Some(line) => {
+                each(Spot { at: state.sound, length: bytes.len() as u32 }, line);
+                state.sound += bytes.len() as u64;
+            }
+            None => state.damaged += usize::from(lines.peek().is_some()),
+        }
+    }
+    state
+}
+
+/// The file without all that is not sound.
+pub(super) fn sound(file: &[u8]) -> Vec<u8> {
+    file.split_inclusive(|byte| *byte == b'\n').filter(|line| Line::read(line).is_some()).flatten().copied().collect()
+}

@@ -1,0 +1,189 @@
+//! What blocks there are and where they stand, in memory: to find an hour of a year takes no reading.
+
+use std::collections::BTreeMap;
+
+use crate::history::written::Written;
+use sensorctl_core::id::Voter;
+use sensorctl_core::series::{Header, Kind, Mark};
+use sensorctl_core::time::Wall;
+
+/// Where bytes stand in a file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Spot {
+    pub at: u64,
+    pub length: u32,
+}
+
+/// A block.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Entry {
+    /// Its line in the file of headers.
+    pub line: Spot,
+    /// Its payload and in which file, as long as it is held.
+    pub payload: Option<(u32, Spot)>,
+    /// Checksum of the payload, once its hash was found right: to compute that takes most of the time of a short question.
+    pub sum: Option<u64>,
+    pub from: Wall,
+    pub to: Wall,
+    pub kind: Kind,
+    count: u64,
+}
+
+impl Entry {
+    pub fn new(header: &Header, line: Spot, payload: Option<(u32, Spot)>) -> Self {
+        Self { line, payload, sum: None, from: header.from, to: header.to, kind: header.kind, count: header.count }
+    }
+}
+
+/// A file of payloads of one kind. Until it has any, nobody asks which.
+#[derive(Clone, Copy, Debug, Default)]
+struct Segment {
+    bytes: u64,
+    kind: Option<Kind>,
+    /// The latest time in it.
+    to: Wall,
+}
+
+/// Shares of the room: minutes and hours outlast the samples that they sum up.
+const SHARES: [(Kind, f64); 3] = [(Kind::Raw, 0.6), (Kind::Minute, 0.3), (Kind::Hour, 0.1)];
+
+#[derive(Debug, Default)]
+pub(super) struct Index {
+    /// Chains, numbered as they come: their names are long.
+    chains: Vec<Voter>,
+    blocks: BTreeMap<(u32, u64), Entry>,
+    segments: BTreeMap<u32, Segment>,
+    /// Length of the file of headers.
+    pub headers: u64,
+    pub written: Written,
+}
+
+impl Index {
+    /// Adds a file of payloads, or says how long it is by now.
+    pub fn set_segment(&mut self, number: u32, bytes: u64) {
+        self.segments.entry(number).or_default().bytes = bytes;
+    }
+
+    /// Adds a block. Its payload counts only if the file is there that it should stand in.
+    pub fn insert(&mut self, header: &Header, mut entry: Entry) {
+        entry.payload = entry.payload.filter(|(number, spot)| {
+            let segment = self.segments.get_mut(number);
+            segment.filter(|segment| spot.at + u64::from(spot.length) <= segment.bytes).is_some_and(|segment| {
+                segment.to = segment.to.max(entry.to);
+                segment.kind = Some(entry.kind);
+                true
+            })
+        });
+        let is_it = |chain: &Voter| (&chain.node, chain.store) == (&header.node, header.store);
+        let chain = self.chains.iter().position(is_it).unwrap_or_else(|| {
+            self.chains.push(Voter { node: header.node.clone(), store: header.store });
+            self.chains.len() - 1
+        });
+        self.blocks.insert((chain as u32, header.number), entry);
+    }
+
+    pub fn get(&self, chain: &Voter, number: u64) -> Option<Entry> {
+        let chain = self.chains.iter().position(|held| held == chain)?;
+        self.blocks.get(&(chain as u32, number)).copied()
+    }
+
+    /// The payload of a block was found right, and has this checksum.
+    pub fn set_sum(&mut self, chain: &Voter, number: u64, sum: u64) {
+        let chain = self.chains.iter().position(|held| held == chain);
+        if let Some(entry) = chain.and_then(|chain| self.blocks.get_mut(&(chain as u32, number))) {
+            entry.sum = Some(sum);
+        }
+    }
+
+    /// Forgets where the payload of a block stands. Returns false if that was so already.
+    pub fn forget_payload(&mut self, chain: &Voter, number: u64) -> bool {
+        let Some(chain) = self.chains.iter().position(|held| held == chain) else { return false };
+        self.blocks.get_mut(&(chain as u32, number)).is_some_and(|entry| entry.payload.take().is_some())
+    }
+
+    /// All blocks that tell of a time from this one until before the other, with their chain and number. Of one chain
+    /// alone if there is one.
+    pub fn overlapping(&self, from: Wall, to: Wall, of: Option<&Voter>) -> impl Iterator<Item = ((u32, u64), Entry)> {
+        let of = of.map(|of| self.chains.iter().position(|chain| chain == of));
+        let is_meant = move |chain: u32| of.is_none_or(|of| of == Some(chain as usize));
+        let overlaps = move |entry: &Entry| entry.from < to && entry.to >= from;
+        self.blocks
+            .iter()
+            .filter(move |((chain, _), entry)| is_meant(*chain) && overlaps(entry))
+            .map(|(at, e)| (*at, *e))
+    }
+
+    /// The blocks with samples from one time until before another, by their numbers.
+    pub fn between(&self, from: Wall, to: Wall, of: Option<&Voter>) -> Vec<Entry> {
+        let raw = |entry: &Entry| entry.kind == Kind::Raw && entry.payload.is_some();
+        let mut found: Vec<_> = self.overlapping(from, to, of).filter(|(_, entry)| raw(entry)).collect();
+        found.sort_by_key(|((_, number), _)| *number);
+        found.into_iter().map(|(_, entry)| entry).collect()
+    }
+
+    /// The blocks of a chain whose payloads are held.
+    pub fn marks(&self, of: &Voter) -> Vec<Mark> {
+        let all = self.overlapping(Wall::default(), Wall::from_millis(u64::MAX), Some(of));
+        let held = all.filter(|(_, entry)| entry.payload.is_some());
+        held.map(|((_, number), Entry { kind, from, to, count, .. })| Mark { number, kind, from, to, count }).collect()
+    }
+
+    /// Where a part of this time ends whose blocks have so many samples at most, or one block more.
+    pub fn part(&self, from: Wall, to: Wall, samples_max: u64) -> Wall {
+        let mut found = self.between(from, to, None);
+        found.sort_by_key(|entry| entry.from);
+        let mut samples = 0;
+        for entry in found {
+            if samples >= samples_max && entry.from > from {
+                return entry.from;
+            }
+            samples += entry.count;
+        }
+        to
+    }
+
+    /// The earliest time of which samples are held, or rows of this length.
+    pub fn earliest(&self, kind: Kind) -> Option<Wall> {
+        let held = self.blocks.values().filter(|entry| entry.kind == kind && entry.payload.is_some());
+        held.map(|entry| entry.from).min()
+    }
+
+    /// Bytes of all payloads and headers.
+    pub fn bytes(&self) -> u64 {
+        self.headers + self.segments.values().map(|segment| segment.bytes).sum::<u64>()
+    }
+
+    /// Where the next payload of this kind goes, if files are to have so many bytes.
+    pub fn room(&self, kind: Kind, bytes_max: u64) -> (u32, u64) {
+        let newest = self.of_kind(kind).next_back().filter(|(_, segment)| segment.bytes < bytes_max);
+        let fresh = self.segments.last_key_value().map_or(1, |(number, _)| number + 1);
+        newest.map_or((fresh, 0), |(number, segment)| (number, segment.bytes))
+    }
+
+    fn of_kind(&self, kind: Kind) -> impl DoubleEndedIterator<Item = (u32, &Segment)> {
+        let these = self.segments.iter().filter(move |(_, segment)| segment.kind.unwrap_or(Kind::Raw) == kind);
+        these.map(|(number, segment)| (*number, segment))
+    }
+
+    /// Forgets the payloads of one file, and returns its number: of the kind that exceeds its share most, the file whose
+    /// newest time is the oldest. The file that is written to stays.
+    pub fn thin(&mut self) -> Option<u32> {
+        let mut kinds: Vec<(f64, Kind)> = SHARES
+            .iter()
+            .map(|(kind, share)| {
+                (self.of_kind(*kind).map(|(_, segment)| segment.bytes).sum::<u64>() as f64 / share, *kind)
+            })
+            .collect();
+        kinds.sort_by(|a, b| b.0.total_cmp(&a.0));
+        let oldest = kinds.iter().find_map(|(_, kind)| {
+            let newest = self.of_kind(*kind).next_back()?.0;
+            let others = self.of_kind(*kind).filter(|(number, _)| *number != newest);
+            others.min_by_key(|(_, segment)| segment.to).map(|(number, _)| number)
+        })?;
+        self.segments.remove(&oldest);
+        for entry in self.blocks.values_mut() {
+            entry.payload = entry.payload.filter(|(number, _)| *number != oldest);
+        }
+        Some(oldest)
+    }
+}

@@ -1,0 +1,201 @@
+//! The history that a gateway keeps: its own tail, and the blocks of all chains that it holds.
+//!
+//! ```text
+//! tail-0, tail-1      pieces that are in no block yet: see `tail`
+//! headers             a line for each block, for ever: see `headers`
+//! payloads-000001 …   payloads, one behind the other: samples, or rows of minutes, or of hours
+//! ```
+//!
+//! When the history is longer than it may be, the file of payloads that is oldest by what it holds goes as a whole.
+//! Samples have 60% of the room, rows of minutes 30, those of hours 10.
+//!
+//! Unlike the store, it never stops a gateway: what is damaged is set aside, and what cannot be written is said.
+//!
+//! Invariant: what [`History::keep`] accepted is found again, and nothing else is ever handed out as history.
+
+mod folder;
+mod headers;
+mod index;
+mod open;
+mod read;
+mod sealed;
+mod sums;
+mod tail;
+mod written;
+#[cfg(test)]
+mod tests;
+
+use std::io;
+use std::path::Path;
+use std::sync::{Arc, Mutex, MutexGuard};
+
+use tracing::{info, warn};
+
+use crate::storage::disk_bytes;
+use sensorctl_core::id::{Hash, Voter};
+use sensorctl_core::keeping::{Block, Keep};
+use sensorctl_core::series::Kind;
+use sensorctl_core::time::Wall;
+
+use folder::Folder;
+use headers::Line;
+use index::{Entry, Index, Spot};
+pub use read::Wanted;
+pub use sums::Question;
+use tail::Tail;
+
+/// Room for a history if nobody says otherwise.
+pub const SIZE_MAX: u64 = 1 << 30;
+/// So many files of payloads make a full history: it loses that part of itself at a time.
+const SEGMENTS: u64 = 64;
+const SEGMENT_BYTES_MAX: u64 = 16 << 20;
+
+/// A gateway's history. Cheap to clone; all clones are the same.
+///
+/// Its methods read and write files, and block meanwhile.
+#[derive(Clone)]
+pub struct History(Arc<Inner>);
+
+struct Inner {
+    me: Voter,
+    folder: Folder,
+    size_max: u64,
+    /// Held for moments only: a reader waits for no disk.
+    index: Mutex<Index>,
+    /// Held by whoever writes.
+    tail: Mutex<Tail>,
+    /// Blocks whose payload was found damaged, until somebody asks for them.
+    damaged: Mutex<Vec<(Voter, u64, Hash)>>,
+}
+
+/// How much room a history takes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Usage {
+    /// Bytes of its blocks. The tail takes less than a megabyte more.
+    pub bytes: u64,
+    /// At most so many.
+    pub size_max: u64,
+    /// The earliest time of which readings are held, if a block holds any.
+    pub earliest: Option<Wall>,
+    /// The same for rows of minutes and of hours.
+    pub summed_up: [Option<Wall>; 2],
+    /// Bytes written within the last 24 hours, or since the start: whole pages, as a flash card counts them.
+    pub written: u64,
+}
+
+impl History {
+    /// Keeps these after all earlier ones. They are durable when this returns.
+    ///
+    /// # Errors
+    /// Why not, and what to do. Some of them may have been kept; it does no harm to keep them again.
+    pub fn keep(&self, items: &[Keep]) -> Result<(), String> {
+        let mut tail = self.0.tail.lock().expect("no holder panics");
+        self.write_down(&mut tail, items).map_err(|error| self.hint(&error))
+    }
+
+    fn write_down(&self, tail: &mut Tail, items: &[Keep]) -> io::Result<()> {
+        let mut pieces = Vec::new();
+        for item in items {
+            match item {
+                Keep::Tail(new) => pieces.extend(new.iter().cloned()),
+                Keep::Block(block) => {
+                    self.write_block(block)?;
+                    if block.chain() == self.0.me {
+                        tail.cover(block.covers);
+                        pieces.retain(|piece| piece.place > block.covers);
+                    }
+                }
+            }
+        }
+        // A tail in memory is with the node, and nothing outlives that.
+        if pieces.is_empty() || matches!(self.0.folder, Folder::Memory(_)) {
+            return Ok(());
+        }
+        let bytes = tail.write(&self.0.folder, pieces)?;
+        self.index().written.add(bytes as u64);
+        Ok(())
+    }
+
+    /// The payload goes first: a header promises that it is there.
+    fn write_block(&self, block: &Block) -> io::Result<()> {
+        let (folder, mut payload) = (&self.0.folder, None);
+        if let Some(bytes) = &block.payload {
+            let bytes_max = (self.0.size_max / SEGMENTS).min(SEGMENT_BYTES_MAX);
+            let (segment, at) = self.index().room(block.header.kind, bytes_max);
+            folder.write_at(&payloads(segment), at, bytes)?;
+            let mut index = self.index();
+            index.set_segment(segment, at + bytes.len() as u64);
+            index.written.add(bytes.len() as u64);
+            payload = Some((segment, at));
+        }
+        let line = Line { block: Block { payload: None, ..block.clone() }, payload };
+        let (at, bytes) = (self.index().headers, line.write());
+        folder.write_at(headers::FILE, at, &bytes)?;
+        let mut index = self.index();
+        index.headers += bytes.len() as u64;
+        index.written.add(bytes.len() as u64);
+        index.insert(&block.header, Entry::new(&block.header, Spot { at, length: bytes.len() as u32 }, line.spot()));
+        while index.bytes() > self.0.size_max {
+            let Some(oldest) = index.thin() else { break };
+            info!(file = payloads(oldest), "the history is full: its oldest readings are deleted");
+            // A file that stays is found by the next start.
+            if let Err(error) = folder.remove(&payloads(oldest)) {
+                warn!(file = payloads(oldest), err = %error, "cannot be deleted");
+            }
+        }
+        Ok(())
+    }
+
+    /// How much room it takes, and since when it goes back.
+    pub fn usage(&self) -> Usage {
+        let mut index = self.index();
+        Usage {
+            bytes: index.bytes(),
+            size_max: self.0.size_max,
+            earliest: index.earliest(Kind::Raw),
+            summed_up: [Kind::Minute, Kind::Hour].map(|kind| index.earliest(kind)),
+            written: index.written.within_a_day(),
+        }
+    }
+
+    /// The blocks that were found damaged since the last call: other gateways have them.
+    pub fn take_damaged(&self) -> Vec<(Voter, u64, Hash)> {
+        std::mem::take(&mut *self.0.damaged.lock().expect("no holder panics"))
+    }
+
+    /// Whether it is gone when the process ends.
+    pub fn is_in_memory(&self) -> bool {
+        matches!(self.0.folder, Folder::Memory(_))
+    }
+
+    fn index(&self) -> MutexGuard<'_, Index> {
+        self.0.index.lock().expect("no holder panics")
+    }
+
+    /// What to do about what the operating system says.
+    fn hint(&self, error: &io::Error) -> String {
+        let Folder::Disk { dir, .. } = &self.0.folder else { return error.to_string() };
+        let dir = dir.display();
+        match error.kind() {
+            io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {
+                format!("the disk of {dir} is full; make room there, or set a smaller history.size_max")
+            }
+            io::ErrorKind::PermissionDenied | io::ErrorKind::ReadOnlyFilesystem => {
+                format!("{dir} cannot be written ({error}); make it writable for the user who runs the gateway")
+            }
+            _ => format!("{dir} cannot be written: {error}"),
+        }
+    }
+}
+
+/// The room for a history in this data directory: what was chosen, or, if nobody chose, a tenth of the disk at most.
+pub fn room(dir: Option<&Path>, size_max: u64) -> u64 {
+    match dir.and_then(disk_bytes) {
+        Some(disk) if size_max == SIZE_MAX => size_max.min(disk / 10),
+        _ => size_max,
+    }
+}
+
+fn payloads(segment: u32) -> String {
+    format!("payloads-{segment:06}")
+}

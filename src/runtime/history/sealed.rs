@@ -1,0 +1,26 @@
+//! Blocks as they stand on disk, for those who check them themselves: nothing is left out because it is wrong.
+
+use std::ops::RangeInclusive;
+
+use crate::history::headers::Line;
+use crate::history::{History, headers, payloads};
+use sensorctl_core::id::Voter;
+use sensorctl_core::series::Header;
+
+impl History {
+    /// The headers of a chain with these numbers, in their order. Those that cannot be read are missing.
+    pub fn headers(&self, chain: &Voter, numbers: RangeInclusive<u64>) -> Vec<Header> {
+        let header = |number| {
+            let spot = self.index().get(chain, number)?.line;
+            let line = self.0.folder.read_at(headers::FILE, spot.at, spot.length as usize).ok()?;
+            Some(Line::read(&line)?.block.header)
+        };
+        numbers.filter_map(header).collect()
+    }
+
+    /// The payload of a block, whether or not it is what was sealed; `None` if it is gone.
+    pub fn payload(&self, chain: &Voter, number: u64) -> Option<Vec<u8>> {
+        let (segment, spot) = self.index().get(chain, number)?.payload?;
+        self.0.folder.read_at(&payloads(segment), spot.at, spot.length as usize).ok()
+    }
+}

@@ -1,0 +1,299 @@
+//! What was kept is found again, whatever happened to the files meanwhile.
+
+use std::fs;
+use std::path::PathBuf;
+
+use tempfile::TempDir;
+
+use super::*;
+use crate::storage::Depth;
+use sensorctl_core::hlc::Hlc;
+use sensorctl_core::id::{Channel, Hash, NodeId, StoreId};
+use sensorctl_core::keeping::{Found, Past, Piece, Place};
+use sensorctl_core::series;
+use sensorctl_core::series::{Due, Header, Kind, Sample, Sealed, Series, Table};
+
+const HOUR: u64 = 3_600_000;
+const LARGE: u64 = 1 << 30;
+const PAGE: usize = tail::PAGE_BYTES;
+
+fn store(node: &str) -> Voter {
+    Voter { node: NodeId::new(node).unwrap(), store: StoreId(1) }
+}
+
+fn open(dir: &TempDir, size_max: u64) -> (History, Found) {
+    History::open(Some(dir.path()), &store("gw-1"), size_max, Depth::System)
+}
+
+/// Every ten seconds of an hour a value of each channel of a gateway.
+fn hour(node: &str, hour: u64, channels: usize, value: impl Fn(u64) -> f64) -> Series {
+    let sample = |n: u64| Sample {
+        time: Wall::from_millis(hour * HOUR + n * 10_000),
+        value: Some(value(n)),
+        sigma: None,
+        unit: Some("°C".into()),
+        quality: sensorctl_core::reading::Quality::Good,
+        note: None,
+    };
+    let source = |n: usize| (NodeId::new(node).unwrap(), Channel::new(&format!("room-{n}/temp")).unwrap());
+    (0..channels).map(|n| (source(n), (0..360).map(sample).collect())).collect()
+}
+
+fn block(chain: &Voter, number: u64, hour: u64, samples: &Series) -> Block {
+    let payload = series::pack(samples);
+    let header = Header {
+        node: chain.node.clone(),
+        store: chain.store,
+        number,
+        parent: Header::no_parent(),
+        kind: Kind::Raw,
+        from: Wall::from_millis(hour * HOUR),
+        to: Wall::from_millis(hour * HOUR + HOUR - 10_000),
+        count: samples.values().map(|samples| samples.len() as u64).sum(),
+        len: payload.len() as u64,
+        payload: Hash::of(&payload),
+    };
+    Block { header, covers: Place { life: Hlc::from_bits(1), number: number * 10 }, payload: Some(payload) }
+}
+
+fn keep_block(history: &History, block: &Block) {
+    history.keep(&[Keep::Block(Arc::new(block.clone()))]).unwrap();
+}
+
+fn piece(number: u64) -> Arc<Piece> {
+    Arc::new(Piece { place: Place { life: Hlc::from_bits(1), number }, samples: vec![number as u8; 50] })
+}
+
+fn keep_tail(history: &History, numbers: std::ops::RangeInclusive<u64>) {
+    history.keep(&[Keep::Tail(numbers.map(piece).collect())]).unwrap();
+}
+
+fn numbers(found: &Found) -> Vec<u64> {
+    found.tail.iter().map(|piece| piece.place.number).collect()
+}
+
+fn file(dir: &TempDir, name: &str) -> PathBuf {
+    dir.path().join("history").join(name)
+}
+
+/// Changes one bit, `back` bytes before the end of what is not zero.
+fn flip(path: &PathBuf, back: usize) {
+    let mut bytes = fs::read(path).unwrap();
+    let end = bytes.iter().rposition(|byte| *byte != 0).unwrap();
+    bytes[end - back] ^= 1;
+    fs::write(path, bytes).unwrap();
+}
+
+#[test]
+fn tail_and_blocks_survive_a_restart() {
+    let dir = tempfile::tempdir().unwrap();
+    let (own, other) = (store("gw-1"), store("gw-2"));
+    let (history, found) = open(&dir, LARGE);
+    assert!(found.heads.is_empty() && found.tail.is_empty() && !file(&dir, "").exists());
+    keep_tail(&history, 1..=7);
+    keep_tail(&history, 8..=12);
+    let blocks = [block(&own, 1, 5, &hour("gw-1", 5, 2, |n| n as f64)), block(&other, 1, 5, &Series::new())];
+    blocks.iter().for_each(|block| keep_block(&history, block));
+    keep_tail(&history, 13..=14);
+    drop(history);
+    let (history, found) = open(&dir, LARGE);
+    assert_eq!(numbers(&found), [11, 12, 13, 14]);
+    assert_eq!(found.tail[0], piece(11));
+    assert_eq!(found.heads, blocks.iter().map(|block| (block.chain(), block.head())).collect());
+    assert_eq!(history.block(&own, 1).as_ref(), Some(&blocks[0]));
+    assert_eq!(history.block(&own, 2), None);
+    // The next record takes along what is left.
+    keep_tail(&history, 15..=15);
+    assert_eq!(numbers(&open(&dir, LARGE).1), [11, 12, 13, 14, 15]);
+}
+
+#[test]
+fn a_record_of_the_tail_that_is_torn_or_damaged_costs_only_itself() {
+    let dir = tempfile::tempdir().unwrap();
+    let (history, _) = open(&dir, LARGE);
+    for number in 1..=3 {
+        keep_tail(&history, number..=number);
+    }
+    let path = file(&dir, "tail-1");
+    let whole = fs::read(&path).unwrap();
+    let end = whole.iter().rposition(|byte| *byte != 0).unwrap();
+    fs::write(&path, &whole[..end - 10]).unwrap();
+    assert_eq!(numbers(&open(&dir, LARGE).1), [1, 2]);
+    let mut damaged = whole;
+    damaged[PAGE + 30] ^= 1;
+    fs::write(&path, damaged).unwrap();
+    let (history, found) = open(&dir, LARGE);
+    assert_eq!(numbers(&found), [1, 3]);
+    // Should the power fail in the next record, the other file has all that was there.
+    keep_tail(&history, 4..=4);
+    flip(&file(&dir, "tail-0"), 0);
+    assert_eq!(numbers(&open(&dir, LARGE).1), [1, 3]);
+}
+
+#[test]
+fn damaged_bytes_of_a_block_are_never_handed_out() {
+    let dir = tempfile::tempdir().unwrap();
+    let own = store("gw-1");
+    let (history, _) = open(&dir, LARGE);
+    for number in 1..=3 {
+        keep_block(&history, &block(&own, number, number, &hour("gw-1", number, 1, |n| n as f64)));
+    }
+    assert!(history.block(&own, 3).unwrap().payload.is_some(), "it is whole at first");
+    flip(&file(&dir, "payloads-000001"), 20);
+    assert!(history.block(&own, 3).unwrap().payload.is_none());
+    assert_eq!(history.take_damaged().len(), 1);
+    assert!(history.block(&own, 2).unwrap().payload.is_some());
+    let all = history.read(Wall::default(), Wall::from_millis(u64::MAX), &|_, _| true);
+    assert_eq!(all.values().map(Vec::len).sum::<usize>(), 2 * 360);
+
+    // A header that was cut short was never promised; one that is damaged before sound ones is set aside.
+    flip(&file(&dir, "headers"), 3);
+    let (history, found) = open(&dir, LARGE);
+    assert_eq!(found.heads[&own].number, 2);
+    assert!(!file(&dir, "headers.damaged-1").exists());
+    keep_block(&history, &block(&own, 3, 3, &Series::new()));
+    let mut headers = fs::read(file(&dir, "headers")).unwrap();
+    headers[40] ^= 1;
+    fs::write(file(&dir, "headers"), headers).unwrap();
+    let (history, found) = open(&dir, LARGE);
+    assert_eq!((found.heads[&own].number, history.block(&own, 1)), (3, None));
+    assert!(history.block(&own, 2).unwrap().payload.is_some() && file(&dir, "headers.damaged-1").exists());
+}
+
+#[test]
+fn a_history_that_cannot_be_read_keeps_nobody_from_starting() {
+    let dir = tempfile::tempdir().unwrap();
+    fs::write(dir.path().join("history"), "no folder").unwrap();
+    let (history, _) = open(&dir, LARGE);
+    keep_tail(&history, 1..=1);
+    assert!(dir.path().join("history.damaged-1").exists());
+}
+
+#[test]
+fn a_full_history_loses_its_oldest_payloads_and_keeps_all_headers() {
+    let dir = tempfile::tempdir().unwrap();
+    let own = store("gw-1");
+    let size_max = 400_000;
+    let (history, _) = open(&dir, size_max);
+    // Noise, which takes room.
+    let noise = |hour: u64| move |n: u64| ((n + hour) * 7919 % 1009) as f64 / 8.0;
+    for number in 1..=200 {
+        keep_block(&history, &block(&own, number, number, &hour("gw-1", number, 10, noise(number))));
+        assert!(history.usage().bytes <= size_max);
+    }
+    for history in [history, open(&dir, size_max).0] {
+        let usage = history.usage();
+        assert!(usage.bytes > size_max / 2, "{usage:?}");
+        let held = |number: u64| history.block(&own, number).unwrap().payload.is_some();
+        let first = (1..=200).find(|number| held(*number)).unwrap();
+        assert!(first > 1 && (first..=200).all(held));
+        assert_eq!(usage.earliest, Some(Wall::from_millis(first * HOUR)));
+    }
+    assert_eq!(open(&dir, size_max).1.heads[&own].number, 200);
+}
+
+#[test]
+fn of_several_values_at_one_time_the_owners_newest_counts() {
+    let (history, _) = History::open(None, &store("gw-1"), LARGE, Depth::Disk);
+    let (owner, keeper) = (store("gw-2"), store("gw-1"));
+    let blocks = [(&keeper, 9, 1.0), (&owner, 2, 2.0), (&owner, 1, 3.0)];
+    for (chain, number, value) in blocks {
+        keep_block(&history, &block(chain, number, 7, &hour("gw-2", 7, 2, |_| value)));
+    }
+    keep_block(&history, &block(&keeper, 10, 8, &hour("gw-2", 8, 2, |_| 4.0)));
+    let (from, to) = (Wall::from_millis(8 * HOUR - 20_000), Wall::from_millis(8 * HOUR + 20_000));
+    let found = history.read(from, to, &|_, channel| channel.as_str() == "room-1/temp");
+    let values = found.into_values().map(|samples| samples.iter().filter_map(|s| s.value).collect::<Vec<_>>());
+    assert_eq!(values.collect::<Vec<_>>(), [[2.0, 2.0, 4.0, 4.0]]);
+    assert!(history.is_in_memory());
+}
+
+/// The next block of a chain.
+fn next(chain: &Voter, number: u64, sealed: Sealed) -> Block {
+    let Sealed { kind, payload, from, to, count } = sealed;
+    let (len, hash) = (payload.len() as u64, Hash::of(&payload));
+    let (node, store) = (chain.node.clone(), chain.store);
+    let header = Header { node, store, number, parent: Header::no_parent(), kind, from, to, count, len, payload: hash };
+    Block { header, covers: Place::default(), payload: Some(payload) }
+}
+
+fn question(recent: &Series) -> Question<'_> {
+    Question { wanted: &|_, _| true, recent }
+}
+
+fn hours(kind: Kind, from: u64, to: u64) -> Due {
+    Due { kind, from: Wall::from_millis(from * HOUR), to: Wall::from_millis(to * HOUR) }
+}
+
+fn samples_in(table: &Table) -> u64 {
+    table.values().flatten().map(|row| row.values.as_ref().map_or(0, |values| values.count)).sum()
+}
+
+#[test]
+fn sums_are_those_of_all_samples_also_of_late_ones() {
+    let own = store("gw-1");
+    let (history, _) = History::open(None, &own, LARGE, Depth::Disk);
+    let (mut past, mut number) = (Past::default(), 0);
+    let mut keep = |sealed: Option<Sealed>, raw: Option<Block>| {
+        number += 1;
+        let block = raw.unwrap_or_else(|| next(&own, number, sealed.unwrap()));
+        let items = vec![Keep::Block(Arc::new(Block { header: Header { number, ..block.header }, ..block }))];
+        history.keep(&items).unwrap();
+        past.keep(&own, items);
+        past.clone()
+    };
+    let now = Wall::from_millis(31 * 24 * HOUR);
+    let mut made = Vec::new();
+    // The third comes late, and says something else of half of its times.
+    for (hour_of, value) in [(30, 1.0), (31, 2.0), (30, 5.0), (60, 3.0)] {
+        let samples = hour("gw-1", hour_of, 2, |n| value + (n % 2) as f64 / 8.0);
+        let mut past = keep(None, Some(block(&own, 0, hour_of, &samples)));
+        while let Some(sums) = history.sum_up(now) {
+            assert_eq!(past.sum_up(&own, now).as_ref(), Some(&sums));
+            made.push(sums.kind);
+            past = keep(Some(sums), None);
+        }
+        assert_eq!(past.sum_up(&own, now), None);
+    }
+    assert_eq!(made, [Kind::Minute, Kind::Hour].repeat(4));
+    let none = Series::new();
+    let all = history.rows(hours(Kind::Hour, 0, 100), &question(&none));
+    let values = all.values().next().unwrap().iter().map(|row| row.values.as_ref().unwrap().min);
+    assert_eq!(values.collect::<Vec<_>>(), [5.0, 2.0, 3.0]);
+    // What is in no block yet counts at once.
+    let fresh = hour("gw-1", 31, 2, |_| 9.0);
+    let all = history.rows(hours(Kind::Hour, 31, 32), &question(&fresh));
+    assert!(all.values().flatten().all(|row| row.values.as_ref().unwrap().count == 360));
+}
+
+#[test]
+fn sums_outlast_the_samples_that_they_sum_up() {
+    let (dir, own) = (tempfile::tempdir().unwrap(), store("gw-1"));
+    let size_max = 400_000;
+    let (history, _) = open(&dir, size_max);
+    let noise = |hour: u64| move |n: u64| ((n + hour) * 7919 % 1009) as f64 / 8.0;
+    let (mut number, days) = (0, 20);
+    for at in 0..days * 24 {
+        number += 1;
+        keep_block(&history, &block(&own, number, at, &hour("gw-1", at, 2, noise(at))));
+        while let Some(sums) = history.sum_up(Wall::from_millis(at * HOUR)) {
+            number += 1;
+            keep_block(&history, &next(&own, number, sums));
+        }
+    }
+    let none = Series::new();
+    for history in [history, open(&dir, size_max).0] {
+        let Usage { bytes, earliest, summed_up, .. } = history.usage();
+        let first = earliest.unwrap().as_millis() / HOUR;
+        assert!(bytes <= size_max && first > 48 && summed_up[0].unwrap().as_millis() < first * HOUR);
+        // Late readings are added to what is left.
+        let from = summed_up[0].unwrap().as_millis() / HOUR;
+        let rows = history.rows(hours(Kind::Minute, from, days * 24), &question(&none));
+        assert_eq!(samples_in(&rows), (days * 24 - from) * 720);
+        let late = hour("gw-1", from, 1, |_| 7.0);
+        let rows = history.rows(hours(Kind::Hour, from, from + 1), &question(&late));
+        assert_eq!(samples_in(&rows), 720 + 360);
+        let thinned = history.thinned(hours(Kind::Raw, from, first)).into_iter();
+        assert_eq!(thinned.map(|time| time.to.millis_after(time.from)).sum::<i64>() as u64, (first - from) * HOUR);
+    }
+}

@@ -1,0 +1,14 @@
+//! Runs one node of the core on real sockets, disks and clocks.
+//!
+//! [`runner`] feeds the node and performs its effects. The other modules are what the runner needs for that. Sensors,
+//! configuration and the HTTP API belong to the shell.
+
+pub mod access;
+pub mod chance;
+pub mod clock;
+pub mod history;
+pub mod runner;
+pub mod storage;
+pub mod telemetry;
+pub mod transport;
+pub mod waiting;

@@ -1,0 +1,40 @@
+//! What came of the last dial to each address, for people who wonder why gateways do not find each other.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard};
+
+use tracing::info;
+
+use sensorctl_core::system::Addr;
+
+/// Addresses whose failures are kept.
+const KEPT_MAX: usize = 64;
+
+/// Addresses that could not be reached, each with the reason.
+#[derive(Default)]
+pub struct Dials(Mutex<BTreeMap<Addr, String>>);
+
+impl Dials {
+    /// Takes note of a dial. A failure is logged when it is new or another one than before.
+    pub(super) fn note(&self, addr: &Addr, outcome: Result<(), String>) {
+        let mut failed = self.failed();
+        let Err(why) = outcome else {
+            failed.remove(addr);
+            return;
+        };
+        if failed.get(addr) == Some(&why) || (failed.len() >= KEPT_MAX && !failed.contains_key(addr)) {
+            return;
+        }
+        info!(%addr, why, "no connection");
+        failed.insert(addr.clone(), why);
+    }
+
+    /// Why this address could not be reached the last time; `None` if it could.
+    pub fn why(&self, addr: &Addr) -> Option<String> {
+        self.failed().get(addr).cloned()
+    }
+
+    fn failed(&self) -> MutexGuard<'_, BTreeMap<Addr, String>> {
+        self.0.lock().expect("no holder panics")
+    }
+}

@@ -1,0 +1,258 @@
+//! Feeds a node: with what waits in its two queues, with a wake-up at its deadline, and with short inputs as they come.
+//!
+//! A short input is handled on the task that brings it, since waking the node's task costs as much as handling it.
+//!
+//! Invariant: no input overtakes one of the same queue. An input leaves its queue only while the driver is locked, and is
+//! handled before it is unlocked.
+
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::sync::{Arc, Mutex, Weak};
+use std::task::{Context, Poll, Waker};
+use std::time::Duration;
+
+use tokio::sync::mpsc;
+use tokio::time::Sleep;
+
+use crate::clock::{Clock, instant};
+use crate::runner::lateness::Lateness;
+use crate::runner::perform::Performer;
+use crate::runner::{AskError, Input, StopError};
+use sensorctl_core::effect::{Effect, StopReason};
+use sensorctl_core::event::{Command, Event};
+use sensorctl_core::message::{GossipMessage, Message, SessionMessage};
+use sensorctl_core::node::Node;
+use sensorctl_core::time::{Mono, Now};
+
+/// A node whose store has failed goes on sending for this long.
+const LAST_WORDS: Duration = Duration::from_millis(300);
+/// Most readings of a short input.
+const SHORT_MAX: usize = 32;
+/// Between inputs there is room for this many effects.
+const EFFECTS_KEPT: usize = 16;
+
+/// A node with everything that it needs to handle an input.
+pub(super) struct Driver {
+    node: Node,
+    performer: Performer,
+    queues: Queues,
+    clock: Clock,
+    fx: Vec<Effect>,
+    alarm: Alarm,
+    lateness: Lateness,
+    /// The node's task. `None` before it runs and after the end: then nobody else may feed the node.
+    task: Option<Waker>,
+    end: Option<Result<StopReason, StopError>>,
+}
+
+/// Gives an input to a node: at once if it is short, nothing waits in `queue` and the node is idle, or else through `queue`.
+///
+/// # Errors
+/// [`AskError::Stopped`] if the node has stopped.
+pub(super) async fn give(
+    driver: &Weak<Mutex<Driver>>,
+    queue: &mpsc::Sender<Input>,
+    input: Input,
+) -> Result<(), AskError> {
+    // A task that always has more to give lets others run now and then.
+    tokio::task::coop::consume_budget().await;
+    if is_short(&input)
+        && queue.capacity() == queue.max_capacity()
+        && let Some(driver) = driver.upgrade()
+        && let Ok(mut driver) = driver.try_lock()
+        && driver.task.is_some()
+        && driver.end.is_none()
+    {
+        driver.take_from_another_task(input);
+        return Ok(());
+    }
+    Box::pin(queue.send(input)).await.map_err(|_| AskError::Stopped)
+}
+
+fn is_short(input: &Input) -> bool {
+    match input {
+        Input::Event(Event::Received { message, .. }) => match &**message {
+            Message::Gossip(GossipMessage::SensorUpdate(update)) => update.entries.len() <= SHORT_MAX,
+            other => matches!(other, Message::Session(SessionMessage::Keepalive(_))),
+        },
+        Input::Ask { command: Command::Put { readings, .. }, .. } => readings.len() <= SHORT_MAX,
+        _ => false,
+    }
+}
+
+/// The node's task: feeds it until it stops.
+pub(super) async fn drive(driver: Arc<Mutex<Driver>>) -> Result<StopReason, StopError> {
+    let lock = || driver.lock().expect("no holder panics");
+    let clock = lock().clock;
+    lock().handle(Event::Wake);
+    let end = loop {
+        match poll_fn(|cx| lock().poll(cx)).await {
+            Some(end) => break end,
+            // Whoever fills the queues gets a turn.
+            None => tokio::task::yield_now().await,
+        }
+    };
+    if let Err(StopError::Storage(error)) = &end {
+        // The node must stop (C11). It tells the others why, which needs no disk. Nothing that waits for a write leaves the node,
+        // since no write is done any more.
+        lock().handle(Event::Ailing { reasons: vec![format!("has stopped: {error}")] });
+        let until = clock.now().mono + LAST_WORDS;
+        while lock().end.is_none() && clock.now().mono < until {
+            let due = lock().node.deadline().min(until);
+            tokio::time::sleep_until(instant(due).into()).await;
+            lock().handle(Event::Wake);
+        }
+    }
+    end
+}
+
+impl Driver {
+    pub fn new(node: Node, performer: Performer, queues: Queues, clock: Clock) -> Self {
+        Self {
+            node,
+            performer,
+            queues,
+            clock,
+            fx: Vec::new(),
+            alarm: Alarm::new(),
+            lateness: Lateness::default(),
+            task: None,
+            end: None,
+        }
+    }
+
+    /// Handles what waits and what is due. Gives the node's end, or `None` if it has more to do once other tasks have run.
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<StopReason, StopError>>> {
+        self.task.get_or_insert_with(|| cx.waker().clone()).clone_from(cx.waker());
+        if let Some(due) = self.alarm.take_rung()
+            && let Some(by) = self.lateness.note(self.clock.now().mono.since(due))
+        {
+            self.handle(Event::Behind { by });
+        }
+        let mut has_turn = true;
+        while self.end.is_none() {
+            let deadline = self.node.deadline();
+            if deadline <= self.clock.now().mono {
+                self.handle(Event::Wake);
+            } else if let Some(input) = self.queues.take(cx) {
+                self.take(input);
+            } else if self.performer.has_more() {
+                if !std::mem::take(&mut has_turn) {
+                    return Poll::Ready(None);
+                }
+                self.handle(Event::Wake);
+            } else if self.alarm.poll(cx, deadline).is_pending() {
+                self.give_back_room();
+                return Poll::Pending;
+            }
+        }
+        self.task = None;
+        Poll::Ready(self.end.take())
+    }
+
+    /// Frees what long inputs have needed.
+    fn give_back_room(&mut self) {
+        if self.fx.capacity() > EFFECTS_KEPT {
+            self.fx = Vec::new();
+        }
+        self.performer.give_back_room();
+    }
+
+    /// Handles an input, and wakes the node's task if that leaves something to do before its alarm rings.
+    fn take_from_another_task(&mut self, input: Input) {
+        self.take(input);
+        if (self.end.is_some() || self.performer.has_more() || self.node.deadline() < self.alarm.at)
+            && let Some(task) = &self.task
+        {
+            task.wake_by_ref();
+        }
+    }
+
+    fn take(&mut self, input: Input) {
+        let performer = &mut self.performer;
+        let event = match input {
+            Input::Event(event) => performer.on_event(event),
+            Input::LinkUp { handle, dialed, key } => performer.on_link_up(handle, dialed, key),
+            Input::Stored(Ok((seq, took))) => {
+                performer.metrics().observe_fsync(took);
+                Event::Persisted { seq }
+            }
+            Input::Stored(Err(error)) => return self.end = Some(Err(error.into())),
+            Input::Ask { command, answer } => Event::Asked { request: performer.on_ask(answer), command },
+            Input::Inspect(look) => return look(&self.node, self.node.believed(self.clock.now())),
+            Input::Notice(notice) => return performer.log(&notice),
+            Input::Stop => return self.end = Some(Ok(StopReason::Left)),
+        };
+        self.handle(event);
+    }
+
+    /// Handles an event, and those that its effects give at once.
+    fn handle(&mut self, event: Event) {
+        self.step(event, self.clock.now());
+        if self.performer.has_more() {
+            let now = self.clock.now();
+            self.performer.take_at_once().into_iter().for_each(|event| self.step(event, now));
+        }
+    }
+
+    fn step(&mut self, event: Event, now: Now) {
+        if self.end.is_some() {
+            return;
+        }
+        self.node.handle(event, now, &mut self.fx);
+        if !self.fx.is_empty() {
+            self.end = self.performer.perform(&mut self.fx, now.wall).map(|reason| match reason {
+                StopReason::Left => Ok(StopReason::Left),
+                StopReason::Clone(why) => Err(StopError::Clone(why)),
+            });
+        }
+    }
+}
+
+/// What waits for the node. The first queue has the next turn.
+pub(super) struct Queues(pub [mpsc::Receiver<Input>; 2]);
+
+impl Queues {
+    /// What waits, of both in turns. If nothing does, the task is woken when something comes.
+    fn take(&mut self, cx: &mut Context<'_>) -> Option<Input> {
+        for _ in 0..self.0.len() {
+            let next = self.0[0].poll_recv(cx);
+            self.0.reverse();
+            if let Poll::Ready(Some(input)) = next {
+                return Some(input);
+            }
+        }
+        None
+    }
+}
+
+/// Wakes the node no later than its deadline.
+///
+/// A node that is woken early does nothing, so an alarm is left where it is when the deadline moves away: with every
+/// event that comes it moves a little, and setting a timer is dearer than many an event.
+struct Alarm {
+    sleep: Pin<Box<Sleep>>,
+    at: Mono,
+}
+
+impl Alarm {
+    fn new() -> Self {
+        Self { sleep: Box::pin(tokio::time::sleep_until(instant(Mono::NEVER).into())), at: Mono::NEVER }
+    }
+
+    /// The time for which it was set, if it has rung.
+    fn take_rung(&mut self) -> Option<Mono> {
+        (self.at != Mono::NEVER && self.sleep.is_elapsed()).then(|| std::mem::replace(&mut self.at, Mono::NEVER))
+    }
+
+    fn poll(&mut self, cx: &mut Context<'_>, deadline: Mono) -> Poll<()> {
+        if deadline < self.at {
+            self.at = deadline;
+            self.sleep.as_mut().reset(instant(deadline).into());
+        }
+        if self.at == Mono::NEVER {
+            return Poll::Pending;
+        }
+        self.sleep.as_mut().poll(cx).map(|()| self.at = Mono::NEVER)
+    }
+}

@@ -1,0 +1,184 @@
+//! What the rest of the process holds of a running node.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, Weak};
+use std::time::Duration;
+
+use tokio::sync::oneshot::error::TryRecvError;
+use tokio::sync::{mpsc, oneshot};
+
+use crate::clock::Clock;
+use crate::history::History;
+use crate::runner::{Changes, Dials, Driver, Input, Watchers, give};
+use crate::storage::Storage;
+use crate::telemetry::Metrics;
+use sensorctl_core::event::{Command, Event, Reply};
+use sensorctl_core::id::Channel;
+use sensorctl_core::node::Node;
+use sensorctl_core::params::Params;
+use sensorctl_core::reading::Reading;
+use sensorctl_core::state::entry::Key;
+use sensorctl_core::system::Serving;
+use sensorctl_core::time::Now;
+use sensorctl_core::view::View;
+
+/// Why a question was not answered.
+#[derive(Debug, thiserror::Error)]
+pub enum AskError {
+    /// The node has stopped.
+    #[error("the node has stopped")]
+    Stopped,
+    /// The answer did not come in time. What was asked may still happen.
+    #[error("no answer within {} ms; it may still be done", .0.as_millis())]
+    TimedOut(Duration),
+}
+
+/// A running node. Cheap to clone.
+#[derive(Clone)]
+pub struct NodeHandle {
+    pub(super) inputs: mpsc::Sender<Input>,
+    pub(super) driver: Weak<Mutex<Driver>>,
+    pub(super) watchers: Arc<Watchers>,
+    pub(super) storage: Storage,
+    pub(super) history: History,
+    pub(super) metrics: Arc<Metrics>,
+    pub(super) dials: Arc<Dials>,
+    pub(super) clock: Clock,
+    pub(super) params: Arc<Params>,
+    pub(super) leaving: Arc<AtomicBool>,
+}
+
+/// The node's answer to an [order](NodeHandle::order).
+///
+/// # Errors
+/// [`AskError`] if it has stopped or takes longer than `timeout`.
+pub async fn answer(mut answered: oneshot::Receiver<Reply>, timeout: Duration) -> Result<Reply, AskError> {
+    // Most answers are there already, and need no timer.
+    match answered.try_recv() {
+        Ok(reply) => return Ok(reply),
+        Err(TryRecvError::Closed) => return Err(AskError::Stopped),
+        Err(TryRecvError::Empty) => {}
+    }
+    match tokio::time::timeout(timeout, answered).await {
+        Ok(reply) => reply.map_err(|_| AskError::Stopped),
+        Err(_) => Err(AskError::TimedOut(timeout)),
+    }
+}
+
+impl NodeHandle {
+    /// Asks the node for something and waits for its answer.
+    ///
+    /// # Errors
+    /// [`AskError`] if it has stopped or takes longer than `timeout`.
+    pub async fn ask(&self, command: Command, timeout: Duration) -> Result<Reply, AskError> {
+        answer(self.order(command).await?, timeout).await
+    }
+
+    /// Asks the node for something, after all that was asked before; [`answer`] waits for what it says.
+    ///
+    /// # Errors
+    /// [`AskError::Stopped`] if it has stopped.
+    pub async fn order(&self, command: Command) -> Result<oneshot::Receiver<Reply>, AskError> {
+        let (answer, answered) = oneshot::channel();
+        give(&self.driver, &self.inputs, Input::Ask { command, answer }).await?;
+        Ok(answered)
+    }
+
+    /// Looks at the node between two events. Keep it short: the node waits.
+    ///
+    /// # Errors
+    /// [`AskError::Stopped`] if it has stopped.
+    pub async fn inspect<T: Send + 'static>(
+        &self,
+        look: impl FnOnce(&Node, Now) -> T + Send + 'static,
+    ) -> Result<T, AskError> {
+        let (answer, answered) = oneshot::channel();
+        let look = Input::Inspect(Box::new(move |node, now| {
+            let _ = answer.send(look(node, now));
+        }));
+        self.inputs.send(look).await.map_err(|_| AskError::Stopped)?;
+        answered.await.map_err(|_| AskError::Stopped)
+    }
+
+    /// What the node knows.
+    ///
+    /// # Errors
+    /// [`AskError::Stopped`] if it has stopped.
+    pub async fn view(&self) -> Result<View, AskError> {
+        self.inspect(Node::view).await
+    }
+
+    /// What came of the last dials.
+    pub fn dials(&self) -> &Dials {
+        &self.dials
+    }
+
+    /// Hands over what the local sensors said.
+    ///
+    /// # Errors
+    /// [`AskError::Stopped`] if the node has stopped.
+    pub async fn sense(&self, readings: Vec<(Channel, Reading)>) -> Result<(), AskError> {
+        let event = Input::Event(Event::Sensed { readings });
+        self.inputs.send(event).await.map_err(|_| AskError::Stopped)
+    }
+
+    /// Says what is wrong with this gateway, for the others to know.
+    pub async fn ailing(&self, reasons: Vec<String>) {
+        let _ = self.inputs.send(Input::Event(Event::Ailing { reasons })).await;
+    }
+
+    /// Says what this gateway does for a target that is told what the cluster knows.
+    ///
+    /// # Errors
+    /// [`AskError::Stopped`] if the node has stopped.
+    pub async fn serving(&self, channel: Channel, serving: Serving) -> Result<(), AskError> {
+        let event = Input::Event(Event::Serving { channel, serving });
+        self.inputs.send(event).await.map_err(|_| AskError::Stopped)
+    }
+
+    /// Every entry that changes from now on, if `wants` says so of its key. Keep that short: the node waits.
+    pub fn watch(&self, wants: impl Fn(&Key) -> bool + Send + 'static) -> Changes {
+        self.watchers.add(Box::new(wants))
+    }
+
+    /// Asks the node to leave in order; its task ends soon after.
+    pub async fn leave(&self) {
+        self.leaving.store(true, Ordering::SeqCst);
+        let _ = self.inputs.send(Input::Event(Event::Leave)).await;
+    }
+
+    /// Whether it was asked to leave. What it takes from then on may never reach its disk.
+    pub fn is_leaving(&self) -> bool {
+        self.leaving.load(Ordering::SeqCst)
+    }
+
+    /// Stops the node at once, as a crash would, but with its store intact.
+    pub async fn stop(&self) {
+        let _ = self.inputs.send(Input::Stop).await;
+    }
+
+    /// Its store.
+    pub fn storage(&self) -> &Storage {
+        &self.storage
+    }
+
+    /// The blocks of its history; there are none if it keeps no history.
+    pub fn history(&self) -> &History {
+        &self.history
+    }
+
+    /// Its counters.
+    pub fn metrics(&self) -> &Arc<Metrics> {
+        &self.metrics
+    }
+
+    /// Its clock.
+    pub fn clock(&self) -> Clock {
+        self.clock
+    }
+
+    /// What it was told before it started.
+    pub fn params(&self) -> &Params {
+        &self.params
+    }
+}

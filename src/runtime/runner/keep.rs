@@ -1,0 +1,108 @@
+//! Keeping a node's history: what it asks is done in order, beside the node, which never waits for it.
+
+use tokio::sync::mpsc;
+use tokio::task::JoinHandle;
+use tracing::warn;
+
+use crate::history::History;
+use crate::runner::Input;
+use crate::storage::Storage;
+use sensorctl_core::event::Event;
+use sensorctl_core::id::Voter;
+use sensorctl_core::keeping::Keep;
+use sensorctl_core::time::Wall;
+
+/// What is done at a time: all that is to be kept takes one write.
+const JOBS_MAX: usize = 64;
+
+enum Job {
+    Keep { seq: u64, items: Vec<Keep> },
+    Read { chain: Voter, number: u64 },
+}
+
+/// Hands over what the node asks.
+pub(super) struct Keeper {
+    jobs: mpsc::UnboundedSender<Job>,
+    history: Option<History>,
+    inputs: mpsc::Sender<Input>,
+}
+
+impl Keeper {
+    /// Starts on a history. The task ends when the keeper is dropped and everything is done.
+    ///
+    /// It holds on to the store, and so to the lock of the data directory, in which it writes.
+    pub fn start(history: Option<History>, storage: Storage, inputs: mpsc::Sender<Input>) -> (Self, JoinHandle<()>) {
+        let (jobs, mut waiting) = mpsc::unbounded_channel();
+        let keeper = Self { jobs, history: history.clone(), inputs: inputs.clone() };
+        let task = async move {
+            // Without a history the node asks for nothing.
+            let Some(history) = history else { return };
+            let _storage = storage;
+            let mut jobs = Vec::new();
+            while waiting.recv_many(&mut jobs, JOBS_MAX).await > 0 {
+                let jobs = std::mem::take(&mut jobs);
+                let events = match history.is_in_memory() {
+                    true => work(&history, jobs),
+                    false => {
+                        let history = history.clone();
+                        // Nothing comes of a thread that the end of the process has taken away.
+                        let Ok(events) = tokio::task::spawn_blocking(move || work(&history, jobs)).await else {
+                            return;
+                        };
+                        events
+                    }
+                };
+                for event in events {
+                    // A node that has stopped hears no more.
+                    let _ = inputs.send(Input::Event(event)).await;
+                }
+            }
+        };
+        (keeper, tokio::spawn(task))
+    }
+
+    /// Keeps these after all earlier ones.
+    pub fn keep(&self, seq: u64, items: Vec<Keep>) {
+        let _ = self.jobs.send(Job::Keep { seq, items });
+    }
+
+    /// Reads a block.
+    pub fn read(&self, chain: Voter, number: u64) {
+        let _ = self.jobs.send(Job::Read { chain, number });
+    }
+
+    /// Sums up what is due. That may take seconds, in which other things are kept.
+    pub fn sum_up(&self, now: Wall) {
+        let Some(history) = self.history.clone() else { return };
+        let inputs = self.inputs.clone();
+        tokio::task::spawn_blocking(move || {
+            let _ = inputs.blocking_send(Input::Event(Event::SummedUp { sums: history.sum_up(now) }));
+        });
+    }
+}
+
+/// Does all this, and returns what the node is to hear of it.
+fn work(history: &History, jobs: Vec<Job>) -> Vec<Event> {
+    let (mut kept, mut all, mut asked) = (Vec::new(), Vec::new(), Vec::new());
+    for job in jobs {
+        match job {
+            Job::Keep { seq, items } => {
+                kept.push(seq);
+                all.extend(items);
+            }
+            Job::Read { chain, number } => asked.push((chain, number)),
+        }
+    }
+    let outcome = if all.is_empty() { Ok(()) } else { history.keep(&all) };
+    if let Err(why) = &outcome {
+        warn!(err = why, "the history is not kept; this is tried again");
+    }
+    let kept = kept.into_iter().map(|seq| Event::Kept { seq, outcome: outcome.clone() });
+    let read = asked.into_iter().map(|(chain, number)| {
+        let block = history.block(&chain, number).map(Into::into);
+        Event::BlockRead { chain, number, block }
+    });
+    let damaged = history.take_damaged().into_iter();
+    let damaged = damaged.map(|(chain, number, id)| Event::BlockDamaged { chain, number, id });
+    kept.chain(read).chain(damaged).collect()
+}

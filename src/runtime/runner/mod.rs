@@ -1,0 +1,256 @@
+//! The runtime: one task around one [`Node`], which performs its effects in order and wakes it in time.
+//!
+//! Decides nothing. Everything that happens reaches the node through two short queues that take turns: what peers and
+//! the disk say, and what local sensors and clients do. While one is full, whoever fills it waits: links stop reading, and
+//! TCP tells the peers. A flood at the API so delays no heartbeat, nor peers a client. A short input passes an empty queue: see
+//! [`drive`](mod@drive).
+
+mod changes;
+mod common;
+mod dials;
+mod drive;
+mod handle;
+mod keep;
+mod lateness;
+mod perform;
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, OnceLock, Weak};
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use tokio::sync::{mpsc, oneshot};
+use tokio::task::JoinHandle;
+use tokio_util::sync::CancellationToken;
+use tracing::{Instrument, Span, info_span};
+
+use crate::access::Keyring;
+use crate::clock::Clock;
+use crate::history::History;
+use crate::storage::{Opened, WriteError};
+use crate::telemetry::Metrics;
+use crate::transport;
+use crate::transport::{LinkHandle, Listener, MemoryNet, Sink};
+use sensorctl_core::alarm::post::Letter;
+use sensorctl_core::effect::StopReason;
+use sensorctl_core::event::{Command, Event, RefusedCommand, Reply};
+use sensorctl_core::id::{Hash, LinkId, PersistSeq};
+use sensorctl_core::node::Node;
+use sensorctl_core::notice::Notice;
+use sensorctl_core::params::Params;
+use sensorctl_core::roster::{Newcomer, NotAdmitted, Welcome};
+use sensorctl_core::system::Addr;
+use sensorctl_core::time::Now;
+use sensorctl_core::view::Seen;
+
+use changes::Watchers;
+pub use changes::{Change, Changes, Missed};
+use common::Common;
+pub use dials::Dials;
+use drive::{Driver, Queues, drive, give};
+pub use handle::{AskError, NodeHandle, answer};
+use keep::Keeper;
+use perform::Performer;
+
+/// Messages that may wait for the node: with those of a flood, each may be as long as a flush and take some milliseconds.
+const PEERS_QUEUE: usize = 64;
+/// What may wait of sensors and clients.
+const LOCAL_QUEUE: usize = 128;
+
+/// How a node ended.
+#[derive(Debug, thiserror::Error)]
+pub enum StopError {
+    /// The store failed; nothing that was acknowledged is lost.
+    #[error(transparent)]
+    Storage(#[from] WriteError),
+    /// Another live node runs on a copy of this data directory.
+    #[error("{0}")]
+    Clone(String),
+}
+
+/// What a node needs of the world to run.
+pub struct Start {
+    /// Who it is, and every number of the protocol.
+    pub params: Params,
+    /// Its clock.
+    pub clock: Clock,
+    /// Where peers connect.
+    pub listener: Listener,
+    /// Its own key and those that it knows, if it has one.
+    pub keyring: Option<Arc<Keyring>>,
+    /// Its store, and what that gave back.
+    pub opened: Opened,
+    /// Its history, if it keeps any. What that gave back is in `opened`, too.
+    pub history: Option<History>,
+    /// Seed of its generator.
+    pub seed: u64,
+    /// Sends the notifications of alarms. Without one, each notification fails.
+    pub notifier: Option<Box<dyn Notify>>,
+    /// Told of what the node does, before anybody else is: for measuring.
+    pub observer: Option<Observer>,
+}
+
+/// Delivers the notifications of alarms.
+pub trait Notify: Send + Sync {
+    /// Sends one notification, with retries. The error says why the receiver did not get it.
+    fn notify<'a>(&'a self, notification: &'a Letter) -> BoxFuture<'a, Result<(), String>>;
+}
+
+/// Looks on while the node works; keep it short, the node waits.
+pub type Observer = Box<dyn FnMut(Seen<'_>) + Send>;
+
+/// A look at the node between two events, at the time that it believes.
+type Look = Box<dyn FnOnce(&Node, Now) + Send>;
+
+/// One thing in the node's queue.
+enum Input {
+    Event(Event),
+    LinkUp { handle: LinkHandle, dialed: Option<Addr>, key: Option<Hash> },
+    Stored(Result<(PersistSeq, Duration), WriteError>),
+    Ask { command: Command, answer: oneshot::Sender<Reply> },
+    Inspect(Look),
+    Notice(Notice),
+    Stop,
+}
+
+/// What links, dials and the writer of one node share.
+struct Shared {
+    inputs: mpsc::Sender<Input>,
+    driver: OnceLock<Weak<Mutex<Driver>>>,
+    metrics: Arc<Metrics>,
+    dials: Arc<Dials>,
+    next_link: AtomicU64,
+    frame_bytes_max: usize,
+    memory: Option<MemoryNet>,
+    keyring: Option<Arc<Keyring>>,
+    notifier: Option<Box<dyn Notify>>,
+    common: Common,
+    stopped: CancellationToken,
+    /// Names the node in log lines. It is entered only to write one, since that costs as much as a short message.
+    span: Span,
+}
+
+impl Sink for Shared {
+    async fn up(&self, handle: LinkHandle, dialed: Option<Addr>, key: Option<Hash>) {
+        let _ = self.inputs.send(Input::LinkUp { handle, dialed, key }).await;
+    }
+
+    async fn event(&self, event: Event) {
+        let driver = self.driver.get().expect("it is set before there are links");
+        // A node that has stopped hears no more.
+        let _ = give(driver, &self.inputs, Input::Event(event)).await;
+    }
+
+    fn count_in(&self, type_name: &'static str, bytes: usize) {
+        self.metrics.count_frame("in", type_name, bytes);
+    }
+
+    fn reject(&self, link: LinkId, why: String, _unknown: bool) {
+        // A flood of garbage must not fill the queue: what does not fit is only counted.
+        let notice = Notice::Rejected { link, why };
+        if let Err(error) = self.inputs.try_send(Input::Notice(notice))
+            && let Input::Notice(notice) = error.into_inner()
+        {
+            self.metrics.count_notice(&notice);
+        }
+    }
+
+    fn dialed(&self, addr: &Addr, outcome: Result<(), String>) {
+        self.span.in_scope(|| self.dials.note(addr, outcome));
+    }
+
+    fn next_link(&self) -> LinkId {
+        LinkId(self.next_link.fetch_add(1, Ordering::Relaxed))
+    }
+
+    fn frame_bytes_max(&self) -> usize {
+        self.frame_bytes_max
+    }
+
+    fn memory(&self) -> Option<&MemoryNet> {
+        self.memory.as_ref()
+    }
+
+    fn keyring(&self) -> Option<&Arc<Keyring>> {
+        self.keyring.as_ref()
+    }
+
+    async fn knock(&self, newcomer: Newcomer) -> Result<Welcome, NotAdmitted> {
+        let Some(me) = self.keyring.as_ref().map(|keyring| keyring.key()) else { return Err(NotAdmitted::Unknown) };
+        let (answer, answered) = oneshot::channel();
+        let _ = self.inputs.send(Input::Ask { command: Command::Admit { newcomer, me }, answer }).await;
+        match answered.await {
+            Ok(Reply::Admitted(welcome)) => Ok(*welcome),
+            Ok(Reply::Refused { why: RefusedCommand::NotAdmitted(why) }) => Err(why),
+            // In an open cluster there are no tokens.
+            Ok(_) => Err(NotAdmitted::Unknown),
+            // The node has stopped, which says nothing about the token.
+            Err(_) => std::future::pending().await,
+        }
+    }
+
+    async fn stopped(&self) {
+        self.stopped.cancelled().await;
+    }
+}
+
+/// Starts a node. The task ends when the node stops; dropping the handle does not stop it.
+pub fn start(start: Start) -> (NodeHandle, JoinHandle<Result<StopReason, StopError>>) {
+    let Start { params, clock, listener, keyring, opened, history, seed, notifier, observer } = start;
+    let (inputs, peers) = mpsc::channel(PEERS_QUEUE);
+    let (local_inputs, local) = mpsc::channel(LOCAL_QUEUE);
+    let watchers = Arc::new(Watchers::default());
+    let metrics = Arc::new(Metrics::default());
+    let dials = Arc::new(Dials::default());
+    let stopped = CancellationToken::new();
+    let span = info_span!("node", id = %params.node);
+    let storage = opened.storage.clone();
+    let (keeper, kept) = Keeper::start(history.clone(), storage.clone(), inputs.clone());
+    let node = Node::recover(params.clone(), opened.identity, opened.recovered, seed, clock.now());
+    let shared = Arc::new(Shared {
+        inputs,
+        driver: OnceLock::new(),
+        metrics: metrics.clone(),
+        dials: dials.clone(),
+        next_link: AtomicU64::new(1),
+        frame_bytes_max: params.frame_bytes_max,
+        memory: listener.memory.as_ref().map(|listener| listener.net().clone()),
+        keyring,
+        notifier,
+        common: Common::of_process(),
+        stopped: stopped.clone(),
+        span: span.clone(),
+    });
+    let performer =
+        Performer::new(shared.clone(), watchers.clone(), storage.clone(), keeper, params.node.clone(), observer);
+    let driver = Arc::new(Mutex::new(Driver::new(node, performer, Queues([peers, local]), clock)));
+    let handle = NodeHandle {
+        inputs: local_inputs,
+        driver: shared.driver.get_or_init(|| Arc::downgrade(&driver)).clone(),
+        watchers,
+        storage,
+        history: history.unwrap_or_else(|| History::none(&params.node)),
+        metrics,
+        dials,
+        clock,
+        params: Arc::new(params),
+        leaving: Arc::default(),
+    };
+    let accept = tokio::spawn(transport::serve(listener, shared).instrument(span));
+    let task = async move {
+        let outcome = drive(driver).await;
+        // What was to be kept is on disk before the process ends.
+        let _ = kept.await;
+        accept.abort();
+        stopped.cancel();
+        outcome
+    };
+    (handle, tokio::spawn(task))
+}
+
+/// Links by number.
+type Links = BTreeMap<LinkId, LinkHandle>;
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,306 @@
+//! Performing a node's effects, in order.
+
+use std::cell::OnceCell;
+use std::collections::VecDeque;
+use std::num::NonZero;
+use std::sync::{Arc, LazyLock};
+
+use tokio::sync::{Semaphore, oneshot};
+use tracing::error;
+
+use crate::runner::keep::Keeper;
+use crate::runner::{Change, Input, Links, Observer, Shared, Watchers};
+use crate::storage::{Storage, Writer};
+use crate::telemetry::{Metrics, tell};
+use crate::transport;
+use crate::transport::LinkHandle;
+use sensorctl_core::alarm::post::Letter;
+use sensorctl_core::effect::{Effect, StopReason};
+use sensorctl_core::event::{Event, Reply};
+use sensorctl_core::id::{Hash, LinkId, NodeId, RequestId};
+use sensorctl_core::message::content::Content;
+use sensorctl_core::message::gossip::SensorUpdate;
+use sensorctl_core::message::{GossipMessage, Message};
+use sensorctl_core::notice::Notice;
+use sensorctl_core::system::Addr;
+use sensorctl_core::time::Wall;
+use sensorctl_core::view::Seen;
+use sensorctl_core::work::Work;
+
+/// Work that takes no longer is done where it is asked for: a thread is not worth its while.
+const COMPUTED_AT_ONCE_US: u64 = 1000;
+/// An idle node keeps room for a frame of this size.
+const FRAME_BYTES_KEPT: usize = 4096;
+/// Turns of those that compute beside their nodes.
+static TURNS: LazyLock<Semaphore> =
+    LazyLock::new(|| Semaphore::new(std::thread::available_parallelism().map_or(1, NonZero::get)));
+
+/// The hands of one node.
+pub(super) struct Performer {
+    shared: Arc<Shared>,
+    watchers: Arc<Watchers>,
+    node: NodeId,
+    storage: Storage,
+    writer: Writer,
+    keeper: Keeper,
+    /// The frame last sent, and what was written into it if that may go to several links.
+    frame: Vec<u8>,
+    framed: Option<SensorUpdate>,
+    /// Changes that nobody has been told of yet.
+    changed: Vec<Change>,
+    links: Links,
+    /// What the node is to hear of at once: links that have taken all, and work that was soon done.
+    at_once: Vec<Event>,
+    /// Who waits for an answer, in the order of asking.
+    answers: VecDeque<(RequestId, oneshot::Sender<Reply>)>,
+    next_request: u64,
+    observer: Option<Observer>,
+}
+
+impl Performer {
+    pub fn new(
+        shared: Arc<Shared>,
+        watchers: Arc<Watchers>,
+        storage: Storage,
+        keeper: Keeper,
+        node: NodeId,
+        observer: Option<Observer>,
+    ) -> Self {
+        let inputs = shared.inputs.clone();
+        let writer = Writer::start(storage.clone(), move |done| {
+            // The queue is bounded, and its owner never waits for the writer: this ends.
+            let inputs = inputs.clone();
+            if let Err(error) = inputs.try_send(Input::Stored(done)) {
+                tokio::spawn(async move { inputs.send(error.into_inner()).await });
+            }
+        });
+        Self {
+            shared,
+            watchers,
+            node,
+            storage,
+            writer,
+            keeper,
+            frame: Vec::new(),
+            framed: None,
+            changed: Vec::new(),
+            links: Links::default(),
+            at_once: Vec::new(),
+            answers: VecDeque::new(),
+            next_request: 0,
+            observer,
+        }
+    }
+
+    pub fn metrics(&self) -> &Metrics {
+        &self.shared.metrics
+    }
+
+    pub fn on_link_up(&mut self, handle: LinkHandle, dialed: Option<Addr>, key: Option<Hash>) -> Event {
+        let link = handle.id;
+        self.links.insert(link, handle);
+        Event::LinkUp { link, dialed, key }
+    }
+
+    pub fn on_event(&mut self, mut event: Event) -> Event {
+        match &mut event {
+            Event::LinkDown { link } => {
+                self.links.remove(link);
+            }
+            Event::Received { message, .. } => {
+                match &mut **message {
+                    Message::Gossip(GossipMessage::SensorUpdate(update)) => {
+                        self.shared.common.share(&mut update.entries)
+                    }
+                    Message::Gossip(GossipMessage::StateUpdate(update)) => {
+                        self.shared.common.share(&mut update.entries)
+                    }
+                    _ => {}
+                }
+                self.shared.metrics.count_repaired("in", message);
+                self.show(Seen::Received(message));
+            }
+            _ => {}
+        }
+        event
+    }
+
+    fn show(&mut self, seen: Seen<'_>) {
+        if let Some(observe) = &mut self.observer {
+            observe(seen);
+        }
+    }
+
+    /// What has come of what was performed since the last call.
+    pub fn take_at_once(&mut self) -> Vec<Event> {
+        std::mem::take(&mut self.at_once)
+    }
+
+    /// True while there is more of that.
+    pub fn has_more(&self) -> bool {
+        !self.at_once.is_empty()
+    }
+
+    pub fn on_ask(&mut self, answer: oneshot::Sender<Reply>) -> RequestId {
+        self.next_request += 1;
+        let request = RequestId(self.next_request);
+        // Whoever stopped waiting is forgotten.
+        self.answers.retain(|(_, answer)| !answer.is_closed());
+        self.answers.push_back((request, answer));
+        request
+    }
+
+    /// Performs everything in `fx` and empties it. A reason to stop ends it at once.
+    pub fn perform(&mut self, fx: &mut Vec<Effect>, wall: Wall) -> Option<StopReason> {
+        let is_watched = OnceCell::new();
+        for effect in fx.drain(..) {
+            match effect {
+                Effect::Dial { addr } => transport::dial(addr, self.shared.clone()),
+                Effect::Send { link, message, notify } => self.send(link, message, notify),
+                Effect::Hangup { link } => {
+                    if let Some(handle) = self.links.get(&link) {
+                        handle.hang_up();
+                    }
+                }
+                Effect::Persist { seq, records } => self.writer.write(seq, records),
+                Effect::Load { content, hash } => self.load(content, hash),
+                Effect::Keep { seq, items } => self.keeper.keep(seq, items),
+                Effect::ReadBlock { chain, number } => self.keeper.read(chain, number),
+                Effect::SumUp { now } => self.keeper.sum_up(now),
+                Effect::Compute { work } => self.compute(work),
+                Effect::Tell { letter } => self.tell(letter),
+                Effect::Reply { request, reply } => {
+                    let place = self.answers.binary_search_by_key(&request, |(request, _)| *request);
+                    if let Some((_, answer)) = place.ok().and_then(|at| self.answers.remove(at)) {
+                        let _ = answer.send(reply);
+                    }
+                }
+                Effect::Changed { key, entry } => {
+                    self.show(Seen::Changed(&key, &entry));
+                    if key.origin != self.node {
+                        self.shared.metrics.observe_lag(wall.millis_after(entry.stamp.wall()).max(0) as u64);
+                    }
+                    if *is_watched.get_or_init(|| !self.watchers.is_empty()) {
+                        self.changed.push(Arc::new((key, entry)));
+                    }
+                }
+                Effect::Roster { changes } => {
+                    if let Some(keyring) = &self.shared.keyring {
+                        keyring.merge(changes);
+                    }
+                }
+                Effect::Notice(notice) => {
+                    self.show(Seen::Notice(&notice));
+                    self.log(&notice);
+                }
+                Effect::Stop { why } => return Some(why),
+            }
+        }
+        self.framed = None;
+        // Peers first: telling a watcher wakes somebody who then wants this processor, or the other one.
+        if !self.changed.is_empty() {
+            self.watchers.tell(&self.changed);
+            self.changed.clear();
+        }
+        None
+    }
+
+    /// Logs and counts a notice.
+    pub fn log(&self, notice: &Notice) {
+        self.shared.span.in_scope(|| tell(notice, &self.shared.metrics));
+    }
+
+    /// Frees what long frames have needed.
+    pub fn give_back_room(&mut self) {
+        if self.frame.capacity() > FRAME_BYTES_KEPT {
+            self.frame = Vec::new();
+        }
+    }
+
+    fn send(&mut self, link: LinkId, message: Message, notify: bool) {
+        self.show(Seen::Sent(&message));
+        let Some(handle) = self.links.get(&link) else { return };
+        // What one has pushed to it, the next often has as well: names that are shared compare at once.
+        let again = self.framed.as_ref().is_some_and(
+            |framed| matches!(&message, Message::Gossip(GossipMessage::SensorUpdate(update)) if update == framed),
+        );
+        if !again && let Err(bytes) = transport::frame(&message, self.shared.frame_bytes_max, &mut self.frame) {
+            self.framed = None;
+            return self.refuse_to_send(link, &message, bytes);
+        }
+        if handle.send(&self.frame, notify) {
+            self.at_once.push(Event::LinkReady { link });
+        }
+        self.shared.metrics.count_frame("out", message.type_name(), self.frame.len());
+        self.shared.metrics.count_repaired("out", &message);
+        self.framed = match message {
+            Message::Gossip(GossipMessage::SensorUpdate(update)) => Some(update),
+            _ => None,
+        };
+    }
+
+    #[cold]
+    fn refuse_to_send(&self, link: LinkId, message: &Message, bytes: usize) {
+        // The node cuts what it sends to size; a frame beyond it would be refused by the peer anyway.
+        error!(parent: &self.shared.span, kind = message.type_name(), bytes, "a message is larger than frame_bytes_max and is not sent");
+        let notice = Notice::Rejected { link, why: format!("our own {} is too large", message.type_name()) };
+        self.shared.metrics.count_notice(&notice);
+    }
+
+    #[inline(never)]
+    fn compute(&mut self, work: Work) {
+        if work.micros() <= COMPUTED_AT_ONCE_US {
+            let done = Box::new(self.shared.common.run(work));
+            return self.at_once.push(Event::Computed { done });
+        }
+        let (inputs, shared) = (self.shared.inputs.clone(), self.shared.clone());
+        tokio::spawn(async move {
+            // Many nodes may share this process: no more of them compute at a time than there are processors.
+            let turn = TURNS.acquire().await.expect("it is never closed");
+            if inputs.is_closed() {
+                return;
+            }
+            // What is not done is that of a process that ends: a panic has ended it already.
+            let Ok(done) = tokio::task::spawn_blocking(move || shared.common.run(work)).await else { return };
+            drop(turn);
+            let done = Box::new(done);
+            let _ = inputs.send(Input::Event(Event::Computed { done })).await;
+        });
+    }
+
+    /// Tells somebody of an alarm, which may take an hour.
+    #[inline(never)]
+    fn tell(&self, letter: Box<Letter>) {
+        let shared = self.shared.clone();
+        tokio::spawn(async move {
+            let sending = async {
+                match &shared.notifier {
+                    Some(notifier) => notifier.notify(&letter).await,
+                    None => Err("this node has no notifier".to_owned()),
+                }
+            };
+            tokio::select! {
+                outcome = sending => {
+                    let _ = shared.inputs.send(Input::Event(Event::Told { letter, outcome })).await;
+                }
+                () = shared.stopped.cancelled() => {}
+            }
+        });
+    }
+
+    #[inline(never)]
+    fn load(&self, content: Content, hash: Hash) {
+        let (storage, inputs) = (self.storage.clone(), self.shared.inputs.clone());
+        tokio::task::spawn_blocking(move || {
+            let bytes = match content {
+                Content::Document => storage.document(&hash).map(|held| held.map(|d| d.bytes().as_bytes().to_vec())),
+                Content::Body => storage.body(&hash).map(|held| held.map(|body| body.packed().to_vec())),
+            };
+            let bytes = bytes.unwrap_or_else(|why| {
+                error!(err = %why, "cannot be served to a peer");
+                None
+            });
+            let _ = inputs.blocking_send(Input::Event(Event::Loaded { content, hash, bytes }));
+        });
+    }
+}

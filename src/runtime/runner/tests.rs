@@ -1,0 +1,257 @@
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::*;
+use crate::access::{Identity, Kind, Token};
+use crate::storage::Storage;
+use sensorctl_core::event::Ack;
+use sensorctl_core::id::{Channel, NodeId, RegionId};
+use sensorctl_core::reading::Reading;
+use sensorctl_core::roster::{Grant, Line, Place, Roster};
+use sensorctl_core::time::Wall;
+use sensorctl_core::view::{Liveness, View};
+
+/// Long enough for a slow machine; nothing below waits for it when all is well.
+const TIMEOUT: Duration = Duration::from_secs(60);
+
+struct Running {
+    handle: NodeHandle,
+    task: JoinHandle<Result<StopReason, StopError>>,
+}
+
+/// Nodes in this process, on ports that the machine chose.
+async fn cluster(names: &[&str]) -> Vec<Running> {
+    cluster_on(names, |_| (true, None)).await
+}
+
+/// The same, on their ports or not, and on a net within the process or not.
+async fn cluster_on(names: &[&str], on: impl Fn(&str) -> (bool, Option<MemoryNet>)) -> Vec<Running> {
+    let mut listeners = Vec::new();
+    for _ in names {
+        listeners.push(transport::listen("peer", "127.0.0.1:0").await.unwrap());
+    }
+    let addrs: Vec<Addr> = listeners.iter().map(|l| l.local_addr().unwrap().to_string().into()).collect();
+    let region = RegionId::new("main").unwrap();
+    let ids: Vec<NodeId> = names.iter().map(|name| NodeId::new(name).unwrap()).collect();
+    let nodes = listeners.into_iter().enumerate().map(|(i, listener)| {
+        let (on_port, net) = on(names[i]);
+        let memory = net.map(|net| net.listen(addrs[i].clone()));
+        let listener = Listener { tcp: on_port.then_some(listener), memory };
+        let mut params = Params::new("lab", ids[i].clone(), region.clone(), addrs[i].clone());
+        params.bootstrap = addrs.clone();
+        params.initial_voters = BTreeMap::from([(region.clone(), ids.clone())]);
+        params.consensus.checkpoint_interval = Duration::from_millis(200);
+        run(params, listener, i as u64)
+    });
+    nodes.collect()
+}
+
+fn run(params: Params, listener: Listener, seed: u64) -> Running {
+    let (clock, opened) = (Clock::default(), Storage::in_memory());
+    let (handle, task) = start(Start {
+        params,
+        clock,
+        listener,
+        keyring: None,
+        opened,
+        history: None,
+        seed,
+        notifier: None,
+        observer: None,
+    });
+    Running { handle, task }
+}
+
+#[tokio::test]
+async fn why_an_address_cannot_be_reached_is_told() {
+    let web = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let closed = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let listener = transport::listen("peer", "127.0.0.1:0").await.unwrap();
+    let addr = |at: std::io::Result<std::net::SocketAddr>| Addr::from(at.unwrap().to_string());
+    let (web_addr, closed_addr, own) = (addr(web.local_addr()), addr(closed.local_addr()), addr(listener.local_addr()));
+    drop(closed);
+    let page = tokio::spawn(async move {
+        loop {
+            let (mut stream, _) = web.accept().await.unwrap();
+            let _ = tokio::io::AsyncWriteExt::write_all(&mut stream, b"HTTP/1.1 400 Bad Request\r\n\r\n").await;
+        }
+    });
+    let region = RegionId::new("main").unwrap();
+    let mut params = Params::new("lab", NodeId::new("gw-1").unwrap(), region.clone(), own);
+    params.bootstrap = vec![web_addr.clone(), closed_addr.clone()];
+    params.initial_voters = BTreeMap::from([(region, ["gw-1", "gw-2"].map(|id| NodeId::new(id).unwrap()).to_vec())]);
+    let node = run(params, Listener { tcp: Some(listener), memory: None }, 1);
+    let why = |addr: &Addr| node.handle.dials().why(addr).unwrap_or_default();
+    until(&node.handle, |_| why(&web_addr).contains("no gateway") && why(&closed_addr).contains("refused")).await;
+    page.abort();
+    node.handle.stop().await;
+    node.task.await.unwrap().unwrap();
+}
+
+#[tokio::test]
+async fn nodes_of_one_process_are_linked_in_memory_and_with_others_over_tcp() {
+    let net = MemoryNet::beside_tcp();
+    // Only in memory the first reaches the second, and only on its port the third.
+    let on = |name: &str| (name != "gw-2", (name != "gw-3").then(|| net.clone()));
+    let nodes = cluster_on(&["gw-1", "gw-2", "gw-3"], on).await;
+    let all = |view: &View| view.members.iter().filter(|member| member.liveness == Liveness::Alive).count() == 3;
+    for node in &nodes {
+        until(&node.handle, |view| committed(view, 1) && all(view)).await;
+    }
+    // Whoever has gone from the memory and from the network is refused on both.
+    nodes[1].handle.stop().await;
+    until(&nodes[0].handle, |view| !all(view)).await;
+    for node in nodes {
+        node.handle.stop().await;
+        node.task.await.unwrap().unwrap();
+    }
+}
+
+#[tokio::test]
+async fn a_newcomer_with_a_token_is_let_in_once_and_told_all_that_it_needs() {
+    let listener = transport::listen("peer", "127.0.0.1:0").await.unwrap();
+    let addr = Addr::from(listener.local_addr().unwrap().to_string());
+    let (region, node) = (RegionId::new("main").unwrap(), NodeId::new("gw-1").unwrap());
+    let identity = Identity::in_memory();
+    let issuer = identity.key();
+    let token = Token::new(Kind::Gateway, &issuer, [addr.clone()]);
+    let place = Place { node: node.clone(), region: None };
+    let until = Wall::from_millis(u64::MAX >> 16);
+    let grants = [
+        (issuer, Grant::Gateway(place)),
+        (token.id(), Grant::Newcomers { issuer, uses: 1, until, node: None, region: None, outpost: false }),
+    ];
+    let lines = grants.map(|(about, grant)| (about, Line::new(grant, &node, Wall::from_millis(1))));
+    let roster: Roster = lines.into_iter().collect();
+    let mut params = Params::new("lab", node.clone(), region.clone(), addr.clone());
+    params.initial_voters = BTreeMap::from([(region, vec![node])]);
+    let (clock, mut opened) = (Clock::default(), Storage::in_memory());
+    opened.recovered.roster = roster.clone();
+    let (listener, keyring) = (listener.into(), Some(Arc::new(Keyring::new(identity, roster))));
+    let (handle, task) = start(Start {
+        params,
+        clock,
+        listener,
+        keyring,
+        opened,
+        history: None,
+        seed: 1,
+        notifier: None,
+        observer: None,
+    });
+
+    let newcomer = Identity::in_memory();
+    let (welcome, through, _) = transport::join(&token, None, None, &newcomer).await.unwrap();
+    assert_eq!((welcome.cluster.as_str(), welcome.node.as_str(), through), ("lab", "gw-2", addr));
+    assert!(welcome.roster.into_iter().collect::<Roster>().gateway(&newcomer.key()).is_some());
+    let again = transport::join(&token, None, None, &newcomer).await.unwrap().0;
+    assert_eq!(again.node.as_str(), "gw-2", "the first answer may have been lost");
+    let other = transport::join(&token, None, None, &Identity::in_memory()).await.unwrap_err();
+    assert_eq!(other.to_string(), "gw-2 has used this token");
+    handle.stop().await;
+    task.await.unwrap().unwrap();
+}
+
+/// Looks at a node until `done` holds.
+async fn until(node: &NodeHandle, done: impl Fn(&View) -> bool) -> View {
+    let look = async {
+        loop {
+            let view = node.view().await.unwrap();
+            if done(&view) {
+                return view;
+            }
+            tokio::task::yield_now().await;
+        }
+    };
+    tokio::time::timeout(TIMEOUT, look).await.expect("it happens in time")
+}
+
+fn committed(view: &View, index: u64) -> bool {
+    view.group.checkpoint.as_ref().is_some_and(|checkpoint| checkpoint.position.index.get() >= index)
+}
+
+#[tokio::test]
+async fn a_checkpoint_of_so_many_readings_that_it_is_made_beside_its_node_is_committed_and_searched() {
+    // Several times what is computed at once, to be made and to be searched.
+    const READINGS: usize = 5_000;
+    let nodes = cluster(&["gw-1", "gw-2", "gw-3"]).await;
+    until(&nodes[0].handle, |view| committed(view, 1)).await;
+    let at = nodes[0].handle.clock().now().wall;
+    let channel = |n: usize| Channel::new(&format!("t{n}")).unwrap();
+    for node in &nodes {
+        let readings = (0..READINGS).map(|n| (channel(n), Reading::new(n as f64, at))).collect();
+        let put = Command::Put { readings, ack: Ack::Checkpoint };
+        let reply = node.handle.ask(put, TIMEOUT).await.unwrap();
+        assert!(matches!(&reply, Reply::Put { stamps } if stamps.len() == READINGS), "{reply:?}");
+    }
+    let readings = |view: &View| view.group.checkpoint.as_ref().map(|checkpoint| checkpoint.counts.readings);
+    for node in nodes {
+        until(&node.handle, |view| readings(view) == Some(3 * READINGS as u64)).await;
+        // Whatever is being made meanwhile is made in vain.
+        node.handle.stop().await;
+        assert_eq!(node.task.await.unwrap().unwrap(), StopReason::Left);
+    }
+}
+
+#[tokio::test]
+async fn three_nodes_over_loopback_share_readings_and_commit_checkpoints() {
+    let nodes = cluster(&["gw-1", "gw-2", "gw-3"]).await;
+    let mut changes = nodes[2].handle.watch(|_| true);
+    until(&nodes[0].handle, |view| committed(view, 1)).await;
+    let reading = Reading::new(21.5, nodes[0].handle.clock().now().wall);
+    let channel = Channel::new("temp").unwrap();
+    let put = Command::Put { readings: vec![(channel.clone(), reading)], ack: Ack::Peers(2) };
+    let reply = nodes[0].handle.ask(put, TIMEOUT).await.unwrap();
+    assert!(matches!(reply, Reply::Put { .. }), "{reply:?}");
+    let arrived = async {
+        loop {
+            let change = std::future::poll_fn(|cx| changes.poll(cx)).await.unwrap();
+            if change.0.channel == channel {
+                return change;
+            }
+        }
+    };
+    let change = tokio::time::timeout(TIMEOUT, arrived).await.unwrap();
+    assert_eq!(change.0.origin.as_str(), "gw-1");
+    for node in &nodes {
+        until(&node.handle, |view| committed(view, 3)).await;
+    }
+    for node in nodes {
+        node.handle.leave().await;
+        assert_eq!(node.task.await.unwrap().unwrap(), StopReason::Left);
+    }
+}
+
+#[tokio::test]
+async fn losing_the_leader_costs_an_election_and_nothing_else() {
+    let mut nodes = cluster(&["gw-1", "gw-2", "gw-3"]).await;
+    let before = until(&nodes[0].handle, |view| committed(view, 1) && view.group.leader.is_some()).await;
+    let leader = before.group.leader.unwrap();
+    let place = nodes.iter().position(|node| node.handle.params().node == leader).unwrap();
+    let lost = nodes.remove(place);
+    lost.handle.stop().await;
+    lost.task.await.unwrap().unwrap();
+    let index = before.group.checkpoint.unwrap().position.index.get();
+    let after = until(&nodes[0].handle, |view| {
+        committed(view, index + 2) && view.group.leader.as_ref().is_some_and(|l| *l != leader)
+    })
+    .await;
+    assert!(after.group.term > before.group.term);
+}
+
+#[tokio::test]
+async fn a_short_put_is_answered_at_once_but_overtakes_nothing_that_waits() {
+    let node = cluster(&["gw-1"]).await.remove(0);
+    until(&node.handle, |view| committed(view, 1)).await;
+    let now = node.handle.clock().now().wall;
+    let readings = |value| vec![(Channel::new("temp").unwrap(), Reading::new(value, now))];
+    let put = |value| Command::Put { readings: readings(value), ack: Ack::Memory };
+    let mut changes = node.handle.watch(|key| !key.channel.is_system());
+    assert!(matches!(node.handle.order(put(1.0)).await.unwrap().try_recv(), Ok(Reply::Put { .. })));
+    node.handle.sense(readings(2.0)).await.unwrap();
+    node.handle.ask(put(3.0), TIMEOUT).await.unwrap();
+    node.handle.stop().await;
+    assert!(matches!(node.handle.ask(put(4.0), TIMEOUT).await, Err(AskError::Stopped)));
+    let values = std::iter::from_fn(|| changes.take()?.unwrap().1.value.reading()?.value);
+    assert_eq!(values.collect::<Vec<_>>(), [1.0, 2.0, 3.0]);
+}

@@ -1,0 +1,201 @@
+//! What records change in the tables: one list for both the store and its journal.
+//!
+//! Invariant: doing the same changes twice, in order, comes to the same as doing them once.
+
+use std::borrow::Cow;
+
+use redb::{Key, Table, WriteTransaction};
+
+use crate::storage::tables;
+use crate::storage::tables::seal;
+use sensorctl_core::hard_state::Record;
+
+/// A table, by the number that the journal calls it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(u8)]
+pub(super) enum In {
+    Meta = 0,
+    Hard = 1,
+    Documents = 2,
+    Bodies = 3,
+    Ledger = 4,
+    Held = 5,
+    Own = 6,
+}
+
+impl In {
+    const ALL: [Self; 7] = [Self::Meta, Self::Hard, Self::Documents, Self::Bodies, Self::Ledger, Self::Held, Self::Own];
+}
+
+/// One change of one table.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Change<'a> {
+    table: In,
+    /// The row; `None` is every row there is, which can only be removed.
+    key: Option<Cow<'a, [u8]>>,
+    /// What stands there from now on; `None` is nothing.
+    value: Option<Cow<'a, [u8]>>,
+}
+
+impl<'a> Change<'a> {
+    pub fn put(table: In, key: impl Into<Cow<'a, [u8]>>, value: impl Into<Cow<'a, [u8]>>) -> Self {
+        Self { table, key: Some(key.into()), value: Some(value.into()) }
+    }
+
+    pub fn remove(table: In, key: impl Into<Cow<'a, [u8]>>) -> Self {
+        Self { table, key: Some(key.into()), value: None }
+    }
+
+    /// Adds the changes that a record stands for. The clock's mark is not among them: see `marks`.
+    pub fn of(record: &'a Record, all: &mut Vec<Self>) {
+        let change = match record {
+            Record::Cluster(id) => Self::put(In::Meta, tables::CLUSTER.as_bytes(), seal(id)),
+            Record::NoCluster => {
+                all.push(Self::remove(In::Meta, tables::CLUSTER.as_bytes()));
+                Self { table: In::Hard, key: None, value: None }
+            }
+            Record::Hard(group, state) => Self::put(In::Hard, group.to_string().into_bytes(), seal(state)),
+            Record::Document(document) => {
+                Self::put(In::Documents, document.hash().as_bytes().to_vec(), document.bytes().as_bytes())
+            }
+            Record::Body(body) => Self::put(In::Bodies, body.hash().as_bytes().to_vec(), body.packed()),
+            Record::Committed(group, position) => {
+                let key = ledger_key(&group.to_string(), position.index.get());
+                Self::put(In::Ledger, key, seal(&position.hash))
+            }
+            Record::ClockMark(_) | Record::UpgradeFinished => return,
+            Record::Own(entry) => Self::put(In::Own, entry.channel.as_str().as_bytes(), seal(entry)),
+            Record::KeepBody(held) => Self::put(In::Held, held.hash.as_bytes().to_vec(), seal(held)),
+            Record::DropBody(hash) => {
+                all.push(Self::remove(In::Bodies, hash.as_bytes().to_vec()));
+                Self::remove(In::Held, hash.as_bytes().to_vec())
+            }
+            Record::DropOwn(channel) => Self::remove(In::Own, channel.as_str().as_bytes()),
+            Record::Roster(about, line) => {
+                Self::put(In::Meta, format!("{}{about}", tables::ROSTER).into_bytes(), seal(line))
+            }
+            Record::LastSeen(addrs) => Self::put(In::Meta, tables::LAST_SEEN.as_bytes(), seal(addrs)),
+        };
+        all.push(change);
+    }
+
+    /// Bytes that [`encode`] makes of it.
+    pub fn encoded_len(&self) -> usize {
+        1 + [&self.key, &self.value]
+            .into_iter()
+            .map(|part| 4 + part.as_ref().map_or(0, |part| part.len()))
+            .sum::<usize>()
+    }
+}
+
+/// Does the changes, in order.
+pub(super) fn apply(write: &WriteTransaction, changes: &[Change<'_>]) -> Result<(), redb::Error> {
+    // Most changes are entries of our own, thousands in a row: their table is opened once for all of them.
+    for row in changes.chunk_by(|a, b| a.table == b.table) {
+        match row[0].table {
+            In::Meta => change(&mut write.open_table(tables::META)?, row, text)?,
+            In::Hard => change(&mut write.open_table(tables::HARD)?, row, text)?,
+            In::Own => change(&mut write.open_table(tables::OWN)?, row, text)?,
+            In::Documents => change(&mut write.open_table(tables::DOCUMENTS)?, row, |key| key)?,
+            In::Bodies => change(&mut write.open_table(tables::BODIES)?, row, |key| key)?,
+            In::Held => change(&mut write.open_table(tables::HELD)?, row, |key| key)?,
+            In::Ledger => change(&mut write.open_table(tables::LEDGER)?, row, ledger_place)?,
+        }
+    }
+    Ok(())
+}
+
+fn change<K: Key>(
+    table: &mut Table<'_, K, &'static [u8]>,
+    changes: &[Change<'_>],
+    read: impl for<'k> Fn(&'k [u8]) -> K::SelfType<'k>,
+) -> Result<(), redb::Error> {
+    for Change { key, value, .. } in changes {
+        match (key, value) {
+            (Some(key), Some(value)) => drop(table.insert(read(key), &value[..])?),
+            (Some(key), None) => drop(table.remove(read(key))?),
+            (None, _) => table.retain(|_, _| false)?,
+        }
+    }
+    Ok(())
+}
+
+fn text(key: &[u8]) -> &str {
+    std::str::from_utf8(key).expect("names are written as text, and the journal checks its bytes")
+}
+
+/// A place in a ledger as bytes: the index, then the group's name.
+pub(super) fn ledger_key(group: &str, index: u64) -> Vec<u8> {
+    [&index.to_le_bytes()[..], group.as_bytes()].concat()
+}
+
+fn ledger_place(key: &[u8]) -> (&str, u64) {
+    let (index, group) = key.split_first_chunk().expect("a place in a ledger begins with its index");
+    (text(group), u64::from_le_bytes(*index))
+}
+
+/// Length that stands for a part that is not there.
+const NO_PART: u32 = u32::MAX;
+
+/// Writes changes down: of each the table, the key and the value, both behind their length.
+pub(super) fn encode(changes: &[Change<'_>]) -> Vec<u8> {
+    let mut bytes = Vec::with_capacity(changes.iter().map(Change::encoded_len).sum());
+    for Change { table, key, value } in changes {
+        bytes.push(*table as u8);
+        for part in [key, value] {
+            let length = part.as_ref().map_or(NO_PART, |part| part.len() as u32);
+            bytes.extend(length.to_le_bytes());
+            bytes.extend_from_slice(part.as_deref().unwrap_or_default());
+        }
+    }
+    bytes
+}
+
+/// Reads what [`encode`] wrote; `None` if it is something else.
+pub(super) fn decode(mut bytes: &[u8]) -> Option<Vec<Change<'_>>> {
+    let mut changes = Vec::new();
+    while let Some((table, rest)) = bytes.split_first() {
+        bytes = rest;
+        let table = *In::ALL.get(usize::from(*table))?;
+        let (key, value) = (take_part(&mut bytes)?, take_part(&mut bytes)?);
+        changes.push(Change { table, key, value });
+    }
+    Some(changes)
+}
+
+#[expect(clippy::option_option, reason = "there are bytes that are no part, and parts that are not there")]
+fn take_part<'a>(bytes: &mut &'a [u8]) -> Option<Option<Cow<'a, [u8]>>> {
+    let (length, rest) = bytes.split_first_chunk()?;
+    let length = u32::from_le_bytes(*length);
+    if length == NO_PART {
+        *bytes = rest;
+        return Some(None);
+    }
+    let (part, rest) = rest.split_at_checked(length as usize)?;
+    *bytes = rest;
+    Some(Some(part.into()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use sensorctl_core::hard_state::Position;
+    use sensorctl_core::id::{GroupId, Hash, Index};
+
+    #[test]
+    fn changes_read_back_are_the_same() {
+        let records = [
+            Record::NoCluster,
+            Record::Committed(GroupId::Top, Position { index: Index(7), hash: Hash::of(b"x") }),
+            Record::DropBody(Hash::of(b"y")),
+        ];
+        let mut changes = Vec::new();
+        records.iter().for_each(|record| Change::of(record, &mut changes));
+        let bytes = encode(&changes);
+        assert_eq!(decode(&bytes), Some(changes.clone()));
+        assert_eq!(changes.len(), 5);
+        assert_eq!(bytes.len(), changes.iter().map(Change::encoded_len).sum::<usize>());
+        assert_eq!(decode(&bytes[..bytes.len() - 1]), None);
+        assert_eq!(ledger_place(changes[2].key.as_deref().unwrap()), ("top", 7));
+    }
+}

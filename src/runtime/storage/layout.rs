@@ -1,0 +1,109 @@
+//! The layout of a store, and when it changes.
+//!
+//! Layout 2 has a journal, thins old checkpoints, and writes its clock marks seldom. A store of layout 1 stays one until somebody
+//! finishes the upgrade: until then the version that made it can open it again.
+
+use std::fs::{self, File};
+use std::io;
+use std::path::Path;
+
+use redb::ReadableDatabase;
+
+use crate::storage::change::{Change, In, decode};
+use crate::storage::journal::Journal;
+use crate::storage::open::{Depth, OpenError, STORE_FILE, Trouble, io_error, trouble};
+use crate::storage::tables::{seal, unseal};
+use crate::storage::{Storage, Writing, tables};
+
+/// The layout of the store, for programs that ask while another uses it.
+const LAYOUT_FILE: &str = "layout";
+/// The newest layout without a journal.
+const PLAIN: u32 = 1;
+
+impl Storage {
+    /// Whether this version can open the store in `dir`, also while another process uses it.
+    ///
+    /// # Errors
+    /// [`OpenError::Newer`] if it cannot.
+    pub fn check_layout(dir: &Path) -> Result<(), OpenError> {
+        // A store whose layout is not said is older than this file.
+        let said = fs::read_to_string(dir.join(LAYOUT_FILE)).ok();
+        match said.and_then(|said| said.trim().parse::<u32>().ok()).filter(|found| *found > tables::FORMAT_VERSION) {
+            Some(found) => Err(OpenError::Newer { dir: dir.to_owned(), found, known: tables::FORMAT_VERSION }),
+            None => Ok(()),
+        }
+    }
+
+    /// Whether the version that made this store can open it.
+    pub fn can_go_back(&self) -> bool {
+        self.dir.is_some() && self.writing.lock().expect("no holder panics").journal.is_none()
+    }
+
+    /// Does what stands in the journal, or begins one in a new store.
+    pub(super) fn take_up_layout(&self, dir: &Path, depth: Depth) -> Result<(), Trouble> {
+        let (layout, chain) = {
+            let read = self.db().begin_read().map_err(|error| trouble(dir, error))?;
+            let meta = read.open_table(tables::META).map_err(|error| trouble(dir, error))?;
+            let layout = meta.get(tables::FORMAT).map_err(|error| trouble(dir, error))?;
+            let chain = meta.get(tables::JOURNAL).map_err(|error| trouble(dir, error))?;
+            let layout = layout.map(|v| unseal::<u32>("layout", v.value())).transpose()?;
+            (layout.unwrap_or(PLAIN), chain.map(|v| unseal::<u64>("journal", v.value())).transpose()?)
+        };
+        let writing = &mut *self.writing.lock().expect("no holder panics");
+        writing.depth = depth;
+        match chain {
+            Some(chain) => {
+                writing.journal = Some(self.take_up_journal(dir, chain, depth)?);
+            }
+            None if layout <= PLAIN => writing.marks.write_each(),
+            None => self.begin_journal(dir, writing).map_err(|error| trouble(dir, error))?,
+        }
+        say_layout(dir, if writing.journal.is_some() { tables::FORMAT_VERSION } else { PLAIN })
+            .map_err(|error| Trouble::Fatal(io_error(dir, error)))
+    }
+
+    fn take_up_journal(&self, dir: &Path, chain: u64, depth: Depth) -> Result<Journal, Trouble> {
+        let file = Journal::path_of(&dir.join(STORE_FILE));
+        let opened = Journal::open(&file, chain, false, depth == Depth::Disk);
+        let (mut journal, batches) = opened.map_err(|error| match error.kind() {
+            // What was promised last stood there.
+            io::ErrorKind::NotFound => Trouble::Corrupt(format!("its journal {} is gone", file.display())),
+            io::ErrorKind::InvalidData => Trouble::Corrupt(format!("its journal {} is damaged", file.display())),
+            _ => Trouble::Fatal(io_error(dir, error)),
+        })?;
+        let mut changes = Vec::new();
+        for batch in &batches {
+            changes.extend(decode(batch).ok_or_else(|| Trouble::Corrupt("its journal cannot be read".into()))?);
+        }
+        if !changes.is_empty() {
+            self.apply_and_restart(&mut journal, changes).map_err(|error| trouble(dir, error))?;
+        }
+        Ok(journal)
+    }
+
+    /// Gives the store the newest layout.
+    fn begin_journal(&self, dir: &Path, writing: &mut Writing) -> Result<(), redb::Error> {
+        let syncs = writing.depth == Depth::Disk;
+        let (mut journal, _) = Journal::open(&Journal::path_of(&dir.join(STORE_FILE)), 0, true, syncs)?;
+        if syncs {
+            File::open(dir)?.sync_all()?;
+        }
+        let layout = Change::put(In::Meta, tables::FORMAT.as_bytes(), seal(&tables::FORMAT_VERSION));
+        self.apply_and_restart(&mut journal, vec![layout])?;
+        writing.journal = Some(journal);
+        Ok(())
+    }
+
+    /// Nobody goes back: a store of an older layout gets the newest.
+    pub(super) fn finish_upgrade(&self, writing: &mut Writing) -> Result<(), redb::Error> {
+        let Some(dir) = self.dir.as_deref().filter(|_| writing.journal.is_none()) else { return Ok(()) };
+        self.begin_journal(dir, writing)?;
+        writing.marks.write_seldom();
+        Ok(say_layout(dir, tables::FORMAT_VERSION)?)
+    }
+}
+
+fn say_layout(dir: &Path, layout: u32) -> io::Result<()> {
+    let (path, said) = (dir.join(LAYOUT_FILE), format!("{layout}\n"));
+    if fs::read_to_string(&path).ok().as_ref() == Some(&said) { Ok(()) } else { fs::write(path, said) }
+}

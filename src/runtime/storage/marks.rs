@@ -1,0 +1,218 @@
+//! The mark of the hybrid clock, which rises every second or two, and is written to disk once a minute.
+//!
+//! No stamp is issued above the mark, and a gateway starts above it. The mark on disk is a *far* one, a minute ahead.
+//! With it stands the exact mark of that moment and how long the machine had been running. As long as the machine runs
+//! on, that says how far the mark can have come since, and a gateway whose process died starts there. After a new start
+//! of the machine it starts at the far mark.
+//!
+//! In a store of layout 1 the far mark is the exact one, and each is written: its version knows no other way.
+//!
+//! Invariant: a start is never below a mark that was said to be durable.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::storage::change::{Change, In};
+use crate::storage::tables;
+use crate::storage::tables::{Corrupt, seal, unseal};
+use sensorctl_core::hlc::Hlc;
+
+/// How far ahead of the exact mark the far one is written.
+const LEAD: Duration = Duration::from_secs(60);
+/// By how much marks may outrun the time since the last write. Beyond it, the wall clock was set forward.
+const SLACK: Duration = Duration::from_secs(1);
+
+/// A moment in a run of the machine.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Moment {
+    /// The name of the run.
+    boot: String,
+    /// Milliseconds since it began, those of sleep included.
+    ms: u64,
+}
+
+impl Moment {
+    /// `None` where the system does not say.
+    #[cfg(target_os = "linux")]
+    fn now() -> Option<Self> {
+        // See proc(5) on boot_id, and clock_gettime(2).
+        let boot = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?.trim().to_owned();
+        Some(Self { boot, ms: since_boot_ms()? })
+    }
+
+    #[cfg(not(target_os = "linux"))]
+    fn now() -> Option<Self> {
+        None
+    }
+
+    /// The time since an earlier moment of the same run.
+    fn since(&self, earlier: &Self) -> Option<Duration> {
+        let ms = self.ms.checked_sub(earlier.ms).filter(|_| self.boot == earlier.boot)?;
+        Some(Duration::from_millis(ms))
+    }
+}
+
+#[cfg(target_os = "linux")]
+fn since_boot_ms() -> Option<u64> {
+    let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
+    // SAFETY: the call fills in `time`, which outlives it.
+    let is_told = unsafe { libc::clock_gettime(libc::CLOCK_BOOTTIME, &mut time) } == 0;
+    is_told.then(|| time.tv_sec as u64 * 1000 + time.tv_nsec as u64 / 1_000_000)
+}
+
+/// An exact mark, and when it was written.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Near {
+    at: Moment,
+    mark: Hlc,
+}
+
+impl Near {
+    /// The highest mark that may have been taken up to `now` without another write.
+    fn bound(&self, now: &Moment) -> Option<Hlc> {
+        Some(Hlc::new(self.mark.wall() + now.since(&self.at)? + SLACK, 0))
+    }
+}
+
+/// The marks of a store.
+#[derive(Debug, Default)]
+pub(super) struct Marks {
+    /// The newest mark, on disk or not.
+    newest: Hlc,
+    far: Hlc,
+    near: Option<Near>,
+    /// Whether each mark goes to the disk as it is.
+    is_each_written: bool,
+}
+
+impl Marks {
+    /// Writes each mark from now on.
+    pub fn write_each(&mut self) {
+        self.is_each_written = true;
+    }
+
+    /// Writes a mark far ahead with the next one, and then seldom.
+    pub fn write_seldom(&mut self) {
+        *self = Self { newest: self.newest, ..Self::default() };
+    }
+
+    /// Takes a mark, and adds what has to reach the disk before it counts: nothing, mostly.
+    pub fn take(&mut self, mark: Hlc, changes: &mut Vec<Change<'_>>) {
+        self.take_at(Moment::now(), mark, changes);
+    }
+
+    /// The same at a given moment. Returns true if something has to be written.
+    fn take_at(&mut self, now: Option<Moment>, mark: Hlc, changes: &mut Vec<Change<'_>>) -> bool {
+        self.newest = mark;
+        if self.is_each_written {
+            changes.push(Change::put(In::Meta, tables::CLOCK_MARK.as_bytes(), seal(&mark)));
+            return true;
+        }
+        // A clock that was far ahead and is set right takes its marks back.
+        let is_below_far = mark <= self.far && self.far <= lead(mark);
+        let is_expected = match (&self.near, &now) {
+            (Some(near), Some(now)) => near.bound(now).is_some_and(|bound| mark <= bound),
+            _ => true,
+        };
+        let is_covered = is_below_far && is_expected;
+        if !is_covered {
+            self.renew(now, changes);
+        }
+        !is_covered
+    }
+
+    /// Writes the marks anew if half of the lead is gone: for a write that reaches the disk in any case.
+    pub fn ride_along(&mut self, changes: &mut Vec<Change<'_>>) {
+        if !self.is_each_written && self.newest > Hlc::ZERO && self.far.wall() < self.newest.wall() + LEAD / 2 {
+            self.renew(Moment::now(), changes);
+        }
+    }
+
+    fn renew(&mut self, now: Option<Moment>, changes: &mut Vec<Change<'_>>) {
+        self.far = lead(self.newest);
+        self.near = now.map(|at| Near { at, mark: self.newest });
+        changes.push(Change::put(In::Meta, tables::CLOCK_MARK.as_bytes(), seal(&self.far)));
+        changes.push(match &self.near {
+            Some(near) => Change::put(In::Meta, tables::CLOCK_NEAR.as_bytes(), seal(near)),
+            None => Change::remove(In::Meta, tables::CLOCK_NEAR.as_bytes()),
+        });
+    }
+
+    /// The mark to start from, by what is stored.
+    ///
+    /// # Errors
+    /// [`Corrupt`] if the far one is.
+    pub fn recover(far: Option<&[u8]>, near: Option<&[u8]>) -> Result<Option<Hlc>, Corrupt> {
+        let far: Option<Hlc> = far.map(|far| unseal("clock mark", far)).transpose()?;
+        let near: Option<Near> = near.and_then(|near| unseal("near clock mark", near).ok());
+        let bound = near.zip(Moment::now()).and_then(|(near, now)| near.bound(&now));
+        Ok(far.map(|far| bound.map_or(far, |bound| bound.min(far))))
+    }
+}
+
+fn lead(mark: Hlc) -> Hlc {
+    Hlc::new(mark.wall() + LEAD, 0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use sensorctl_core::time::Wall;
+
+    fn at(seconds: u64) -> Hlc {
+        Hlc::new(Wall::from_millis(seconds * 1000), 0)
+    }
+
+    fn moment(seconds: u64) -> Option<Moment> {
+        Some(Moment { boot: "this run".to_owned(), ms: seconds * 1000 })
+    }
+
+    #[test]
+    fn the_disk_has_a_mark_above_all_marks_and_is_seldom_asked() {
+        let mut marks = Marks::default();
+        let mut asks = |second| marks.take_at(moment(second - 90), at(second), &mut Vec::new());
+        assert_eq!((100..300).filter(|second| asks(*second)).collect::<Vec<u64>>(), [100, 161, 222, 283]);
+        assert!(asks(250), "a mark that is taken back takes the far one with it");
+    }
+
+    #[test]
+    fn a_wall_clock_that_is_set_forward_is_written_down() {
+        let mut marks = Marks::default();
+        let mut changes = Vec::new();
+        assert!(marks.take_at(moment(10), at(100), &mut changes));
+        assert!(!marks.take_at(moment(20), at(111), &mut changes));
+        assert!(marks.take_at(moment(21), at(113), &mut changes));
+        assert!(!marks.take_at(moment(22), at(114), &mut changes));
+        assert_eq!(changes.len(), 4);
+    }
+
+    #[test]
+    fn another_write_takes_the_marks_along_before_they_are_used_up() {
+        let mut marks = Marks::default();
+        let mut changes = Vec::new();
+        marks.ride_along(&mut changes);
+        assert!(changes.is_empty());
+        marks.take_at(None, at(100), &mut changes);
+        marks.take_at(None, at(140), &mut changes);
+        marks.ride_along(&mut changes);
+        assert_eq!(marks.far, at(200));
+    }
+
+    #[test]
+    fn a_start_in_the_same_run_of_the_machine_is_just_above_the_last_mark() {
+        let far = seal(&at(70));
+        let start = |at: Moment| {
+            let near = seal(&Near { at, mark: Hlc::new(Wall::from_millis(10_000), 0) });
+            Marks::recover(Some(&far), Some(&near)).unwrap().unwrap()
+        };
+        assert_eq!(start(Moment { boot: "another run".into(), ms: 0 }), at(70));
+        if let Some(now) = Moment::now() {
+            assert!((at(11)..at(20)).contains(&start(now.clone())));
+            assert_eq!(start(Moment { ms: now.ms - 60_000, ..now.clone() }), at(70), "never above the far one");
+            assert_eq!(start(Moment { ms: now.ms + 60_000, ..now }), at(70), "a moment that has not been");
+        }
+        assert_eq!(Marks::recover(Some(&far), Some(b"rubbish!!")).unwrap(), Some(at(70)));
+        assert!(Marks::recover(Some(b"rubbish!!"), None).is_err());
+    }
+}

@@ -1,0 +1,53 @@
+//! The store of a gateway without a data directory.
+//!
+//! It keeps what is read while a node runs: documents, bodies and ledgers. All other records are for the next start, which a
+//! store in memory does not live to see.
+
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+
+use sensorctl_core::hard_state::{Position, Record};
+use sensorctl_core::id::{GroupId, Hash, Index};
+use sensorctl_core::ledger::body::Body;
+use sensorctl_core::ledger::document::Document;
+
+/// Documents and bodies share their bytes with those that the node holds.
+#[derive(Default)]
+pub(super) struct Memory {
+    pub documents: BTreeMap<Hash, Document>,
+    pub bodies: BTreeMap<Hash, Body>,
+    ledgers: BTreeMap<GroupId, BTreeMap<Index, Hash>>,
+}
+
+impl Memory {
+    pub fn write(&mut self, record: Record) {
+        match record {
+            Record::Document(document) => drop(self.documents.insert(document.hash(), document)),
+            Record::Body(body) => drop(self.bodies.insert(body.hash(), body)),
+            Record::DropBody(hash) => drop(self.bodies.remove(&hash)),
+            Record::Committed(group, Position { index, hash }) => {
+                self.ledgers.entry(group).or_default().insert(index, hash);
+            }
+            Record::Cluster(_)
+            | Record::NoCluster
+            | Record::Hard(..)
+            | Record::ClockMark(_)
+            | Record::UpgradeFinished
+            | Record::Own(_)
+            | Record::DropOwn(_)
+            | Record::KeepBody(_)
+            | Record::Roster(..)
+            | Record::LastSeen(_) => {}
+        }
+    }
+
+    /// Committed positions of a group's ledger, ascending.
+    pub fn positions(
+        &self,
+        group: &GroupId,
+        indices: RangeInclusive<Index>,
+    ) -> impl DoubleEndedIterator<Item = Position> {
+        let found = self.ledgers.get(group).map(|ledger| ledger.range(indices));
+        found.into_iter().flatten().map(|(&index, &hash)| Position { index, hash })
+    }
+}

@@ -1,0 +1,76 @@
+//! Names and layout of the tables, and the checksum around each value.
+
+use redb::TableDefinition;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use xxhash_rust::xxh3::xxh3_64;
+
+use sensorctl_core::hard_state::LAYOUT;
+
+/// Single values by name: see the constants below.
+pub const META: TableDefinition<&str, &[u8]> = TableDefinition::new("meta");
+/// Hard states by group.
+pub const HARD: TableDefinition<&str, &[u8]> = TableDefinition::new("hard");
+/// Exact bytes of documents by hash.
+pub const DOCUMENTS: TableDefinition<&[u8], &[u8]> = TableDefinition::new("documents");
+/// Packed bodies by hash.
+pub const BODIES: TableDefinition<&[u8], &[u8]> = TableDefinition::new("bodies");
+/// Committed document hashes by group and index.
+pub const LEDGER: TableDefinition<(&str, u64), &[u8]> = TableDefinition::new("ledger");
+/// `HeldBody` by body hash.
+pub const HELD: TableDefinition<&[u8], &[u8]> = TableDefinition::new("held");
+/// Own entries by channel.
+pub const OWN: TableDefinition<&str, &[u8]> = TableDefinition::new("own");
+
+/// Layout of the store; a newer one is refused.
+pub const FORMAT: &str = "format";
+/// The data directory's own 128 bits.
+pub const STORE_ID: &str = "store_id";
+/// The cluster it belongs to.
+pub const CLUSTER: &str = "cluster";
+/// The hybrid clock's high-water mark, far ahead: see `marks`.
+pub const CLOCK_MARK: &str = "clock_mark";
+/// The exact one, and when it was written.
+pub const CLOCK_NEAR: &str = "clock_near";
+/// The number that the journal begins with: see `journal`.
+pub const JOURNAL: &str = "journal";
+/// Where members were last seen.
+pub const LAST_SEEN: &str = "last_seen";
+/// Lines of the roster begin with this, and end with what they are about.
+pub const ROSTER: &str = "roster/";
+/// How far each ledger has been thinned: see `thin`.
+pub const THINNED: &str = "thinned";
+
+/// The newest layout: see `layout`.
+pub const FORMAT_VERSION: u32 = LAYOUT;
+
+/// A value that fails its checksum or does not parse: changed outside this program.
+#[derive(Debug, thiserror::Error)]
+#[error("{what} is corrupt: {why}")]
+pub struct Corrupt {
+    pub what: String,
+    pub why: String,
+}
+
+/// JSON of `value` behind its checksum.
+pub fn seal<T: Serialize>(value: &T) -> Vec<u8> {
+    let json = serde_json::to_vec(value).expect("our own types are JSON");
+    let mut sealed = xxh3_64(&json).to_le_bytes().to_vec();
+    sealed.extend_from_slice(&json);
+    sealed
+}
+
+/// What [`seal`] wrote.
+///
+/// # Errors
+/// [`Corrupt`] if the checksum does not fit or the JSON is another type's.
+pub fn unseal<T: DeserializeOwned>(what: &str, sealed: &[u8]) -> Result<T, Corrupt> {
+    let corrupt = |why: String| Corrupt { what: what.to_owned(), why };
+    let Some((sum, json)) = sealed.split_first_chunk::<8>() else {
+        return Err(corrupt("shorter than its checksum".into()));
+    };
+    if xxh3_64(json) != u64::from_le_bytes(*sum) {
+        return Err(corrupt("its checksum does not fit".into()));
+    }
+    serde_json::from_slice(json).map_err(|error| corrupt(error.to_string()))
+}

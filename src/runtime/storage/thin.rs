@@ -1,0 +1,194 @@
+//! Thinning: of old documents, the first of each day stays, and those whose readings are still here.
+//!
+//! Each document names the last one before it that is kept for good, so what stays is a chain as before (see
+//! `Document::is_anchor`). Documents of older versions name none, and stay. Age is counted from the newest document of
+//! the same ledger, so a wrong clock deletes nothing.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use redb::{ReadableDatabase, ReadableTable};
+
+use crate::storage::change::{Change, In, ledger_key};
+use crate::storage::read::ReadError;
+use crate::storage::tables::{seal, unseal};
+use crate::storage::{Storage, tables};
+use sensorctl_core::hard_state::Position;
+use sensorctl_core::id::{GroupId, Hash, Index};
+use sensorctl_core::ledger::document::Document;
+
+/// Most documents that are looked at each time: the writes that wait meanwhile are those of a leader.
+const LOOKED_AT: u64 = 1000;
+
+/// By ledger, the index up to which it has been thinned.
+pub(super) type Thinned = BTreeMap<String, u64>;
+
+impl Storage {
+    /// What removes the documents that are too old, as far as one look goes.
+    pub(super) fn thinning(&self, kept: Duration) -> Result<Vec<Change<'static>>, ReadError> {
+        let mut thinned = self.thinned()?;
+        let (firsts, mut changes, mut is_new) = (self.firsts()?, Vec::new(), false);
+        for group in firsts.keys() {
+            let Some(newest) = self.newest(group)? else { continue };
+            let Some(newest_taken) = self.document(&newest.hash)?.map(|newest| taken_ms(&newest)) else { continue };
+            let name = group.to_string();
+            let from = match thinned.get(&name) {
+                Some(done) => done + 1,
+                None => self.first_with_anchor(group, newest.index)?,
+            };
+            let mut end = (from + LOOKED_AT).min(newest.index.get());
+            for Position { index, hash } in self.positions(group, Index(from), Index(end.saturating_sub(1)))? {
+                if let Some(document) = self.document(&hash)? {
+                    if taken_ms(&document) + kept.as_millis() as u64 >= newest_taken {
+                        end = index.get();
+                        break;
+                    }
+                    let has_readings = document.header().body.map(|body| self.holds_body(&body)).transpose()?;
+                    let is_first = firsts.values().any(|first| *first == hash);
+                    if !document.is_anchor() && !is_first && has_readings != Some(true) {
+                        changes.push(Change::remove(In::Documents, hash.as_bytes().to_vec()));
+                        changes.push(Change::remove(In::Ledger, ledger_key(&name, index.get())));
+                    }
+                }
+            }
+            if end > from {
+                thinned.insert(name, end - 1);
+                is_new = true;
+            }
+        }
+        if is_new {
+            changes.push(Change::put(In::Meta, tables::THINNED.as_bytes(), seal(&thinned)));
+        }
+        Ok(changes)
+    }
+
+    /// Where in a ledger the documents begin that name an anchor: those before it, of older versions, all stay.
+    fn first_with_anchor(&self, group: &GroupId, newest: Index) -> Result<u64, ReadError> {
+        let (mut without, mut with) = (0, newest.get());
+        while without < with {
+            let middle = without.midpoint(with);
+            let at = self.position(group, Index(middle))?;
+            let document = at.map(|at| self.document(&at.hash)).transpose()?.flatten();
+            match document.is_some_and(|document| document.header().anchor.is_some()) {
+                true => with = middle,
+                false => without = middle + 1,
+            }
+        }
+        Ok(with)
+    }
+
+    /// How far each ledger has been thinned.
+    pub(super) fn thinned(&self) -> Result<Thinned, ReadError> {
+        let read = self.db().begin_read().map_err(store)?;
+        let meta = read.open_table(tables::META).map_err(store)?;
+        let thinned = meta.get(tables::THINNED).map_err(store)?;
+        // If it cannot be read, thinning begins anew.
+        Ok(thinned.and_then(|v| unseal("thinned", v.value()).ok()).unwrap_or_default())
+    }
+
+    /// The first document held of each ledger. A ledger may begin with a document of another one.
+    fn firsts(&self) -> Result<BTreeMap<GroupId, Hash>, ReadError> {
+        let read = self.db().begin_read().map_err(store)?;
+        let table = read.open_table(tables::LEDGER).map_err(store)?;
+        let mut firsts = BTreeMap::new();
+        let mut next = table.first().map_err(store)?.map(|(place, _)| place.value().0.to_owned());
+        while let Some(name) = next {
+            let group: Option<GroupId> = name.parse().ok();
+            if let Some(group) = group
+                && let Some(first) = self.positions(&group, Index(0), Index(0))?.pop()
+            {
+                firsts.insert(group, first.hash);
+            }
+            let mut after = table.range((name.as_str(), u64::MAX)..).map_err(store)?;
+            next = after.next().transpose().map_err(store)?.map(|(place, _)| place.value().0.to_owned());
+        }
+        Ok(firsts)
+    }
+}
+
+fn taken_ms(document: &Document) -> u64 {
+    document.header().taken_at.time.wall().as_millis()
+}
+
+fn store(error: impl Into<redb::Error>) -> ReadError {
+    ReadError::Store(error.into().to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use sensorctl_core::hard_state::Record;
+    use sensorctl_core::hlc::{Hlc, Stamp};
+    use sensorctl_core::id::{NodeId, PersistSeq, RegionId, StoreId, Voter};
+    use sensorctl_core::ledger::document::Header;
+    use sensorctl_core::time::Wall;
+
+    const HOUR_MS: u64 = 3_600_000;
+
+    /// A ledger with a document an hour. The first ones are of an older version, which names no anchors.
+    fn ledger(hours: u64, older: u64) -> Vec<Document> {
+        let (node, main) = (NodeId::new("gw-1").unwrap(), RegionId::new("main").unwrap());
+        let voter = Voter { node: node.clone(), store: StoreId(1) };
+        let mut ledger = vec![Document::genesis("lab", BTreeMap::from([(main.clone(), vec![voter])])).unwrap()];
+        for index in 1..hours {
+            let last = ledger.last().unwrap();
+            ledger.push(Document::seal(Header {
+                group: GroupId::Region(main.clone()),
+                index: Index(index),
+                parent: Some(last.hash()),
+                anchor: (index >= older).then(|| last.next_anchor(&GroupId::Region(main.clone()), Index(index - 1))),
+                taken_at: Stamp { time: Hlc::new(Wall::from_millis(index * HOUR_MS), 0), node: node.clone() },
+                genesis: None,
+                ..last.header().clone()
+            }));
+        }
+        ledger
+    }
+
+    /// The indices that are left of a ledger once the journal has been full often enough.
+    fn left(ledger: &[Document], kept_hours: u64) -> Vec<u64> {
+        let dir = tempfile::tempdir().unwrap();
+        let opened = Storage::open(dir.path()).unwrap();
+        opened.storage.thin_after(Duration::from_millis(kept_hours * HOUR_MS));
+        let group: GroupId = "region:main".parse().unwrap();
+        for (index, document) in (0..).map(Index).zip(ledger) {
+            let position = Position { index, hash: document.hash() };
+            let records = vec![Record::Document(document.clone()), Record::Committed(group.clone(), position)];
+            opened.storage.commit(vec![(PersistSeq(1), records)]).unwrap();
+        }
+        for _ in 0..=ledger.len() as u64 / LOOKED_AT {
+            let changes = opened.storage.thinning(Duration::from_millis(kept_hours * HOUR_MS)).unwrap();
+            let mut writing = opened.storage.writing.lock().unwrap();
+            opened.storage.apply_and_restart(writing.journal.as_mut().unwrap(), changes).unwrap();
+        }
+        let positions = opened.storage.positions(&group, Index(0), Index(u64::MAX)).unwrap();
+        assert!(positions.iter().all(|position| opened.storage.document(&position.hash).unwrap().is_some()));
+        positions.into_iter().map(|position| position.index.get()).collect()
+    }
+
+    #[test]
+    fn old_documents_are_thinned_to_one_a_day_and_those_of_older_versions_stay() {
+        let hours = 1500;
+        let newest = hours - 1;
+        for older in [1, 100] {
+            let recent = newest - 48..=newest;
+            let days = (0..hours / 24).map(|day| day * 24).filter(|index| *index >= older && index < recent.start());
+            let expected: Vec<u64> = (0..older).chain(days).chain(recent.clone()).collect();
+            assert_eq!(left(&ledger(hours, older), 48), expected);
+        }
+        assert_eq!(left(&ledger(30, 1), 48).len(), 30);
+    }
+
+    #[test]
+    fn what_stays_of_a_ledger_is_a_chain() {
+        let ledger = ledger(500, 1);
+        let mut anchor = None;
+        for index in left(&ledger, 100) {
+            let document = &ledger[index as usize];
+            assert_eq!(document.header().anchor.map(|anchor| anchor.hash), anchor);
+            if document.is_anchor() {
+                anchor = Some(document.hash());
+            }
+        }
+    }
+}

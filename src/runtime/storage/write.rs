@@ -1,0 +1,155 @@
+//! Writing: batches in order, as many as are waiting in one commit.
+
+use std::io;
+use std::time::Duration;
+
+use redb::Durability;
+use tokio::sync::mpsc;
+use tracing::warn;
+
+use crate::chance;
+use crate::clock::Clock;
+use crate::storage::change::{Change, In, apply, encode};
+use crate::storage::journal::Journal;
+use crate::storage::open::io_hint;
+use crate::storage::tables::seal;
+use crate::storage::{Storage, Writing, tables};
+use sensorctl_core::hard_state::Record;
+use sensorctl_core::id::PersistSeq;
+
+/// Why a write failed. The node must stop: what it holds in memory may not be on disk.
+#[derive(Debug, thiserror::Error)]
+#[error("writing to {dir} failed: {hint}; the node stops, and goes on where it was when it is started again")]
+pub struct WriteError {
+    pub dir: String,
+    pub hint: String,
+}
+
+/// Accepts batches and tells when they are durable.
+pub struct Writer {
+    jobs: mpsc::UnboundedSender<(PersistSeq, Vec<Record>)>,
+}
+
+/// Batches that one commit takes at most.
+const COMMIT_BATCHES_MAX: usize = 256;
+
+impl Writer {
+    /// Starts the writer of a store. `done` is called with the newest durable sequence number and the time
+    /// its commit took, or once with the error after which nothing more is written.
+    pub fn start(storage: Storage, done: impl Fn(Result<(PersistSeq, Duration), WriteError>) + Send + 'static) -> Self {
+        let (jobs, mut waiting) = mpsc::unbounded_channel::<(PersistSeq, Vec<Record>)>();
+        tokio::spawn(async move {
+            let mut batch = Vec::new();
+            while waiting.recv_many(&mut batch, COMMIT_BATCHES_MAX).await > 0 {
+                let jobs = std::mem::take(&mut batch);
+                let newest = jobs.last().expect("at least one was received").0;
+                let begun = Clock::default().now().mono;
+                let written = match storage.dir {
+                    // Memory answers at once: no need for another thread.
+                    None => storage.commit(jobs),
+                    Some(_) => {
+                        let storage = storage.clone();
+                        tokio::task::spawn_blocking(move || storage.commit(jobs)).await.unwrap_or_else(|panic| {
+                            Err(WriteError { dir: String::new(), hint: format!("the writer died: {panic}") })
+                        })
+                    }
+                };
+                let took = Clock::default().now().mono.since(begun);
+                let failed = written.is_err();
+                done(written.map(|()| (newest, took)));
+                if failed {
+                    return;
+                }
+            }
+        });
+        Self { jobs }
+    }
+
+    /// Writes these records after all earlier ones.
+    pub fn write(&self, seq: PersistSeq, records: Vec<Record>) {
+        // A writer that failed has told so; the node is stopping.
+        let _ = self.jobs.send((seq, records));
+    }
+}
+
+impl Storage {
+    /// Writes batches in order, atomically, and makes them durable.
+    ///
+    /// # Errors
+    /// [`WriteError`] if the disk says no. Whether the batches took effect shows at the next start.
+    pub fn commit(&self, batches: Vec<(PersistSeq, Vec<Record>)>) -> Result<(), WriteError> {
+        if let Some(mut memory) = self.memory() {
+            batches.into_iter().flat_map(|(_, records)| records).for_each(|record| memory.write(record));
+            return Ok(());
+        }
+        self.write_down(&batches).map_err(|error| WriteError {
+            dir: self.dir.as_ref().map_or_else(String::new, |dir| dir.display().to_string()),
+            hint: hint(&error),
+        })
+    }
+
+    fn write_down(&self, batches: &[(PersistSeq, Vec<Record>)]) -> Result<(), redb::Error> {
+        let writing = &mut *self.writing.lock().expect("no holder panics");
+        if batches.iter().flat_map(|(_, records)| records).any(|record| *record == Record::UpgradeFinished) {
+            self.finish_upgrade(writing)?;
+        }
+        let Writing { journal, marks, documents_kept, .. } = writing;
+        let mut changes = Vec::new();
+        for record in batches.iter().flat_map(|(_, records)| records) {
+            match record {
+                Record::ClockMark(mark) => marks.take(*mark, &mut changes),
+                _ => Change::of(record, &mut changes),
+            }
+        }
+        if changes.is_empty() {
+            return Ok(());
+        }
+        marks.ride_along(&mut changes);
+        match journal {
+            Some(journal) if journal.takes(changes.iter().map(Change::encoded_len).sum()) => {
+                journal.append(&encode(&changes))?;
+                self.apply(&changes, Durability::None)
+            }
+            Some(journal) => {
+                // The store's own file is written in any case.
+                let thinning = documents_kept.map_or(Ok(Vec::new()), |kept| self.thinning(kept));
+                changes.extend(thinning.unwrap_or_else(|error| {
+                    warn!(err = %error, "old checkpoints are not thinned");
+                    Vec::new()
+                }));
+                self.apply_and_restart(journal, changes)
+            }
+            None => self.apply(&changes, Durability::Immediate),
+        }
+    }
+
+    /// Makes these changes, and all that stand in the journal, durable in the store's own file. The journal begins anew.
+    pub(super) fn apply_and_restart(
+        &self,
+        journal: &mut Journal,
+        mut changes: Vec<Change<'_>>,
+    ) -> Result<(), redb::Error> {
+        let chain = chance::seed();
+        changes.push(Change::put(In::Meta, tables::JOURNAL.as_bytes(), seal(&chain)));
+        self.apply(&changes, Durability::Immediate)?;
+        journal.restart(chain);
+        Ok(())
+    }
+
+    /// Changes the store's own file. Without durability, the change is seen at once, and lasts once a later one is
+    /// durable.
+    fn apply(&self, changes: &[Change<'_>], durability: Durability) -> Result<(), redb::Error> {
+        let mut write = self.db().begin_write()?;
+        write.set_durability(durability)?;
+        apply(&write, changes)?;
+        Ok(write.commit()?)
+    }
+}
+
+fn hint(error: &redb::Error) -> String {
+    match error {
+        redb::Error::Io(error) => io_hint(error),
+        redb::Error::Backend(error) => error.downcast_ref::<io::Error>().map_or_else(|| error.to_string(), io_hint),
+        error => error.to_string(),
+    }
+}

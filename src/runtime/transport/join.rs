@@ -1,0 +1,141 @@
+//! How a newcomer with a token comes into a closed cluster: one question and one answer, each a frame of JSON.
+//!
+//! The newcomer says its secret only to the gateway that its token names, which has proved by then that it is the one.
+
+use std::io;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use futures_util::{SinkExt, StreamExt};
+use serde::{Deserialize, Serialize};
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+use tokio_rustls::server;
+use tokio_util::codec::{Framed, LengthDelimitedCodec};
+
+use crate::access::{Identity, Secret, Token};
+use crate::transport::{DIAL_TIMEOUT, HELLO_TIMEOUT, Sink, reach, tls};
+use sensorctl_core::id::{NodeId, RegionId};
+use sensorctl_core::roster::{Newcomer, NotAdmitted, Welcome};
+use sensorctl_core::system::Addr;
+
+/// Longest question.
+const REQUEST_BYTES_MAX: usize = 4 * 1024;
+/// Longest answer: a roster of the most lines there may be, with room to spare.
+const ANSWER_BYTES_MAX: usize = 64 * 1024 * 1024;
+/// How long an answer may take, of which a large roster on a slow network needs most.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Why a gateway has not joined. It may try again with the same token.
+#[derive(Debug, thiserror::Error)]
+pub enum JoinError {
+    /// Somebody else has the address now.
+    #[error(
+        "{0} is not the gateway this token names; it was told nothing. `sensorctl token gateway` on a gateway of the cluster \
+             prints a new line to paste here"
+    )]
+    Other(Addr),
+    /// No gateway was reached.
+    #[error("the gateway that made this token does not answer: {}; start it and try again", if .0.is_empty() { "the token names no address" } else { .0 })]
+    Silent(String),
+    /// It was, and then the connection ended.
+    #[error("{0} did not answer: {1}; try again in a minute")]
+    Broken(Addr, String),
+    /// It does not want this one.
+    #[error(transparent)]
+    NotAdmitted(#[from] NotAdmitted),
+}
+
+/// What a newcomer says.
+#[derive(Serialize, Deserialize)]
+pub struct Request {
+    secret: Secret,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    node: Option<NodeId>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    region: Option<RegionId>,
+}
+
+/// What it is told.
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum Answer {
+    Welcome(Welcome),
+    NotAdmitted(NotAdmitted),
+}
+
+/// Asks the gateway that made `token` to let in the one with this `identity`, under the name `node` if it has chosen one.
+/// Returns what it is told, the address that answered, and its own address as seen from there.
+///
+/// # Errors
+/// [`JoinError`] says what to do.
+pub async fn join(
+    token: &Token,
+    node: Option<NodeId>,
+    region: Option<RegionId>,
+    identity: &Identity,
+) -> Result<(Welcome, Addr, SocketAddr), JoinError> {
+    let request = Request { secret: token.secret(), node, region };
+    let mut silent = Vec::new();
+    let mut other = None;
+    for addr in token.addrs() {
+        let call = async {
+            let stream = reach::connect(addr).await?;
+            let local = stream.local_addr()?;
+            let expected = token.clone();
+            let judge = Box::new(move |key: &_| expected.is_of(key));
+            Ok::<_, io::Error>((tls::call(stream, identity, tls::NEWCOMERS, judge).await?, local))
+        };
+        match timeout(DIAL_TIMEOUT, call).await {
+            Ok(Ok((stream, local))) => {
+                let answer = timeout(ANSWER_TIMEOUT, ask(stream, &request)).await;
+                let answer = answer.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
+                return match answer.map_err(|error| JoinError::Broken(addr.clone(), error.to_string()))? {
+                    Answer::Welcome(welcome) => Ok((welcome, addr.clone(), local)),
+                    Answer::NotAdmitted(why) => Err(why.into()),
+                };
+            }
+            Ok(Err(error)) if tls::why(&error).is_some() => other = other.or(Some(addr.clone())),
+            Ok(Err(error)) => silent.push(format!("{addr}: {error}")),
+            Err(_) => silent.push(format!("{addr}: no answer within {} s", DIAL_TIMEOUT.as_secs())),
+        }
+    }
+    Err(other.map_or_else(|| JoinError::Silent(silent.join(", ")), JoinError::Other))
+}
+
+async fn ask(stream: impl AsyncRead + AsyncWrite + Unpin, request: &Request) -> io::Result<Answer> {
+    let mut frames = Framed::new(stream, codec(ANSWER_BYTES_MAX));
+    frames.send(serde_json::to_vec(request)?.as_slice()).await?;
+    let answer = frames.next().await.ok_or(io::ErrorKind::UnexpectedEof)??;
+    Ok(serde_json::from_slice(&answer)?)
+}
+
+/// Reads what a newcomer wants.
+pub async fn request(stream: &mut server::TlsStream<TcpStream>) -> io::Result<Request> {
+    let mut frames = Framed::new(stream, codec(REQUEST_BYTES_MAX));
+    let request = frames.next().await.ok_or(io::ErrorKind::UnexpectedEof)??;
+    Ok(serde_json::from_slice(&request)?)
+}
+
+/// Lets the newcomer in, or tells it why not; false if its token is not valid.
+pub async fn answer<S: Sink>(stream: server::TlsStream<TcpStream>, request: Request, sink: &S) -> bool {
+    let Some(key) = tls::key_of(stream.get_ref().1) else { return false };
+    let Request { secret, node, region } = request;
+    let answered = sink.knock(Newcomer { key, token: secret.id(), node, region }).await;
+    let is_valid = !matches!(answered, Err(NotAdmitted::Unknown));
+    let answer = answered.map_or_else(Answer::NotAdmitted, Answer::Welcome);
+    let text = serde_json::to_vec(&answer).expect("answers are JSON");
+    let say = async {
+        let mut frames = Framed::new(stream, codec(ANSWER_BYTES_MAX));
+        frames.send(text.as_slice()).await?;
+        frames.into_inner().shutdown().await
+    };
+    // Whoever did not get it asks again, and is told the same.
+    let _ = timeout(if is_valid { ANSWER_TIMEOUT } else { HELLO_TIMEOUT }, say).await;
+    is_valid
+}
+
+fn codec(bytes_max: usize) -> LengthDelimitedCodec {
+    LengthDelimitedCodec::builder().max_frame_length(bytes_max).new_codec()
+}

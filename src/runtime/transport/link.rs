@@ -1,0 +1,290 @@
+//! One connection: a reader and a writer that end together. Each is a task of its own: what comes wakes nobody but who
+//! reads it.
+//!
+//! While nothing waits, a frame goes to the network on the task that sends it: handing it to another would cost more
+//! than the write. What the network has no room for waits for the writer, and what comes after it behind it.
+
+use std::io;
+use std::sync::{Arc, Mutex, MutexGuard};
+
+use rustls::Connection;
+use tokio::io::{AsyncRead, AsyncWriteExt, DuplexStream, WriteHalf};
+use tokio::net::TcpStream;
+use tokio::sync::Notify;
+use tokio::time::timeout;
+use tokio_util::task::AbortOnDropHandle;
+
+use crate::transport::frames::Frames;
+use crate::transport::socket::{Outlet, Taken, halves};
+use crate::transport::{
+    FRAME_TIMEOUT, HANGUP_TIMEOUT, HELLO_BYTES_MAX, HELLO_TIMEOUT, QUEUE_BYTES_MAX, Sink, WRITE_TIMEOUT, frame, tls,
+};
+use crate::waiting::Silence;
+use sensorctl_core::event::Event;
+use sensorctl_core::id::{Hash, LinkId};
+use sensorctl_core::message::session::ErrorMessage;
+use sensorctl_core::message::{DecodeError, Message, SessionMessage};
+use sensorctl_core::system::Addr;
+
+/// Why a dial found no gateway, though somebody answered.
+const NO_GATEWAY: &str = "what answers there is no gateway; `bootstrap` needs the port of `listen`, not that of `api`";
+
+/// The same if it ended the connection without a word.
+const HUNG_UP: &str =
+    "the gateway there hung up without a word. Those of a closed cluster do so: to join one you need a token";
+
+/// The sending end of a link.
+#[derive(Clone)]
+pub struct LinkHandle {
+    /// Which link.
+    pub id: LinkId,
+    out: Arc<Outgoing>,
+}
+
+/// What is to be sent on a link.
+struct Outgoing {
+    waiting: Mutex<Waiting>,
+    /// Something waits.
+    work: Notify,
+}
+
+struct Waiting {
+    /// Where frames go at once while nothing waits: nowhere once the link has ended, or within this process.
+    direct: Option<Arc<Outlet>>,
+    bytes: Vec<u8>,
+    /// Bytes that the writer has taken and is still writing.
+    taken: usize,
+    notify: bool,
+    hang_up: bool,
+}
+
+impl LinkHandle {
+    /// Sends a frame, or lets it wait. With `notify`, somebody has to hear that it was handed to the network: true if
+    /// it was already; if not, the link reports `LinkReady`.
+    ///
+    /// A peer that lets more than [`QUEUE_BYTES_MAX`] pile up is hung up on.
+    pub fn send(&self, bytes: &[u8], notify: bool) -> bool {
+        let mut waiting = self.out.waiting();
+        let written = if waiting.is_idle() { waiting.write_now(bytes) } else { Taken::default() };
+        if written.bytes == bytes.len() && !written.rest {
+            return notify;
+        }
+        waiting.bytes.extend_from_slice(&bytes[written.bytes..]);
+        waiting.notify |= notify;
+        waiting.hang_up |= waiting.bytes.len() + waiting.taken > QUEUE_BYTES_MAX;
+        drop(waiting);
+        self.out.work.notify_one();
+        false
+    }
+
+    /// Ends the link after what waits.
+    pub fn hang_up(&self) {
+        self.out.waiting().hang_up = true;
+        self.out.work.notify_one();
+    }
+}
+
+impl Outgoing {
+    fn waiting(&self) -> MutexGuard<'_, Waiting> {
+        self.waiting.lock().expect("no holder panics")
+    }
+}
+
+impl Waiting {
+    fn is_idle(&self) -> bool {
+        self.bytes.is_empty() && self.taken == 0 && !self.hang_up
+    }
+
+    /// What the network takes at once. An error is for the writer to find.
+    fn write_now(&self, bytes: &[u8]) -> Taken {
+        self.direct.as_ref().and_then(|stream| stream.try_write(bytes).ok()).unwrap_or_default()
+    }
+}
+
+/// Runs a connection until it ends, and reports that it has.
+pub async fn run_tcp<S: Sink>(stream: TcpStream, dialed: Option<Addr>, sink: Arc<S>) {
+    let (read, write) = halves(stream, None);
+    run(read, Writing::Tcp(Arc::new(write)), dialed, None, sink).await;
+}
+
+/// The same by TLS, after the handshake.
+pub async fn run_tls<S: Sink>(stream: TcpStream, session: Connection, dialed: Option<Addr>, sink: Arc<S>) {
+    let key = tls::key_of(&session);
+    let (read, write) = halves(stream, Some(session));
+    run(read, Writing::Tcp(Arc::new(write)), dialed, key, sink).await;
+}
+
+/// The same within this process, with somebody whose key is known to be `key`.
+pub async fn run_in_memory<S: Sink>(stream: DuplexStream, dialed: Option<Addr>, key: Option<Hash>, sink: Arc<S>) {
+    let (read, write) = tokio::io::split(stream);
+    run(read, Writing::Memory(write), dialed, key, sink).await;
+}
+
+async fn run<R, S>(read: R, write: Writing, dialed: Option<Addr>, key: Option<Hash>, sink: Arc<S>)
+where
+    R: AsyncRead + Unpin + Send + 'static,
+    S: Sink,
+{
+    let id = sink.next_link();
+    let direct = match &write {
+        Writing::Tcp(stream) => Some(stream.clone()),
+        Writing::Memory(_) => None,
+    };
+    let waiting = Mutex::new(Waiting { direct, bytes: Vec::new(), taken: 0, notify: false, hang_up: false });
+    let out = Arc::new(Outgoing { waiting, work: Notify::new() });
+    let handle = LinkHandle { id, out: out.clone() };
+    sink.up(handle.clone(), dialed.clone(), key).await;
+    let reading = read_frames(read, handle, dialed, sink.clone());
+    let mut reader = AbortOnDropHandle::new(tokio::spawn(reading));
+    let ended = tokio::select! {
+        _ = &mut reader => true,
+        () = write_frames(write, id, &out, &sink) => {
+            // Nothing of a link comes after its end.
+            reader.abort();
+            let _ = (&mut reader).await;
+            true
+        }
+        () = sink.stopped() => false,
+    };
+    // The connection ends now, whoever still holds the handle.
+    out.waiting().direct = None;
+    if ended {
+        sink.event(Event::LinkDown { link: id }).await;
+    }
+}
+
+async fn read_frames<S: Sink>(
+    read: impl AsyncRead + Unpin,
+    handle: LinkHandle,
+    mut dialed: Option<Addr>,
+    sink: Arc<S>,
+) {
+    let link = handle.id;
+    // Room is made for a frame as soon as it is announced: a stranger is not given much.
+    let (mut frame_timeout, mut bytes_max) = (HELLO_TIMEOUT, HELLO_BYTES_MAX);
+    let (mut frames, mut silence) = (Frames::new(read), Silence::new(frame_timeout));
+    loop {
+        silence.begin(frame_timeout);
+        let next = tokio::select! {
+            biased;
+            next = frames.next(bytes_max) => next.transpose(),
+            () = &mut silence => return sink.reject(link, format!("no frame within {} s", frame_timeout.as_secs()), false),
+        };
+        let bytes = match next {
+            Some(Ok(bytes)) => bytes,
+            Some(Err(error)) => {
+                if let Some(why) = tls::why(&error) {
+                    // Whom a peer does not know learns it only now: the handshake is over for us before it is for the peer.
+                    if let Some(addr) = &dialed {
+                        sink.dialed(addr, Err(why.to_owned()));
+                    }
+                } else if error.kind() == io::ErrorKind::InvalidData {
+                    if let Some(addr) = &dialed {
+                        sink.dialed(addr, Err(NO_GATEWAY.to_owned()));
+                    }
+                    sink.reject(link, format!("{error}; the connection is closed"), false);
+                } else if let Some(addr) = &dialed {
+                    sink.dialed(addr, Err(HUNG_UP.to_owned()));
+                }
+                return;
+            }
+            None => {
+                if let Some(addr) = &dialed {
+                    sink.dialed(addr, Err(HUNG_UP.to_owned()));
+                }
+                return;
+            }
+        };
+        let message = match Message::decode(bytes) {
+            Ok(message) => message,
+            Err(DecodeError::UnknownType(kind)) if frame_timeout == FRAME_TIMEOUT => {
+                let why = format!("unknown message type {kind:?}");
+                let answer = SessionMessage::Error(ErrorMessage::unknown_type(&kind)).into();
+                let mut bytes = Vec::new();
+                if frame(&answer, HELLO_BYTES_MAX, &mut bytes).is_ok() {
+                    handle.send(&bytes, false);
+                }
+                sink.reject(link, why, true);
+                continue;
+            }
+            Err(error) => return sink.reject(link, format!("{error}; the connection is closed"), false),
+        };
+        if frame_timeout == HELLO_TIMEOUT {
+            if !matches!(message, Message::Session(SessionMessage::Hello(_) | SessionMessage::Error(_))) {
+                let why = format!("first frame is {}, not HELLO; the connection is closed", message.type_name());
+                return sink.reject(link, why, false);
+            }
+            if let Some(addr) = dialed.take() {
+                sink.dialed(&addr, Ok(()));
+            }
+            (frame_timeout, bytes_max) = (FRAME_TIMEOUT, sink.frame_bytes_max());
+        }
+        sink.count_in(message.type_name(), bytes.len());
+        sink.event(Event::Received { link, message: Box::new(message) }).await;
+    }
+}
+
+/// Writes what waits, and ends when the link is hung up or the peer takes nothing any more.
+async fn write_frames<S: Sink>(mut write: Writing, link: LinkId, out: &Outgoing, sink: &Arc<S>) {
+    loop {
+        out.work.notified().await;
+        let (bytes, notify, hang_up) = {
+            let mut waiting = out.waiting();
+            let bytes = std::mem::take(&mut waiting.bytes);
+            waiting.taken = bytes.len();
+            (bytes, std::mem::take(&mut waiting.notify), waiting.hang_up)
+        };
+        if hang_up {
+            let _ = timeout(HANGUP_TIMEOUT, write.all(&bytes)).await;
+            out.waiting().direct = None;
+            return write.shut_down().await;
+        }
+        if write.all(&bytes).await.is_err() {
+            return;
+        }
+        out.waiting().taken = 0;
+        if notify {
+            sink.event(Event::LinkReady { link }).await;
+        }
+    }
+}
+
+/// The writer's end of the connection itself.
+enum Writing {
+    Tcp(Arc<Outlet>),
+    Memory(WriteHalf<DuplexStream>),
+}
+
+/// Bytes of one write at most: what a peer has to take in [`WRITE_TIMEOUT`].
+const WRITE_BYTES: usize = 256 * 1024;
+
+impl Writing {
+    /// Writes all of it, and what the network has not taken before.
+    async fn all(&mut self, mut bytes: &[u8]) -> io::Result<()> {
+        loop {
+            let (chunk, rest) = bytes.split_at(bytes.len().min(WRITE_BYTES));
+            timeout(WRITE_TIMEOUT, self.chunk(chunk)).await.map_err(|_| io::ErrorKind::TimedOut)??;
+            if rest.is_empty() {
+                return Ok(());
+            }
+            bytes = rest;
+        }
+    }
+
+    async fn chunk(&mut self, bytes: &[u8]) -> io::Result<()> {
+        match self {
+            Self::Tcp(stream) => stream.write(bytes).await,
+            Self::Memory(stream) => stream.write_all(bytes).await,
+        }
+    }
+
+    /// Tells the peer that no more comes. A TCP stream does so when its writing half is dropped.
+    async fn shut_down(self) {
+        match self {
+            Self::Tcp(stream) => stream.close(),
+            Self::Memory(mut stream) => {
+                let _ = timeout(HANGUP_TIMEOUT, stream.shutdown()).await;
+            }
+        }
+    }
+}

@@ -1,0 +1,105 @@
+//! Connections within one process: the same frames, without sockets and without the kernel.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex};
+
+use tokio::io::{DuplexStream, duplex};
+use tokio::sync::mpsc;
+
+use sensorctl_core::id::Hash;
+use sensorctl_core::system::Addr;
+
+/// Bytes that one direction of a connection holds before its writer waits.
+const PIPE_BYTES: usize = 64 * 1024;
+
+/// One end of a connection, and the key of whoever has the other: within a process nobody has to prove it.
+pub type Met = (DuplexStream, Option<Hash>);
+
+/// Who listens at an address.
+struct Port {
+    key: Option<Hash>,
+    accepted: mpsc::UnboundedSender<Met>,
+}
+
+/// Addresses within this process. Clones are the same net.
+#[derive(Clone, Default)]
+pub struct MemoryNet {
+    ports: Arc<Mutex<HashMap<Addr, Port>>>,
+    /// Whoever has no address here is on the network.
+    beside_tcp: bool,
+}
+
+/// The accepting end of one address.
+pub struct MemoryListener {
+    net: MemoryNet,
+    accepted: mpsc::UnboundedReceiver<Met>,
+}
+
+impl MemoryNet {
+    /// A net whose nodes are on the network too: those of other processes reach them, and are reached, over TCP.
+    pub fn beside_tcp() -> Self {
+        Self { beside_tcp: true, ..Self::default() }
+    }
+
+    /// Whether there is nobody but those who have an address here.
+    pub fn stands_alone(&self) -> bool {
+        !self.beside_tcp
+    }
+
+    /// Takes an address; whoever had it before is reached no more.
+    pub fn listen(&self, addr: Addr) -> MemoryListener {
+        self.listen_as(addr, None)
+    }
+
+    /// The same for a gateway with this key.
+    pub fn listen_as(&self, addr: Addr, key: Option<Hash>) -> MemoryListener {
+        let (port, accepted) = mpsc::unbounded_channel();
+        self.ports.lock().expect("no holder panics").insert(addr, Port { key, accepted: port });
+        MemoryListener { net: self.clone(), accepted }
+    }
+
+    /// Connects as the gateway with the key `own`; `None` if nobody listens there.
+    pub fn connect(&self, addr: &Addr, own: Option<Hash>) -> Option<Met> {
+        let (near, far) = duplex(PIPE_BYTES);
+        let ports = self.ports.lock().expect("no holder panics");
+        let port = ports.get(addr)?;
+        port.accepted.send((far, own)).ok()?;
+        Some((near, port.key))
+    }
+}
+
+impl MemoryListener {
+    /// The net that this address is on.
+    pub fn net(&self) -> &MemoryNet {
+        &self.net
+    }
+
+    /// The next connection.
+    pub async fn accept(&mut self) -> Met {
+        self.accepted.recv().await.expect("the net holds the sending end")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn bytes_pass_and_nobody_is_refused_as_by_a_host() {
+        let net = MemoryNet::default();
+        assert!(net.connect(&"a".into(), None).is_none());
+        let (a, b) = (Some(Hash::of(b"a")), Some(Hash::of(b"b")));
+        let mut listener = net.listen_as("a".into(), a);
+        let (mut near, met) = net.connect(&"a".into(), b).unwrap();
+        near.write_all(b"frame").await.unwrap();
+        let mut bytes = [0; 5];
+        let (mut far, come) = listener.accept().await;
+        far.read_exact(&mut bytes).await.unwrap();
+        assert_eq!(&bytes, b"frame");
+        assert_eq!((met, come), (a, b), "each knows whom it has met");
+        drop(listener);
+        assert!(net.connect(&"a".into(), None).is_none(), "whoever has gone is not reached");
+    }
+}

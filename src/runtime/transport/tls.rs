@@ -1,0 +1,280 @@
+//! Who may speak TLS with whom.
+//!
+//! Gateways show each other bare keys (RFC 7250): no names, no dates, nobody who signs. So a wrong clock changes nothing,
+//! and nothing runs out. Whether a key will do is asked while the handshake is under way; `rustls` does all cryptography.
+//!
+//! Invariant: no session is ever resumed. Whoever was removed would come back that way.
+
+use std::sync::Arc;
+use std::time::Duration;
+use std::{fmt, io};
+
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::client::{AlwaysResolvesClientRawPublicKeys, Resumption};
+use rustls::crypto::{CryptoProvider, ring, verify_tls13_signature_with_raw_key};
+use rustls::pki_types::{CertificateDer, ServerName, SubjectPublicKeyInfoDer, UnixTime};
+use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
+use rustls::server::{AlwaysResolvesServerRawPublicKeys, NoServerSessionStorage};
+use rustls::sign::CertifiedKey;
+use rustls::time_provider::TimeProvider;
+use rustls::version::TLS13;
+use rustls::{
+    AlertDescription, CertificateError, ClientConfig, CommonState, DigitallySignedStruct, DistinguishedName, Error,
+    ServerConfig, SignatureScheme,
+};
+use tokio::net::TcpStream;
+use tokio_rustls::{TlsConnector, client};
+
+use crate::access::{Identity, Keyring};
+use sensorctl_core::id::Hash;
+
+/// The first byte of every handshake. That of a frame is smaller: it is the highest of its length.
+pub const HANDSHAKE: u8 = 0x16;
+/// What gateways of a cluster speak (ALPN).
+pub const MEMBERS: &[u8] = b"sensorctl";
+/// What a newcomer with a token speaks.
+pub const NEWCOMERS: &[u8] = b"sensorctl-join";
+
+/// Whoever speaks only plain frames hangs up on a handshake, or says HELLO.
+pub const NO_TLS: &str = "what answers there speaks no TLS, so it is no gateway of this cluster, or one with an older version: check the address";
+
+/// Whether a key will do.
+type Judge = Box<dyn Fn(&Hash) -> bool + Send + Sync>;
+
+/// Any key for which `judge` is true, if its owner has it.
+struct Verifier {
+    judge: Judge,
+    provider: Arc<CryptoProvider>,
+}
+
+/// The other end's key. Whoever has finished a handshake has shown one.
+pub fn key_of(session: &CommonState) -> Option<Hash> {
+    session.peer_certificates()?.first().map(|key| Hash::of(key))
+}
+
+/// What a gateway needs to take calls from those that speak `protocol` and whose keys will do.
+pub fn server(identity: &Identity, protocol: &[u8], judge: Judge) -> Arc<ServerConfig> {
+    let provider = provider();
+    let verifier = Arc::new(Verifier { judge, provider: provider.clone() });
+    let config = ServerConfig::builder_with_details(provider, Arc::new(NoTime)).with_protocol_versions(&[&TLS13]);
+    let config = config.expect("the provider knows TLS 1.3").with_client_cert_verifier(verifier);
+    let mut config = config.with_cert_resolver(Arc::new(AlwaysResolvesServerRawPublicKeys::new(shown(identity))));
+    config.alpn_protocols = vec![protocol.to_vec()];
+    config.session_storage = Arc::new(NoServerSessionStorage {});
+    config.send_tls13_tickets = 0;
+    // A machine that is slow at AES decides for both.
+    config.ignore_client_order = !has_aes();
+    Arc::new(config)
+}
+
+/// What a gateway needs to call somebody whose key will do.
+fn client(identity: &Identity, protocol: &[u8], judge: Judge) -> Arc<ClientConfig> {
+    let provider = provider();
+    let verifier = Arc::new(Verifier { judge, provider: provider.clone() });
+    let config = ClientConfig::builder_with_details(provider, Arc::new(NoTime)).with_protocol_versions(&[&TLS13]);
+    let config = config.expect("the provider knows TLS 1.3").dangerous().with_custom_certificate_verifier(verifier);
+    let mut config =
+        config.with_client_cert_resolver(Arc::new(AlwaysResolvesClientRawPublicKeys::new(shown(identity))));
+    config.alpn_protocols = vec![protocol.to_vec()];
+    config.resumption = Resumption::disabled();
+    config.enable_sni = false;
+    Arc::new(config)
+}
+
+/// Shows a gateway's key at the other end of `stream`, and has one shown for which `judge` is true.
+///
+/// # Errors
+/// [`why`] puts them into words.
+pub async fn call(
+    stream: TcpStream,
+    identity: &Identity,
+    protocol: &[u8],
+    judge: Judge,
+) -> io::Result<client::TlsStream<TcpStream>> {
+    // Nobody reads it: keys have no names.
+    let name = ServerName::try_from("sensorctl").expect("it is a name");
+    TlsConnector::from(client(identity, protocol, judge)).connect(name, stream).await
+}
+
+/// Those that belong to the cluster: whoever is on the roster, or anybody while there is none.
+pub fn members(keyring: &Arc<Keyring>) -> Judge {
+    let keyring = keyring.clone();
+    Box::new(move |key| {
+        let roster = keyring.roster();
+        !roster.is_closed() || roster.gateway(key).is_some()
+    })
+}
+
+/// Whether a handshake has failed because our end did not want the other's key.
+pub fn is_stranger(error: &io::Error) -> bool {
+    matches!(of_tls(error), Some(Error::InvalidCertificate(_)))
+}
+
+/// Why a call came to nothing, for people; `None` if it is not about who is there.
+pub fn why(error: &io::Error) -> Option<&'static str> {
+    match of_tls(error)? {
+        Error::InvalidCertificate(_) => Some(
+            "the gateway there does not belong to this cluster: its key is not on the roster. If it has a new disk, it \
+             needs a token: `sensorctl token gateway` prints one on any other gateway",
+        ),
+        Error::AlertReceived(AlertDescription::AccessDenied) => Some(
+            "the gateway there does not know the key of this one, which was removed from the cluster or has lost its \
+             `identity.pem`: it needs a token, which `sensorctl token gateway` prints on any other gateway",
+        ),
+        Error::InvalidMessage(_) => Some(NO_TLS),
+        _ => None,
+    }
+}
+
+fn of_tls(error: &io::Error) -> Option<&Error> {
+    error.get_ref()?.downcast_ref()
+}
+
+fn shown(identity: &Identity) -> Arc<CertifiedKey> {
+    let key = CertificateDer::from(identity.public().to_vec());
+    Arc::new(CertifiedKey::new(vec![key], identity.signing().clone()))
+}
+
+// What it lacks is a key exchange for the time after quantum computers, and that warning is all the attribute is for.
+#[allow(deprecated)]
+fn provider() -> Arc<CryptoProvider> {
+    let mut suites =
+        vec![ring::cipher_suite::TLS13_AES_128_GCM_SHA256, ring::cipher_suite::TLS13_CHACHA20_POLY1305_SHA256];
+    if !has_aes() {
+        suites.reverse();
+    }
+    // P-384, which the library prefers, costs five times as much.
+    let kx_groups = vec![ring::kx_group::X25519, ring::kx_group::SECP256R1];
+    Arc::new(CryptoProvider { cipher_suites: suites, kx_groups, ..ring::default_provider() })
+}
+
+/// Whether the processor has instructions for AES. Many a small board has none.
+fn has_aes() -> bool {
+    #[cfg(target_arch = "x86_64")]
+    return std::arch::is_x86_feature_detected!("aes");
+    #[cfg(target_arch = "aarch64")]
+    return std::arch::is_aarch64_feature_detected!("aes");
+    #[cfg(not(any(target_arch = "x86_64", target_arch = "aarch64")))]
+    false
+}
+
+/// Bare keys have no dates, and sessions are not resumed: nobody needs to know what time it is.
+#[derive(Debug)]
+struct NoTime;
+
+impl TimeProvider for NoTime {
+    fn current_time(&self) -> Option<UnixTime> {
+        Some(UnixTime::since_unix_epoch(Duration::ZERO))
+    }
+}
+
+impl Verifier {
+    fn judge(&self, key: &CertificateDer<'_>) -> Result<(), Error> {
+        match (self.judge)(&Hash::of(key)) {
+            true => Ok(()),
+            false => Err(CertificateError::ApplicationVerificationFailure.into()),
+        }
+    }
+
+    fn signed(
+        &self,
+        message: &[u8],
+        key: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        let key = SubjectPublicKeyInfoDer::from(key.as_ref());
+        let known = &self.provider.signature_verification_algorithms;
+        verify_tls13_signature_with_raw_key(message, &key, signature, known)
+    }
+}
+
+impl fmt::Debug for Verifier {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Verifier").finish_non_exhaustive()
+    }
+}
+
+/// TLS 1.2 is not offered, and never gets here.
+fn too_old() -> Result<HandshakeSignatureValid, Error> {
+    Err(Error::General("TLS 1.2 is not spoken here".to_owned()))
+}
+
+impl ServerCertVerifier for Verifier {
+    fn verify_server_cert(
+        &self,
+        key: &CertificateDer<'_>,
+        _: &[CertificateDer<'_>],
+        _: &ServerName<'_>,
+        _: &[u8],
+        _: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        self.judge(key).map(|()| ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        _: &[u8],
+        _: &CertificateDer<'_>,
+        _: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        too_old()
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        key: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        self.signed(message, key, signature)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        vec![SignatureScheme::ECDSA_NISTP256_SHA256]
+    }
+
+    fn requires_raw_public_keys(&self) -> bool {
+        true
+    }
+}
+
+impl ClientCertVerifier for Verifier {
+    fn root_hint_subjects(&self) -> &[DistinguishedName] {
+        &[]
+    }
+
+    fn verify_client_cert(
+        &self,
+        key: &CertificateDer<'_>,
+        _: &[CertificateDer<'_>],
+        _: UnixTime,
+    ) -> Result<ClientCertVerified, Error> {
+        self.judge(key).map(|()| ClientCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        _: &[u8],
+        _: &CertificateDer<'_>,
+        _: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        too_old()
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        key: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        self.signed(message, key, signature)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        vec![SignatureScheme::ECDSA_NISTP256_SHA256]
+    }
+
+    fn requires_raw_public_keys(&self) -> bool {
+        true
+    }
+}

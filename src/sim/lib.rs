@@ -1,0 +1,28 @@
+//! The simulator: real [`sensorctl_core::node::Node`]s in virtual time, with faults of every kind, all drawn from one
+//! seed.
+//!
+//! Nothing here asks a clock, a socket or a file: time is a number, randomness comes from the seed, disks and links are
+//! models. Reading order: the faults ([`fault`]), the settings of a run ([`scenario`], [`swarm`]), the models
+//! ([`clock`], [`disk`], [`network`]), the main loop ([`cluster`]), and the [`oracles`], which check after every step
+//! that the rules of the protocol hold.
+//!
+//! [`crowd`] simulates very many gateways, without faults and oracles. [`flood`] models nothing but the way of an
+//! update, for still more of them. [`model`] tries every order of events in a small group of voters.
+//!
+//! Invariant: a scenario and a seed decide everything; two runs with the same ones leave the same [`trace`].
+
+pub mod fault;
+pub mod scenario;
+pub mod swarm;
+pub mod queue;
+pub mod clock;
+pub mod disk;
+pub mod network;
+pub mod trace;
+pub mod oracles;
+pub mod cluster;
+pub mod minimize;
+pub mod model;
+pub mod crowd;
+pub mod flight;
+pub mod flood;
