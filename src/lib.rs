@@ -8,20 +8,18 @@ pub mod docs;
 #[cfg(feature = "gateway")]
 mod program;
 
-pub use sensorctl_core as core;
-#[cfg(feature = "sim")]
-pub use sensorctl_sim as sim;
-
-/// The command line.
+// The paths of released versions. They keep working, and are not part of the supported API.
+#[doc(hidden)]
+pub use sensorctl_core::released as core;
 #[cfg(feature = "gateway")]
+#[doc(hidden)]
+pub use sensorctl_shell::released as shell;
+#[cfg(feature = "sim")]
+#[doc(hidden)]
+pub use sensorctl_sim::released as sim;
+#[cfg(feature = "gateway")]
+#[doc(hidden)]
 pub mod cli {
     pub use crate::program::{Cli, main};
-    pub use sensorctl_cli::{Context, error, output};
-}
-
-/// Clocks, sockets, files, sensors and HTTP around one or many nodes.
-#[cfg(feature = "gateway")]
-pub mod shell {
-    pub use sensorctl_runtime::{runner as runtime, *};
-    pub use sensorctl_shell::*;
+    pub use sensorctl_cli::released::*;
 }

@@ -12,7 +12,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 #[unsafe(link_section = ".init_array.00100")]
 static SMALL_PAGES: extern "C" fn() = {
     extern "C" fn small_pages() {
-        sensorctl::shell::program::allow_large_pages(false);
+        sensorctl_shell::process::allow_large_pages(false);
     }
     small_pages
 };

@@ -1,21 +1,31 @@
-//! The house stands on floors: imports point down only (see `src/docs/architecture.md`).
+//! Imports point down only (see `src/docs/architecture.md`). Cargo enforces the order of the crates, and these tests the
+//! order of the modules within them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Modules of the core, lowest floor first. A module may import its own floor's data and all floors below.
-const FLOORS: &[&[&str]] = &[
+/// Modules, lowest floor first.
+type Floors = &'static [&'static [&'static str]];
+
+/// For each module of a folder, the other modules of that folder that it imports.
+type Imports = BTreeMap<String, BTreeSet<String>>;
+
+const CORE: Floors = &[
     &["time", "rng", "spelling", "base64_bytes", "id", "hlc", "reading", "pattern", "lookup"],
     &["voters", "roster", "state", "fusion", "alarm", "ledger", "system", "replica", "series"],
     &["message", "hard_state", "keeping", "notice", "work", "event", "effect", "params", "cx", "view", "writes"],
     &["consensus", "archive", "access", "session", "gossip", "liveness", "history"],
     &["hierarchy"],
     &["node"],
+    &["released"],
 ];
 
-/// Machines that may look at each other all the same, and why.
-const EXCEPTIONS: &[(&str, &str)] = &[
+/// The modules on the core's floors below this one are data, and may import their own floor.
+const CORE_MACHINES: usize = 3;
+
+/// Machines of the core that may import each other all the same, and why.
+const CORE_EXCEPTIONS: &[(&str, &str)] = &[
     // The archive implements the group's view of holdings; it calls nothing of the group.
     ("archive", "consensus"),
     // Both speak of the peer on a link, which sessions identify.
@@ -23,91 +33,74 @@ const EXCEPTIONS: &[(&str, &str)] = &[
     ("liveness", "session"),
 ];
 
-fn sources(root: &Path) -> Vec<PathBuf> {
-    let mut found = Vec::new();
-    let mut folders = if root.is_dir() { vec![root.to_owned()] } else { Vec::new() };
-    while let Some(folder) = folders.pop() {
-        for entry in fs::read_dir(&folder).expect("the folder is there") {
-            let path = entry.expect("an entry").path();
-            if path.is_dir() {
-                folders.push(path);
-            } else if path.extension().is_some_and(|ext| ext == "rs") {
-                found.push(path);
-            }
-        }
-    }
-    found.sort();
-    found
-}
+const RUNTIME: Floors =
+    &[&["clock", "entropy", "waiting"], &["access", "storage", "telemetry"], &["history", "transport"], &["runner"]];
 
-/// Code without its tests: what stands below `#[cfg(test)]` at the foot of a file may import anything.
-fn code(path: &Path) -> String {
-    let text = fs::read_to_string(path).expect("source is text");
-    match text.split_once("#[cfg(test)]\nmod tests {") {
-        Some((code, _)) => code.to_owned(),
-        None => text,
-    }
-}
+const SHELL: Floors = &[
+    &["text", "offload", "ports", "regions", "rekey"],
+    &["formats", "tls", "process"],
+    &["api", "config", "fusion"],
+    &["connect", "intake"],
+    &["alarms", "status"],
+    &["events", "manager", "outputs", "sensors"],
+    &["http"],
+    &["gateway"],
+    &["released", "testing"],
+];
 
-fn floor(module: &str) -> Option<usize> {
-    FLOORS.iter().position(|modules| modules.contains(&module))
-}
+const HTTP: Floors = &[
+    &["chart_cache", "compress", "error", "shutdown"],
+    &["auth", "body", "page", "signature"],
+    &["openapi", "stream_limit", "tls"],
+    &["state"],
+    &["router"],
+    &["routes"],
+    &["service"],
+    &["server"],
+];
 
-/// Modules named after `prefix` in the text.
-fn named<'a>(text: &'a str, prefix: &'a str) -> impl Iterator<Item = &'a str> {
-    text.match_indices(prefix).map(move |(at, _)| {
-        let rest = &text[at + prefix.len()..];
-        &rest[..rest.find(|c: char| !c.is_alphanumeric() && c != '_').unwrap_or(rest.len())]
-    })
-}
+const CLI: Floors = &[
+    &["backup_file", "error", "values"],
+    &["open_files", "print", "signals"],
+    &["client"],
+    &["complete", "local"],
+    &["context"],
+    &["verbs", "released"],
+];
 
 #[test]
 fn imports_of_the_core_point_down_only() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/core");
-    let mut wrong = Vec::new();
-    let mut checked = 0;
-    for path in sources(&root) {
-        let inside = path.strip_prefix(&root).expect("it is inside");
-        let own = inside.iter().next().and_then(|first| first.to_str()).expect("a name").trim_end_matches(".rs");
-        if own == "lib" || inside.ends_with("tests.rs") {
-            continue;
-        }
-        let Some(own_floor) = floor(own) else {
-            wrong.push(format!("{}: module {own} stands on no floor", inside.display()));
-            continue;
-        };
-        for other in named(&code(&path), "crate::") {
-            let Some(other_floor) = floor(other) else { continue };
-            checked += 1;
-            let machines = own_floor >= 3 && other_floor == own_floor && other != own;
-            if (other_floor > own_floor || machines) && !EXCEPTIONS.contains(&(own, other)) {
-                wrong.push(format!("{}: {own} imports {other}", inside.display()));
-            }
-        }
-    }
-    assert!(checked > 50, "only {checked} imports were found: the test looks in the wrong place");
-    assert!(wrong.is_empty(), "{wrong:#?}");
+    let is_data = |module: &str| floor(CORE, module) < CORE_MACHINES;
+    assert_floors("core", CORE, |own, other| {
+        (is_data(own) && floor(CORE, own) == floor(CORE, other)) || CORE_EXCEPTIONS.contains(&(own, other))
+    });
 }
 
 #[test]
-fn modules_of_the_core_never_import_each_other_in_a_circle() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/core");
-    let mut imports: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
-    for path in sources(&root).iter().filter(|path| !path.ends_with("tests.rs")) {
-        let inside = path.strip_prefix(&root).expect("it is inside");
-        let own = inside.iter().next().and_then(|first| first.to_str()).expect("a name").trim_end_matches(".rs");
-        let text = code(path);
-        // Links in comments may point anywhere.
-        let lines = text.lines().filter(|line| !line.trim_start().starts_with("//"));
-        let others = lines.flat_map(|line| named(line, "crate::")).filter(|other| *other != own);
-        imports.entry(own.to_owned()).or_default().extend(others.map(str::to_owned));
+fn imports_of_runtime_shell_and_command_line_point_down_only() {
+    for (folder, floors) in [("runtime", RUNTIME), ("shell", SHELL), ("shell/http", HTTP), ("cli", CLI)] {
+        assert_floors(folder, floors, |_, _| false);
     }
-    // Takes away modules that import none of the rest. Those that stay form circles, or import one.
-    while let Some(free) = imports.iter().find(|(_, others)| !others.iter().any(|other| imports.contains_key(other))) {
-        let free = free.0.clone();
-        imports.remove(&free);
+}
+
+#[test]
+fn modules_never_import_each_other_in_a_cycle() {
+    let shell = ["api", "connect", "formats", "http/auth", "http/routes", "outputs", "sensors", "status"];
+    let others = ["core", "sim", "lab", "cli/client", "cli/local", "cli/print", "cli/verbs"];
+    for folder in shell.map(|folder| format!("shell/{folder}")).iter().map(String::as_str).chain(others) {
+        let cycles = in_cycles(imports(folder));
+        assert!(cycles.is_empty(), "{folder}: {cycles:#?}");
     }
-    assert!(imports.is_empty(), "{imports:#?}");
+}
+
+#[test]
+fn a_cycle_is_found_through_grouped_imports() {
+    let text =
+        "use crate::http::{a, b::{C, d}};\nuse crate::{e, http::f};\n// crate::http::g\nlet x = crate::http::h::i();";
+    assert_eq!(named(text, "crate::http::"), BTreeSet::from(["a", "b", "f", "h"].map(str::to_owned)));
+    let graph = [("a", "b"), ("b", "c"), ("c", "b"), ("d", "none")];
+    let graph = graph.map(|(own, other)| (own.to_owned(), BTreeSet::from([other.to_owned()])));
+    assert_eq!(in_cycles(graph.into()).into_keys().collect::<Vec<_>>(), ["a", "b", "c"]);
 }
 
 #[test]
@@ -136,5 +129,103 @@ fn the_core_and_the_simulator_use_no_io_and_no_hash_order() {
                 assert!(!text.contains(word), "{} names {word}", path.display());
             }
         }
+    }
+}
+
+/// Fails if a module of `folder` imports one that is not on a lower floor, unless `is_allowed` says so.
+fn assert_floors(folder: &str, floors: Floors, is_allowed: impl Fn(&str, &str) -> bool) {
+    let imports = imports(folder);
+    let listed: BTreeSet<&str> = floors.iter().flat_map(|floor| floor.iter().copied()).collect();
+    assert_eq!(listed, imports.keys().map(String::as_str).collect(), "{folder}: each module needs a floor");
+    let pairs = imports.iter().flat_map(|(own, others)| others.iter().map(move |other| (own.as_str(), other.as_str())));
+    let wrong: Vec<_> =
+        pairs.filter(|(own, other)| floor(floors, other) >= floor(floors, own) && !is_allowed(own, other)).collect();
+    assert!(wrong.is_empty(), "{folder}: {wrong:?}");
+}
+
+fn floor(floors: Floors, module: &str) -> usize {
+    floors.iter().position(|modules| modules.contains(&module)).unwrap_or_else(|| panic!("{module} has no floor"))
+}
+
+/// The modules that form a cycle, or import one.
+fn in_cycles(mut imports: Imports) -> Imports {
+    while let Some(free) = imports.iter().find(|(_, others)| !others.iter().any(|other| imports.contains_key(other))) {
+        let free = free.0.clone();
+        imports.remove(&free);
+    }
+    imports
+}
+
+/// The imports between the modules of a folder below `src`.
+fn imports(folder: &str) -> Imports {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("src").join(folder);
+    let prefix: String =
+        ["crate"].into_iter().chain(folder.split('/').skip(1)).map(|name| format!("{name}::")).collect();
+    let mut imports = Imports::new();
+    for path in sources(&root) {
+        let inside = path.strip_prefix(&root).expect("it is inside");
+        let names: Vec<&str> =
+            inside.iter().map(|name| name.to_str().expect("a name").trim_end_matches(".rs")).collect();
+        if ["lib", "mod"].contains(&names[0]) || names.iter().any(|name| name.ends_with("tests")) {
+            continue;
+        }
+        imports.entry(names[0].to_owned()).or_default().extend(named(&code(&path), &prefix));
+    }
+    let modules: BTreeSet<String> = imports.keys().cloned().collect();
+    for (own, others) in &mut imports {
+        others.retain(|other| other != own && modules.contains(other));
+    }
+    assert!(imports.values().any(|others| !others.is_empty()), "{folder}: no imports were found");
+    imports
+}
+
+/// The names that follow `prefix` in paths, also within the braces of a `use`. Links in comments may point anywhere.
+fn named(text: &str, prefix: &str) -> BTreeSet<String> {
+    let text: String = text.lines().filter(|line| !line.trim_start().starts_with("//")).collect::<Vec<_>>().join(" ");
+    let mut found = BTreeSet::new();
+    for (at, _) in text.match_indices("crate::") {
+        let (mut path, mut groups) = (String::new(), Vec::new());
+        for c in text[at..].chars() {
+            if c.is_alphanumeric() || c == '_' || c == ':' {
+                path.push(c);
+                continue;
+            }
+            found.extend(path.strip_prefix(prefix).and_then(|rest| rest.split(':').next()).map(str::to_owned));
+            match c {
+                '{' if path.ends_with("::") => groups.push(path.len()),
+                '}' => drop(groups.pop()),
+                _ => {}
+            }
+            let Some(&group) = groups.last() else { break };
+            path.truncate(group);
+        }
+    }
+    found.remove("");
+    found
+}
+
+fn sources(root: &Path) -> Vec<PathBuf> {
+    let mut found = Vec::new();
+    let mut folders = if root.is_dir() { vec![root.to_owned()] } else { Vec::new() };
+    while let Some(folder) = folders.pop() {
+        for entry in fs::read_dir(&folder).expect("the folder is there") {
+            let path = entry.expect("an entry").path();
+            if path.is_dir() {
+                folders.push(path);
+            } else if path.extension().is_some_and(|ext| ext == "rs") {
+                found.push(path);
+            }
+        }
+    }
+    found.sort();
+    found
+}
+
+/// Code without its tests: what stands below `#[cfg(test)]` at the foot of a file may import anything.
+fn code(path: &Path) -> String {
+    let text = fs::read_to_string(path).expect("source is text");
+    match text.split_once("#[cfg(test)]\nmod tests {") {
+        Some((code, _)) => code.to_owned(),
+        None => text,
     }
 }

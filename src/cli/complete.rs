@@ -6,9 +6,9 @@ use std::time::Duration;
 use clap_complete::engine::CompletionCandidate;
 
 use crate::client::Client;
-use crate::home::Home;
-use crate::wait_for;
-use sensorctl_shell::http::model::{Readings, Status};
+use crate::client::home::Home;
+use crate::signals::wait_for;
+use sensorctl_shell::api::model::{Readings, Status};
 
 /// How long a gateway may take: somebody is waiting for the key.
 const TIMEOUT: Duration = Duration::from_millis(500);

@@ -1,127 +1,83 @@
-//! `sensorctl context`: names of clusters, and which of them is the default.
+//! The options of all commands, and the cluster that they select.
 
-use clap::{Args, Subcommand};
+use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
-use serde::Serialize;
 
+use crate::client::home::Home;
+use crate::client::{Client, home};
+use crate::complete;
 use crate::error::CliError;
-use crate::output::{Column, text};
-use crate::{Context, complete, output, pass};
-use sensorctl_shell::config::address;
+use crate::print::output::Format;
+use crate::print::time;
 
+/// Heading of the options that every command takes.
+const FOR_ALL: &str = "Options of all commands";
+
+// A doc comment here would become the description in `--help`.
 #[derive(Args)]
-pub struct ContextArgs {
-    #[command(subcommand)]
-    verb: Option<ContextVerb>,
+pub struct Global {
+    /// Format of the result
+    #[arg(short, long, global = true, value_enum, default_value_t, env = "SENSORCTL_OUTPUT", help_heading = FOR_ALL)]
+    output: Format,
+    /// Gateway to ask: its name in the current cluster, or HOST:PORT of its API
+    #[arg(long, global = true, value_name = "NODE", env = "SENSORCTL_NODE", help_heading = FOR_ALL)]
+    #[arg(add = ArgValueCompleter::new(complete::gateways))]
+    node: Option<String>,
+    /// Cluster to ask instead of the current one (see `sensorctl context`)
+    #[arg(long, global = true, value_name = "NAME", env = "SENSORCTL_CONTEXT", help_heading = FOR_ALL)]
+    #[arg(add = ArgValueCompleter::new(complete::contexts))]
+    context: Option<String>,
+    /// Show times in UTC instead of this machine's own time
+    #[arg(long, global = true, help_heading = FOR_ALL)]
+    utc: bool,
 }
 
-#[derive(Subcommand)]
-enum ContextVerb {
-    /// List all contexts
-    Ls,
-    /// Make a context the default
-    Use {
-        /// Name of the context
-        #[arg(add = ArgValueCompleter::new(complete::contexts))]
-        name: String,
-    },
-    /// Give a name to a cluster on other machines
-    Add {
-        /// Name for the cluster
-        name: String,
-        /// API addresses of its gateways, of which commands ask the first one that answers; or a token of a closed cluster,
-        /// as `sensorctl token` prints it
-        #[arg(required = true, value_name = "HOST:PORT|TOKEN")]
-        addrs: Vec<String>,
-    },
-    /// Remove the name of a cluster on other machines
-    Rm {
-        /// Name of the context
-        #[arg(add = ArgValueCompleter::new(complete::contexts))]
-        name: String,
-    },
+/// What every verb is given.
+pub struct Context {
+    /// Format of the result.
+    pub format: Format,
+    /// Local clusters and contexts.
+    pub home: Home,
+    pub(crate) node: Option<String>,
+    context: Option<String>,
 }
 
-#[derive(Serialize)]
-struct Listed {
-    schema: &'static str,
-    contexts: Vec<Row>,
-}
-
-#[derive(Serialize)]
-struct Row {
-    name: String,
-    current: bool,
-    local: bool,
-    apis: Vec<String>,
-}
-
-pub async fn run(cx: &Context, args: ContextArgs) -> Result<(), CliError> {
-    let mut contexts = cx.home.contexts()?;
-    let local = cx.home.clusters();
-    match args.verb.unwrap_or(ContextVerb::Ls) {
-        ContextVerb::Ls => return list(cx),
-        ContextVerb::Use { name } => {
-            if !local.contains(&name) && !contexts.remote.contains_key(&name) {
-                return Err(
-                    CliError::usage(format!("there is no context {name}")).hint("`sensorctl context ls` lists them")
-                );
-            }
-            contexts.current = Some(name);
+impl Context {
+    /// Applies the options of all commands.
+    pub fn new(global: Global) -> Result<Self, CliError> {
+        if global.utc {
+            time::show_utc();
         }
-        ContextVerb::Add { name, addrs } => {
-            if local.contains(&name) {
-                return Err(CliError::usage(format!("a local cluster has the name {name}: choose another")));
-            }
-            // A token may have been pasted with spaces in it.
-            let (addrs, token): (Vec<_>, Vec<_>) = addrs.into_iter().partition(|word| word.contains(':'));
-            let token = token.concat();
-            let addrs = addrs.iter().map(|addr| address::plain(addr).map_err(CliError::usage));
-            let addrs = addrs.collect::<Result<Vec<_>, _>>()?;
-            let (kept, addrs) = match &*token {
-                "" => (None, addrs),
-                token if !pass::is_token(token) => return Err(CliError::usage(format!("{token} is not HOST:PORT"))),
-                token => pass::keep(token, addrs).await.map(|(kept, addrs)| (Some(kept), addrs))?,
-            };
-            contexts.tokens.remove(&name);
-            contexts.tokens.extend(kept.map(|kept| (name.clone(), kept)));
-            contexts.remote.insert(name.clone(), addrs);
-            contexts.current.get_or_insert(name);
+        Ok(Self { format: global.output, home: Home::find()?, node: global.node, context: global.context })
+    }
+
+    /// A client for whoever is meant.
+    pub fn client(&self) -> Result<Client, CliError> {
+        self.client_for(self.node.as_deref())
+    }
+
+    /// A client for this node, or for whoever is meant.
+    pub fn client_for(&self, node: Option<&str>) -> Result<Client, CliError> {
+        let client = Client::find(&self.home, node, self.context.as_deref())?;
+        let by_name = node.filter(|node| client.target.cluster.is_none() && !node.contains(':')).map(str::to_owned);
+        Ok(client.asking_only(by_name))
+    }
+
+    /// Whether the cluster that is meant runs on other machines, or as single gateways that this machine's contexts do
+    /// not know. `name` is that of a cluster on this machine, if one was given.
+    pub fn is_elsewhere(&self, name: Option<&str>) -> Result<bool, CliError> {
+        if name.is_some() {
+            return Ok(false);
         }
-        ContextVerb::Rm { name } => {
-            if contexts.remote.remove(&name).is_none() {
-                let hint = "`sensorctl context ls` lists them; `sensorctl cluster destroy` deletes a local cluster";
-                return Err(CliError::usage(format!("there is no remote context {name}")).hint(hint));
-            }
-            contexts.tokens.remove(&name);
-            contexts.current = contexts.current.filter(|current| *current != name);
-        }
+        let contexts = self.home.contexts()?;
+        let named = self.context.as_ref().or(contexts.current.as_ref());
+        let has_address = self.node.as_ref().is_some_and(|node| node.contains(':'));
+        let remote = named.is_some_and(|name| contexts.remote.contains_key(name));
+        Ok(has_address || remote || (named.is_none() && self.home.clusters().is_empty()))
     }
-    cx.home.save_contexts(&contexts)
-}
 
-/// Columns of `-o csv`.
-const FIELDS: &[&str] = &["name", "current", "local", "apis"];
-
-const COLUMNS: &[Column<Row>] = &[
-    text("current", |row| if row.current { "*" } else { "" }.to_owned()),
-    text("name", |row| row.name.clone()),
-    text("where", |row| if row.local { "local" } else { "remote" }.to_owned()),
-    text("apis", |row| row.apis.join(" ")),
-];
-
-fn list(cx: &Context) -> Result<(), CliError> {
-    let contexts = cx.home.contexts()?;
-    let is_current = |name: &str| contexts.current.as_deref() == Some(name);
-    let mut rows = Vec::new();
-    for name in cx.home.clusters() {
-        let apis = cx.home.cluster(&name)?.nodes.into_iter().map(|node| node.api).collect();
-        rows.push(Row { current: is_current(&name), name, local: true, apis });
+    /// The cluster on this machine that `name`, the context or the circumstances mean.
+    pub fn local_cluster(&self, name: Option<&str>) -> Result<home::LocalCluster, CliError> {
+        self.home.cluster(&self.home.meant(name.or(self.context.as_deref()))?)
     }
-    for (name, apis) in &contexts.remote {
-        rows.push(Row { current: is_current(name), name: name.clone(), local: false, apis: apis.clone() });
-    }
-    let listed = Listed { schema: "sensorctl/context/v1", contexts: rows };
-    let rows = &listed.contexts;
-    output::print_rows(cx.format, &listed, (FIELDS, rows), |wide| output::table(COLUMNS, rows, wide))
 }

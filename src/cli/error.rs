@@ -5,6 +5,7 @@ use std::fmt::Write as _;
 
 use sensorctl_runtime::storage::OpenError;
 pub use sensorctl_shell::text::chain;
+use std::io::Write as _;
 
 /// What kind of failure: the exit code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -6,8 +6,8 @@ use std::path::PathBuf;
 use clap::builder::{OsStringValueParser, TypedValueParser};
 
 use sensorctl_shell::config::{Span, paths};
-use sensorctl_shell::intake::value;
-use sensorctl_shell::intake::value::Said;
+use sensorctl_shell::formats::value;
+use sensorctl_shell::formats::value::ParsedValue;
 
 /// Writes `-5,5` and `-5°C` with a minus sign that is no hyphen: no option begins with a digit, but the parser of options
 /// knows plain numbers alone.
@@ -38,9 +38,9 @@ pub fn measured(text: &str) -> Result<Measured, String> {
         return Ok(Measured { value, unit: None });
     }
     match value::read(text) {
-        Ok(Said::Value(value, unit)) => Ok(Measured { value, unit }),
+        Ok(ParsedValue::Value(value, unit)) => Ok(Measured { value, unit }),
         Err(why) if text.contains(',') => Err(why),
-        Ok(Said::Nothing(_)) | Err(_) => {
+        Ok(ParsedValue::Nothing(_)) | Err(_) => {
             Err("it must be a finite number; if the sensor gave none, leave the value out and say --quality bad".into())
         }
     }

@@ -1,6 +1,6 @@
 //! Everything that a node asks its driver to do. Effects are carried out in order.
 
-use crate::alarm::post::Letter;
+use crate::alarm::post::Notification;
 use crate::event::Reply;
 use crate::hard_state::Record;
 use crate::id::{Hash, LinkId, PersistSeq, RequestId, Voter};
@@ -40,7 +40,7 @@ pub enum Effect {
     /// Do this work on another thread; answered by `Computed`.
     Compute { work: Work },
     /// Tell somebody of an alarm; answered by `Told`.
-    Tell { letter: Box<Letter> },
+    Tell { letter: Box<Notification> },
     /// Answer a local client.
     Reply { request: RequestId, reply: Reply },
     /// Tell clients that watch the replica that an entry has changed.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::alarm::post::Letter;
+use crate::alarm::post::Notification;
 use crate::hlc::Hlc;
 use crate::id::{Channel, Hash, LinkId, NodeId, PersistSeq, RegionId, RequestId, Voter};
 use crate::keeping::Block;
@@ -49,7 +49,7 @@ pub enum Event {
     /// What a [`crate::effect::Effect::Compute`] asked for.
     Computed { done: Box<Done> },
     /// What a [`crate::effect::Effect::Tell`] asked for is done, or was given up, and why.
-    Told { letter: Box<Letter>, outcome: Result<(), String> },
+    Told { letter: Box<Notification>, outcome: Result<(), String> },
     /// Readings of the local sensors.
     Sensed { readings: Vec<(Channel, Reading)> },
     /// What is wrong with this node, as its driver sees it: sources, disk and the like. Nothing if it is well.

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::hlc::Hlc;
 use crate::id::{Channel, ClusterId, GroupId, Hash, Index, NodeId, StoreId, Term, Voter};
-use crate::keeping::Found;
+use crate::keeping::RecoveredHistory;
 use crate::ledger::body::Body;
 use crate::ledger::document::Document;
 use crate::roster::{Line, Roster};
@@ -159,7 +159,7 @@ pub struct Recovered {
     /// Who belongs to the cluster, if it is closed.
     pub roster: Roster,
     /// What is kept of the past; `None` if the driver keeps none.
-    pub history: Option<Found>,
+    pub history: Option<RecoveredHistory>,
 }
 
 /// A store's identity, and whether its votes may be trusted.

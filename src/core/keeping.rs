@@ -17,14 +17,14 @@ use crate::{base64_bytes, series};
 /// A place in a tail: in which life of its gateway, and how many pieces of that life came before. A gateway that
 /// crashed may have forgotten its last pieces, and begins a new life after each start.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct Place {
+pub struct TailPosition {
     /// The first stamp after the start.
     pub life: Hlc,
     /// From 1.
     pub number: u64,
 }
 
-impl Place {
+impl TailPosition {
     /// The place after this one.
     pub const fn next(self) -> Self {
         Self { life: self.life, number: self.number + 1 }
@@ -35,7 +35,7 @@ impl Place {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Piece {
     /// Its place in the tail.
-    pub place: Place,
+    pub place: TailPosition,
     /// The samples: see [`unpack`](crate::series::unpack).
     #[serde(with = "base64_bytes")]
     pub samples: Vec<u8>,
@@ -47,7 +47,7 @@ pub struct Block {
     /// Its header.
     pub header: Header,
     /// The last piece of the tail that is in it or in an earlier one.
-    pub covers: Place,
+    pub covers: TailPosition,
     /// Its payload; absent once it was thinned.
     #[serde(skip)]
     pub payload: Option<Vec<u8>>,
@@ -73,7 +73,7 @@ pub struct Head {
     /// That block's id.
     pub id: Hash,
     /// The last piece of the tail that is in a block.
-    pub covers: Place,
+    pub covers: TailPosition,
 }
 
 /// Something to keep. What can't be kept stops nothing.
@@ -87,7 +87,7 @@ pub enum Keep {
 
 /// What a history gives back when a node starts on it.
 #[derive(Clone, Debug, Default)]
-pub struct Found {
+pub struct RecoveredHistory {
     /// The head of each chain.
     pub heads: BTreeMap<Voter, Head>,
     /// Pieces of the own tail that no block covers.
@@ -96,12 +96,12 @@ pub struct Found {
 
 /// A history in memory: blocks of all chains, and the tail of its own.
 #[derive(Clone, Debug, Default)]
-pub struct Past {
+pub struct MemoryHistory {
     pub blocks: BTreeMap<(Voter, u64), Arc<Block>>,
     pub tail: Vec<Arc<Piece>>,
 }
 
-impl Past {
+impl MemoryHistory {
     /// Keeps what the store `me` was asked to keep.
     pub fn keep(&mut self, me: &Voter, items: Vec<Keep>) {
         for item in items {
@@ -158,10 +158,10 @@ impl Past {
     }
 
     /// What a gateway is given when it starts.
-    pub fn found(&self) -> Found {
+    pub fn found(&self) -> RecoveredHistory {
         // The last block of a chain comes last.
         let heads = self.blocks.iter().map(|((chain, _), block)| (chain.clone(), block.head())).collect();
-        Found { heads, tail: self.tail.clone() }
+        RecoveredHistory { heads, tail: self.tail.clone() }
     }
 }
 

@@ -46,3 +46,5 @@ pub mod history;
 pub mod hierarchy;
 // Floor 5: the whole.
 pub mod node;
+// Above all floors: the paths of released versions.
+pub mod released;

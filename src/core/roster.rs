@@ -52,9 +52,9 @@ pub struct Line {
 #[serde(rename_all = "snake_case")]
 pub enum Grant {
     /// The key of a gateway that may be stolen: it never votes, and nobody listens to it about the roster.
-    Outpost(Place),
+    Outpost(Assignment),
     /// The key of a gateway.
-    Gateway(Place),
+    Gateway(Assignment),
     /// A token with which clients use the API.
     Client {
         /// What people call it.
@@ -96,7 +96,7 @@ pub struct Closed {
 
 /// The place of a gateway.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Place {
+pub struct Assignment {
     /// Its name.
     pub node: NodeId,
     /// Its region, if its token said which one.
@@ -185,7 +185,7 @@ impl Line {
     }
 
     /// The gateway whose key it is.
-    pub fn place(&self) -> Option<&Place> {
+    pub fn place(&self) -> Option<&Assignment> {
         match &self.grant {
             Grant::Gateway(place) | Grant::Outpost(place) => Some(place),
             _ => None,
@@ -257,7 +257,7 @@ impl Roster {
     }
 
     /// The gateway that has this key.
-    pub fn gateway(&self, key: &Hash) -> Option<&Place> {
+    pub fn gateway(&self, key: &Hash) -> Option<&Assignment> {
         self.line(key)?.place()
     }
 
@@ -349,7 +349,7 @@ impl Roster {
         by: &NodeId,
         now: Wall,
         is_taken: impl Fn(&NodeId) -> bool,
-    ) -> Result<(Place, Vec<Change>), NotAdmitted> {
+    ) -> Result<(Assignment, Vec<Change>), NotAdmitted> {
         let held = self.line(&newcomer.token).ok_or(NotAdmitted::Unknown)?;
         let Grant::Newcomers { issuer, uses, until, node, region, outpost } = &held.grant else {
             return Err(NotAdmitted::Unknown);
@@ -398,7 +398,7 @@ impl Roster {
         let mut token = held.clone();
         token.used.insert(newcomer.key, now);
         changes.push((newcomer.token, token));
-        let place = Place { node: name, region: region.clone().or_else(|| newcomer.region.clone()) };
+        let place = Assignment { node: name, region: region.clone().or_else(|| newcomer.region.clone()) };
         let grant = if *outpost { Grant::Outpost(place.clone()) } else { Grant::Gateway(place.clone()) };
         changes.push((newcomer.key, Line::new(grant, by, now)));
         Ok((place, changes))

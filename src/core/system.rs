@@ -5,14 +5,14 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::alarm::post::{Letters, Marks, Said};
+use crate::alarm::post::{AlarmConfig, Letters, Marks};
 use crate::fusion::document::Summary;
 use crate::hlc::Hlc;
 use crate::id::{Channel, ClusterId, Hash, Index, NodeId, RegionId, StoreId, Term, Voter};
 pub use crate::ledger::document::Chain;
 use crate::ledger::document::Counts;
 use crate::reading::Reading;
-use crate::reading::usual::Usual;
+use crate::reading::usual::RawReading;
 use crate::state::entry::{Key, VALUE_BYTES_MAX, Value, ValueError};
 use crate::time::Wall;
 
@@ -171,12 +171,12 @@ pub struct Serving {
     pub taken: Option<Index>,
     /// How far the target has the readings of each chain that the writer sends.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub readings: Vec<Passed>,
+    pub readings: Vec<ChainProgress>,
 }
 
 /// How much of a chain of readings a program of others has.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Passed {
+pub struct ChainProgress {
     /// The gateway that has measured them.
     pub node: NodeId,
     /// The store in which they are.
@@ -188,7 +188,7 @@ pub struct Passed {
     pub piece: u64,
 }
 
-impl Passed {
+impl ChainProgress {
     /// The chain that this is of.
     pub fn chain(&self) -> Voter {
         Voter { node: self.node.clone(), store: self.store }
@@ -237,7 +237,7 @@ pub const TOP: &str = "@top";
 pub const HEALTH: &str = "@health";
 /// Channel of [`Chains`].
 pub const HISTORY: &str = "@history";
-/// Channel of [`Said`].
+/// Channel of [`AlarmConfig`].
 pub const ALARMS: &str = "@alarms";
 /// Channel of [`Marks`].
 pub const TOLD: &str = "@told";
@@ -315,7 +315,7 @@ pub enum Meaning {
     /// `@history`.
     History(Chains),
     /// `@alarms`.
-    Alarms(Said),
+    Alarms(AlarmConfig),
     /// `@told`.
     Told(Marks),
     /// `@tell`.
@@ -342,7 +342,7 @@ pub enum Meaning {
 /// [`ValueError`] if it is too long, or something else.
 #[inline]
 pub fn understand(channel: &Channel, value: &Value) -> Result<Meaning, ValueError> {
-    match Usual::of(value.as_str()) {
+    match RawReading::of(value.as_str()) {
         Some(usual) if !channel.is_system() && value.as_str().len() <= VALUE_BYTES_MAX => {
             Ok(Meaning::Reading(usual.time))
         }

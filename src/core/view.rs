@@ -239,7 +239,7 @@ pub struct MemberView {
 
 /// Something that a node does or receives.
 #[derive(Clone, Copy, Debug)]
-pub enum Seen<'a> {
+pub enum Activity<'a> {
     /// A new entry is in its replica.
     Changed(&'a Key, &'a Entry),
     /// It writes to the log.

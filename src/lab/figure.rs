@@ -3,7 +3,7 @@
 
 use crate::threshold::{Threshold, verdict};
 use sensorctl_cli::error::CliError;
-use sensorctl_cli::output::{NONE, duration_us};
+use sensorctl_cli::print::output::{NONE, duration_us};
 
 /// A figure of a result of type `T`.
 pub struct Figure<T> {

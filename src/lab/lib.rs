@@ -11,7 +11,7 @@ mod threshold;
 
 use clap::Subcommand;
 
-use sensorctl_cli::Context;
+use sensorctl_cli::context::Context;
 use sensorctl_cli::error::CliError;
 
 // A doc comment here would become the description in `--help`.

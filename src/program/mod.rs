@@ -6,10 +6,11 @@ use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
 
+use sensorctl_cli::context::{Context, Global};
 use sensorctl_cli::error::CliError;
-use sensorctl_cli::{Context, Global, values};
+use sensorctl_cli::values;
 use sensorctl_runtime::storage::abort_on_panic;
-use sensorctl_shell::program::allow_large_pages;
+use sensorctl_shell::process::allow_large_pages;
 
 /// Gateways that share sensor readings, agree on checkpoints, and say how sure they are.
 #[derive(Parser)]
@@ -26,7 +27,7 @@ pub struct Cli {
 #[derive(Subcommand)]
 enum Verb {
     #[command(flatten)]
-    Gateway(Box<sensorctl_cli::Verb>),
+    Gateway(Box<sensorctl_cli::verbs::Verb>),
     #[cfg(feature = "lab")]
     #[command(flatten)]
     Lab(Box<sensorctl_lab::Verb>),
@@ -44,15 +45,17 @@ pub fn main() -> ExitCode {
     let cli = cli.unwrap_or_else(|error| help::with_cluster_verbs(error).exit());
     match dispatch(cli) {
         Ok(()) => ExitCode::SUCCESS,
-        Err(error) => sensorctl_cli::report(&error),
+        Err(error) => sensorctl_cli::print::report(&error),
     }
 }
 
 fn dispatch(cli: Cli) -> Result<(), CliError> {
     let cx = Context::new(cli.global)?;
-    allow_large_pages(!matches!(&cli.verb, Verb::Gateway(verb) if matches!(**verb, sensorctl_cli::Verb::Node(_))));
+    allow_large_pages(
+        !matches!(&cli.verb, Verb::Gateway(verb) if matches!(**verb, sensorctl_cli::verbs::Verb::Node(_))),
+    );
     match cli.verb {
-        Verb::Gateway(verb) => sensorctl_cli::run(cx, *verb),
+        Verb::Gateway(verb) => sensorctl_cli::verbs::run(cx, *verb),
         #[cfg(feature = "lab")]
         Verb::Lab(verb) => sensorctl_lab::run(&cx, *verb),
         Verb::Completions(args) => help::completions(args),

@@ -4,7 +4,7 @@
 //! configuration and the HTTP API belong to the shell.
 
 pub mod access;
-pub mod chance;
+pub mod entropy;
 pub mod clock;
 pub mod history;
 pub mod runner;

@@ -12,14 +12,14 @@ use tokio::task::coop::unconstrained;
 use tokio::time::{Instant, Sleep, sleep};
 
 /// A timeout that begins anew very often. Its timer is set only when it rings.
-pub struct Silence {
+pub struct IdleTimer {
     end: Instant,
     timer: Pin<Box<Sleep>>,
     /// The task that the timer wakes.
     task: Option<Waker>,
 }
 
-impl Silence {
+impl IdleTimer {
     /// Ends after `limit`.
     pub fn new(limit: Duration) -> Self {
         let timer = Box::pin(sleep(limit));
@@ -32,7 +32,7 @@ impl Silence {
     }
 }
 
-impl Future for Silence {
+impl Future for IdleTimer {
     type Output = ();
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
@@ -53,7 +53,7 @@ impl Future for Silence {
 }
 
 /// A future that is polled only after it has asked for that itself.
-pub struct Seldom<F> {
+pub struct PollOnWake<F> {
     future: Pin<Box<F>>,
     flag: Option<Arc<Flag>>,
 }
@@ -63,14 +63,14 @@ struct Flag {
     task: Waker,
 }
 
-impl<F> Seldom<F> {
+impl<F> PollOnWake<F> {
     /// Wraps a future.
     pub fn new(future: F) -> Self {
         Self { future: Box::pin(future), flag: None }
     }
 }
 
-impl<F: Future> Future for Seldom<F> {
+impl<F: Future> Future for PollOnWake<F> {
     type Output = F::Output;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<F::Output> {
@@ -101,7 +101,7 @@ mod tests {
 
     #[tokio::test]
     async fn silence_counts_from_its_last_beginning_and_wakes_who_asked_last() {
-        let mut silence = Silence::new(Duration::from_millis(1));
+        let mut silence = IdleTimer::new(Duration::from_millis(1));
         for limit in [20, 30].map(Duration::from_millis) {
             let begun = Instant::now();
             silence.begin(limit);
@@ -115,7 +115,7 @@ mod tests {
     fn a_seldom_future_is_polled_at_first_and_once_it_is_woken() {
         let (give, mut given) = tokio::sync::oneshot::channel();
         let mut polls = 0;
-        let mut seldom = Seldom::new(poll_fn(|cx| {
+        let mut seldom = PollOnWake::new(poll_fn(|cx| {
             polls += 1;
             given.poll_unpin(cx)
         }));

@@ -34,37 +34,9 @@ const DRAIN_INTERVAL: Duration = Duration::from_secs(1);
 /// Sensors that an estimate must use to judge one of them by it.
 const PEERS_MIN: u64 = 3;
 
-/// What a node fuses beyond what it agrees upon.
-#[derive(Clone, Debug, PartialEq)]
-pub struct FusionConfig {
-    /// Whether own sensors are watched, and readings of faulty ones marked.
-    pub diagnose: bool,
-    /// A sensor this long away from its peers drifts.
-    pub drift_after: Duration,
-    /// A sensor beside one of this quantity runs on the battery that it measures.
-    pub battery_quantity: String,
-    /// Below this a battery is low; 0 for never.
-    pub battery_min: f64,
-    /// How fast what is measured wanders, in the estimates' own standard uncertainties per root second; 0 does not
-    /// smooth.
-    pub smoothing: f64,
-}
-
-impl Default for FusionConfig {
-    fn default() -> Self {
-        Self {
-            diagnose: true,
-            drift_after: Duration::from_secs(12 * 3600),
-            battery_quantity: "voltage".into(),
-            battery_min: 0.0,
-            smoothing: 0.0,
-        }
-    }
-}
-
 /// An estimate as it is shown: with everybody's part in it, or smoothed, if asked for.
 #[derive(Clone, Debug)]
-pub struct Shown {
+pub struct EstimateView {
     /// The estimate.
     pub estimate: Estimate,
     /// Everybody's part in it.
@@ -73,7 +45,7 @@ pub struct Shown {
     pub smoothed: Option<(f64, f64, bool)>,
 }
 
-impl Shown {
+impl EstimateView {
     /// What people call its group, if a rule makes that and says so.
     pub fn label(&self, rules: &Rules) -> Option<String> {
         let Subject { group, region, .. } = &self.estimate.subject;
@@ -84,7 +56,7 @@ impl Shown {
 
 /// Which estimates are wanted; everything that is absent is.
 #[derive(Clone, Debug, Default)]
-pub struct Wanted {
+pub struct EstimateFilter {
     /// Of this quantity: its whole path, the last part of it, or a glob.
     pub quantity: Option<String>,
     /// Of this region's sensors alone.
@@ -93,7 +65,7 @@ pub struct Wanted {
     pub group: Option<String>,
 }
 
-impl Wanted {
+impl EstimateFilter {
     /// Whether a subject is wanted.
     pub fn takes(&self, subject: &Subject) -> bool {
         self.quantity.as_ref().is_none_or(|wanted| is_meant(wanted, &subject.quantity))
@@ -135,7 +107,7 @@ impl Fuser {
     ///
     /// # Errors
     /// [`AskError::Stopped`] if the node has stopped.
-    pub async fn estimates(&self, wanted: &Wanted, explained: bool) -> Result<Vec<Shown>, AskError> {
+    pub async fn estimates(&self, wanted: &EstimateFilter, explained: bool) -> Result<Vec<EstimateView>, AskError> {
         let takes = |(key, region): &(GroupKey, Option<RegionId>)| wanted.takes(&key.subject(region.as_ref(), None));
         self.chosen(|_, subjects| subjects.retain(takes), explained).await
     }
@@ -148,7 +120,7 @@ impl Fuser {
         &self,
         choose: impl FnOnce(&Groups, &mut Vec<(GroupKey, Option<RegionId>)>),
         explained: bool,
-    ) -> Result<Vec<Shown>, AskError> {
+    ) -> Result<Vec<EstimateView>, AskError> {
         let mut state = self.state.lock().await;
         let now = self.catch_up(&mut state).await?;
         let following = state.as_mut().expect("it has just caught up");
@@ -157,7 +129,7 @@ impl Fuser {
         let show = |(key, region): &(GroupKey, Option<RegionId>)| {
             show(&following.groups, key, region.as_ref(), now, explained)
         };
-        let shown: Vec<Shown> = subjects.iter().map(show).collect();
+        let shown: Vec<EstimateView> = subjects.iter().map(show).collect();
         Ok(shown.into_iter().map(|shown| following.smooth(shown, self.smoothing, now)).collect())
     }
 
@@ -165,7 +137,7 @@ impl Fuser {
     ///
     /// # Errors
     /// [`AskError::Stopped`] if the node has stopped.
-    pub async fn sensors(&self, wanted: &Wanted) -> Result<BTreeSet<Sensor>, AskError> {
+    pub async fn sensors(&self, wanted: &EstimateFilter) -> Result<BTreeSet<Sensor>, AskError> {
         let mut state = self.state.lock().await;
         self.catch_up(&mut state).await?;
         let groups = &state.as_ref().expect("it has just caught up").groups;
@@ -306,7 +278,7 @@ impl Following {
         }
     }
 
-    fn smooth(&mut self, mut shown: Shown, smoothing: f64, now: Wall) -> Shown {
+    fn smooth(&mut self, mut shown: EstimateView, smoothing: f64, now: Wall) -> EstimateView {
         let estimate = &shown.estimate;
         if let (true, Status::Ok, Some(value), Some(sigma)) =
             (smoothing > 0.0, estimate.status, estimate.value, estimate.sigma)
@@ -323,9 +295,9 @@ impl Following {
 pub fn fuse<'a>(
     readings: impl Iterator<Item = (&'a RegionId, &'a Sensor, Reading)>,
     rules: Rules,
-    wanted: &Wanted,
+    wanted: &EstimateFilter,
     now: Wall,
-) -> Vec<Shown> {
+) -> Vec<EstimateView> {
     let mut groups = Groups::new(rules);
     readings.for_each(|(region, sensor, reading)| groups.put(region, &sensor.node, &sensor.channel, &reading));
     let subjects = groups.subjects();
@@ -333,10 +305,10 @@ pub fn fuse<'a>(
     wanted.map(|(key, region)| show(&groups, key, region.as_ref(), now, false)).collect()
 }
 
-fn show(groups: &Groups, key: &GroupKey, region: Option<&RegionId>, now: Wall, explained: bool) -> Shown {
+fn show(groups: &Groups, key: &GroupKey, region: Option<&RegionId>, now: Wall, explained: bool) -> EstimateView {
     let (estimate, contributions) = match explained {
         true => groups.explain(key, region, now),
         false => (groups.estimate(key, region, now), Vec::new()),
     };
-    Shown { estimate, contributions, smoothed: None }
+    EstimateView { estimate, contributions, smoothed: None }
 }

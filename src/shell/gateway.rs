@@ -11,18 +11,23 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
-use crate::alarms::{Names, Teller};
+use crate::alarms::{Names, Notifier};
 use crate::config::NodeConfig;
 use crate::events::Events;
 use crate::fusion::Fuser;
-use crate::health::{Health, SourcesStatus};
-use crate::http::{Api, Door, Entrance, Gate};
+use crate::http::auth::host_names;
+use crate::http::auth::origin::OriginCheck;
+use crate::http::server;
+use crate::http::shutdown::Shutdown;
+use crate::http::state::{Api, AuthConfig};
 use crate::intake::Intake;
 use crate::intake::diagnosis::Diagnoser;
-use crate::outputs::Troubles;
-use crate::program::Program;
-use crate::sensors::Places;
-use crate::{events, http, outputs, ports, rekey, sensors};
+use crate::process::Program;
+use crate::sensors::Positions;
+use crate::status::health::{Health, SourcesStatus};
+use crate::status::reasons;
+use crate::status::troubles::Troubles;
+use crate::{events, outputs, ports, rekey, sensors};
 use sensorctl_core::effect::StopReason;
 use sensorctl_core::id::Voter;
 use sensorctl_core::params::Params;
@@ -32,7 +37,7 @@ use sensorctl_runtime::history::History;
 use sensorctl_runtime::runner::{NodeHandle, Start, StopError};
 use sensorctl_runtime::storage::{Depth, OpenError, Storage};
 use sensorctl_runtime::transport::{ListenError, Listener, MemoryNet, listen};
-use sensorctl_runtime::{chance, history, runner};
+use sensorctl_runtime::{entropy, history, runner};
 
 /// Batches of readings that may wait for the node.
 const SENSED_MAX: usize = 1024;
@@ -62,7 +67,7 @@ pub enum StartError {
 }
 
 /// What the gateways of one process have in common.
-pub struct Together {
+pub struct SharedProcess {
     /// Links those of its nodes that are on it; others are linked over TCP.
     pub net: MemoryNet,
     /// How far their stores write.
@@ -79,27 +84,27 @@ pub struct Gateway {
     stop: CancellationToken,
     /// The port of its API, which is open as long as this.
     port: Option<OwnedFd>,
-    door: Door,
+    door: Shutdown,
     serving: Option<JoinHandle<()>>,
 }
 
 impl Gateway {
-    /// Takes the ports, opens the store, and starts everything, as one of those that are `together` in a process or alone.
+    /// Takes the ports, opens the store, and starts everything, as one of those that are `process` in a process or alone.
     ///
     /// # Errors
     /// [`StartError`] says what to do.
-    pub async fn start(mut config: NodeConfig, together: Option<&Together>) -> Result<Self, StartError> {
+    pub async fn start(mut config: NodeConfig, process: Option<&SharedProcess>) -> Result<Self, StartError> {
         let tcp = listen("peer", &config.listen).await?;
         let api_listener = match &config.api_listen {
             Some(addr) => Some(api_port(addr).await?),
             None => None,
         };
         let port = api_listener.as_ref().and_then(|listener| listener.as_fd().try_clone_to_owned().ok());
-        let depth = together.map_or(Depth::Disk, |all| all.depth);
+        let depth = process.map_or(Depth::Disk, |all| all.depth);
         // Whatever is read of sources comes to both.
         let interval = config.params.store_interval.max(config.params.history.keep_interval);
         // First of all: when the store was written last tells how long nobody has read any source.
-        let places = config.data_dir.as_deref().map(|dir| Places::open(dir, interval)).unwrap_or_default();
+        let positions = config.data_dir.as_deref().map(|dir| Positions::open(dir, interval)).unwrap_or_default();
         let mut opened = match &config.data_dir {
             Some(dir) => Storage::open_to(dir, depth)?,
             None => Storage::in_memory(),
@@ -115,7 +120,7 @@ impl Gateway {
         };
         config.params.key = Some(identity.key());
         let keyring = Arc::new(Keyring::new(identity, opened.recovered.roster.clone()));
-        let memory = together.map(|all| all.net.listen_as(config.params.addr.clone(), Some(keyring.key())));
+        let memory = process.map(|all| all.net.listen_as(config.params.addr.clone(), Some(keyring.key())));
         let listener = Listener { tcp: Some(tcp), memory };
         let set_aside = opened.set_aside.clone();
         if let Some((path, why)) = &set_aside {
@@ -134,13 +139,13 @@ impl Gateway {
             api = config.api_listen.as_deref().unwrap_or("none"), store = %opened.identity.id, "started"
         );
         let closed = keyring.roster().closed();
-        if let Some(why) = http::reasons::openness(closed, &config.params.addr, config.params.api.as_ref()) {
+        if let Some(why) = reasons::openness(closed, &config.params.addr, config.params.api.as_ref()) {
             warn!("{why}");
         }
         let name = config.params.node.clone();
         let scheme = if closed.api { "https" } else { "http" };
         let page = config.params.api.as_ref().map(|api| format!("{scheme}://{api}/"));
-        let teller = Teller::new(config.sends, Names::of(&config.params), page);
+        let notifier = Notifier::new(config.sends, Names::of(&config.params), page);
         let (node, task) = runner::start(Start {
             params: config.params,
             clock,
@@ -148,8 +153,8 @@ impl Gateway {
             keyring: Some(keyring.clone()),
             opened,
             history,
-            seed: chance::seed(),
-            notifier: Some(Box::new(teller)),
+            seed: entropy::seed(),
+            notifier: Some(Box::new(notifier)),
             observer: None,
         });
         if let Some(old) = old_key {
@@ -160,32 +165,32 @@ impl Gateway {
         let diagnoser = Diagnoser::new(node.clone(), fuser.clone(), config.fusion.clone());
         let intake = Intake::new(node.clone(), diagnoser);
         let (out, sensed) = mpsc::channel(SENSED_MAX);
-        let sources = Arc::new(sensors::start_from(&places, &config.sources, &name, clock, &out));
+        let sources = Arc::new(sensors::start_from(&positions, &config.sources, &name, clock, &out));
         let (shown, why) = (sources.clone(), set_aside.as_ref().map(|(_, why)| why.clone()));
         let shown: SourcesStatus = Arc::new(move || shown.status());
         let troubles = Troubles::default();
         let outputs = outputs::start(config.mqtt, config.outputs, &node, &fuser, &troubles);
         let health = Health::new(node.clone(), shown.clone(), intake.clone(), troubles, why);
-        let door = if together.is_none() { Door::of(Program::own()) } else { Door::default() };
+        let door = if process.is_none() { Shutdown::of(Program::own()) } else { Shutdown::default() };
         let mut serving = None;
         if let Some(listener) = api_listener {
-            let gate = Gate::new(own_names(node.params()), config.api_hosts);
+            let gate = OriginCheck::new(own_names(node.params()), config.api_hosts);
             let (node, health, intake) = (node.clone(), health.clone(), intake.clone());
-            let entrance = Entrance { gate, keyring, access: config.access, door: door.clone() };
+            let auth = AuthConfig { gate, keyring, access: config.access, door: door.clone() };
             let events = Events::open(config.data_dir.as_deref());
-            if together.is_none() {
+            if process.is_none() {
                 // Many gateways in one process would look at each other all the time.
                 tokio::spawn(events::watch(node.clone(), fuser.clone(), events.clone()));
             }
             let beginning = begun(node.clone());
-            let api = Api::new(node, shown, health, fuser, intake, entrance, events);
+            let api = Api::new(node, shown, health, fuser, intake, auth, events);
             let stop = stop.clone();
             serving = Some(tokio::spawn(async move {
                 beginning.await;
-                http::serve(listener, api, stop).await;
+                server::serve(listener, api, stop).await;
             }));
         }
-        tokio::spawn(health.tell());
+        tokio::spawn(health.publish());
         let stopped = stop.clone();
         tokio::spawn(async move {
             // The sources and outputs live as long as this task.
@@ -205,7 +210,7 @@ impl Gateway {
     }
 
     /// By which its API ends, and which clients may ask to restart the process.
-    pub fn door(&self) -> Door {
+    pub fn door(&self) -> Shutdown {
         self.door.clone()
     }
 
@@ -254,7 +259,7 @@ async fn begun(node: NodeHandle) {
 fn own_names(params: &Params) -> Vec<String> {
     let reached = [Some(&params.addr), params.api.as_ref()].into_iter().flatten().map(ToString::to_string);
     let hosts = reached.filter_map(|addr| Some(addr.rsplit_once(':')?.0.to_ascii_lowercase()));
-    http::machine_names().into_iter().chain(hosts).collect()
+    host_names::names().into_iter().chain(hosts).collect()
 }
 
 impl Drop for Gateway {

@@ -1,20 +1,36 @@
-//! The shell performs: clocks, sockets, files, sensors and HTTP around one or many nodes.
+//! A gateway around the runtime: configuration, sensors, outputs and the HTTP API.
+//!
+//! The modules are listed by layer, from the bottom. A module imports only lower layers; `tests/floors.rs` checks that.
 
-pub mod alarms;
-pub mod config;
-pub mod connect;
-pub mod events;
-pub mod fusion;
-pub mod gateway;
-pub mod health;
-pub mod http;
-pub mod intake;
-pub mod manager;
-pub mod outputs;
+// Helpers.
+pub mod text;
+pub mod offload;
 pub mod ports;
-pub mod program;
 pub mod regions;
 pub mod rekey;
+// Formats and the process.
+pub mod formats;
+pub mod tls;
+pub mod process;
+// Types of the API, settings, and live estimates.
+pub mod api;
+pub mod config;
+pub mod fusion;
+// Clients of other programs, and the way of readings into the node.
+pub mod connect;
+pub mod intake;
+// What is reported to people.
+pub mod alarms;
+pub mod status;
+// Tasks of a gateway.
+pub mod events;
+pub mod manager;
+pub mod outputs;
 pub mod sensors;
+// The API.
+pub mod http;
+// The whole.
+pub mod gateway;
+// Above all layers.
+pub mod released;
 pub mod testing;
-pub mod text;

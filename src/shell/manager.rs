@@ -18,7 +18,7 @@ use rustix::cmsg_space;
 use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags, sendmsg};
 use tracing::{debug, warn};
 
-use crate::http::reasons;
+use crate::status::reasons;
 use sensorctl_runtime::runner::NodeHandle;
 
 /// Time between looks at a gateway that is not ready yet.
@@ -43,7 +43,7 @@ impl Manager {
 
     /// Says in words what the gateway does.
     pub fn status(&self, text: &str) {
-        self.tell(&status(text));
+        self.notify(&status(text));
     }
 
     /// Says what the node waits for, and that it is ready once it is.
@@ -62,7 +62,7 @@ impl Manager {
                 None => format!("READY=1\n{}", status(&format!("in cluster {}", node.params().cluster))),
             };
             // What was not taken is said again at the next look.
-            if message != told && self.tell(&message) {
+            if message != told && self.notify(&message) {
                 if waits.is_none() {
                     return;
                 }
@@ -76,7 +76,7 @@ impl Manager {
     pub fn keep(&self, port: BorrowedFd<'_>) {
         let Some((_, manager)) = self.0.as_deref() else { return };
         // Whatever was kept before may be the port of another configuration.
-        self.tell("FDSTOREREMOVE=1\nFDNAME=api\n");
+        self.notify("FDSTOREREMOVE=1\nFDNAME=api\n");
         let told = UnixDatagram::unbound().and_then(|socket| {
             socket.connect_addr(manager)?;
             let mut space = [MaybeUninit::uninit(); cmsg_space!(ScmRights(1))];
@@ -93,11 +93,11 @@ impl Manager {
 
     /// Says that the gateway is about to end.
     pub fn stopping(&self) {
-        self.tell("STOPPING=1\n");
+        self.notify("STOPPING=1\n");
     }
 
     /// Whether the message was taken.
-    fn tell(&self, message: &str) -> bool {
+    fn notify(&self, message: &str) -> bool {
         let Some((socket, manager)) = self.0.as_deref() else { return true };
         let sent = socket.send_to_addr(message.as_bytes(), manager);
         if let Err(error) = &sent {

@@ -25,7 +25,7 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// An old key that is to be removed, and where the new one is.
 #[derive(Debug)]
-pub struct Old {
+pub struct OldKey {
     key: Hash,
     dir: PathBuf,
 }
@@ -34,16 +34,16 @@ pub struct Old {
 ///
 /// # Errors
 /// [`IdentityError`] if a key is not to be had.
-pub fn identity(dir: &Path, roster: &Roster) -> Result<(Identity, Option<Old>), IdentityError> {
+pub fn identity(dir: &Path, roster: &Roster) -> Result<(Identity, Option<OldKey>), IdentityError> {
     let own = Identity::open(dir)?;
     match Identity::next(dir)?.filter(|next| roster.gateway(&next.key()).is_some()) {
-        Some(next) => Ok((next, Some(Old { key: own.key(), dir: dir.to_owned() }))),
+        Some(next) => Ok((next, Some(OldKey { key: own.key(), dir: dir.to_owned() }))),
         None => Ok((own, None)),
     }
 }
 
 /// Removes the old key as soon as another gateway has accepted the new one. A gateway that is alone needs nobody for it.
-pub async fn finish(node: NodeHandle, keyring: Arc<Keyring>, old: Old) {
+pub async fn finish(node: NodeHandle, keyring: Arc<Keyring>, old: OldKey) {
     let me = node.params().node.clone();
     let mut ticks = tokio::time::interval(LOOK);
     loop {
@@ -70,7 +70,7 @@ pub async fn finish(node: NodeHandle, keyring: Arc<Keyring>, old: Old) {
 mod tests {
     use super::*;
     use sensorctl_core::id::NodeId;
-    use sensorctl_core::roster::{Grant, Line, Place};
+    use sensorctl_core::roster::{Assignment, Grant, Line};
     use sensorctl_core::time::Wall;
 
     #[test]
@@ -78,7 +78,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let node = NodeId::new("gw-1").unwrap();
         let on_roster = |key| {
-            let grant = Grant::Gateway(Place { node: node.clone(), region: None });
+            let grant = Grant::Gateway(Assignment { node: node.clone(), region: None });
             (key, Line::new(grant, &node, Wall::from_millis(7)))
         };
         let own = Identity::open(dir.path()).unwrap().key();

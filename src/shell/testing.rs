@@ -12,12 +12,15 @@ use crate::config::{NodeConfig, Overrides};
 use crate::events::Events;
 use crate::fusion::Fuser;
 use crate::gateway::Gateway;
-use crate::health::{Health, SourcesStatus};
-use crate::http::{Api, Door, Entrance, Gate, serve};
+use crate::http::auth::origin::OriginCheck;
+use crate::http::server;
+use crate::http::shutdown::Shutdown;
+use crate::http::state::{Api, AuthConfig};
 use crate::intake::Intake;
 use crate::intake::diagnosis::Diagnoser;
+use crate::status::health::{Health, SourcesStatus};
 use sensorctl_core::id::{Hash, NodeId};
-use sensorctl_core::roster::{Grant, Line, Place, Role, Roster};
+use sensorctl_core::roster::{Assignment, Grant, Line, Role, Roster};
 use sensorctl_core::time::Wall;
 use sensorctl_runtime::access::{Identity, Keyring, Kind, Token};
 
@@ -37,7 +40,7 @@ impl Drop for Closed {
 }
 
 fn place(node: &str) -> Grant {
-    Grant::Gateway(Place { node: NodeId::new(node).unwrap(), region: None })
+    Grant::Gateway(Assignment { node: NodeId::new(node).unwrap(), region: None })
 }
 
 /// Starts it with these settings in `[access]`.
@@ -54,17 +57,17 @@ pub async fn closed(access: &str) -> Closed {
     let intake = Intake::new(node.clone(), Diagnoser::new(node.clone(), fuser.clone(), config.fusion));
     let sources: SourcesStatus = Arc::new(Vec::new);
     let health = Health::new(node.clone(), sources.clone(), intake.clone(), Default::default(), None);
-    let entrance = Entrance {
-        gate: Gate::new(Vec::new(), Vec::new()),
+    let entrance = AuthConfig {
+        gate: OriginCheck::new(Vec::new(), Vec::new()),
         keyring: keyring.clone(),
         access: config.access,
-        door: Door::default(),
+        door: Shutdown::default(),
     };
     let api = Api::new(node, sources, health, fuser, intake, entrance, Events::default());
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let addr = listener.local_addr().unwrap().to_string();
     let stop = CancellationToken::new();
-    tokio::spawn(serve(listener, api, stop.clone()));
+    tokio::spawn(server::serve(listener, api, stop.clone()));
     let mut closed = Closed { addr, keyring, tokens: BTreeMap::new(), gateway, stop };
     closed.admit(closed.keyring.key(), "gw-1");
     for role in [Role::Read, Role::Write, Role::Admin] {

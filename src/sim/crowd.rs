@@ -21,7 +21,7 @@ use sensorctl_core::reading::Reading;
 use sensorctl_core::rng::Rng;
 use sensorctl_core::system::Addr;
 use sensorctl_core::time::{Mono, Now, Wall};
-use sensorctl_core::view::Seen;
+use sensorctl_core::view::Activity;
 use sensorctl_core::work::Done;
 
 /// How links behave.
@@ -147,7 +147,7 @@ struct Gateway {
 }
 
 /// Called with everything that gateways send, receive and change: the time in µs, the gateway, and what it was.
-pub type Onlooker = Box<dyn FnMut(u64, usize, Seen<'_>)>;
+pub type Onlooker = Box<dyn FnMut(u64, usize, Activity<'_>)>;
 
 /// Number of messages and bytes of each type.
 pub type Traffic = BTreeMap<&'static str, (u64, u64)>;
@@ -289,7 +289,7 @@ impl Crowd {
             CrowdEvent::Deliver { conn, side, message } => {
                 let (node, link) = self.conns[conn].ends[1 - side];
                 if self.conns[conn].open {
-                    self.show(node, Seen::Received(&message));
+                    self.show(node, Activity::Received(&message));
                     self.step(node, Event::Received { link, message });
                 }
             }
@@ -354,7 +354,7 @@ impl Crowd {
         }
     }
 
-    fn show(&mut self, node: usize, seen: Seen<'_>) {
+    fn show(&mut self, node: usize, seen: Activity<'_>) {
         if let Some(onlooker) = &mut self.onlooker {
             onlooker(self.queue.now(), node, seen);
         }
@@ -382,7 +382,7 @@ impl Crowd {
                 self.queue.after(0, CrowdEvent::Computed { node, done });
             }
             Effect::Changed { key, entry } => {
-                self.show(node, Seen::Changed(&key, &entry));
+                self.show(node, Activity::Changed(&key, &entry));
                 if key.channel == self.channel
                     && let Some(update) = entry.value.reading().and_then(|reading| reading.value)
                     && let Some(writer) = place(key.origin.as_str())
@@ -390,7 +390,7 @@ impl Crowd {
                     self.held[node].push((update as u64, writer, self.queue.now()));
                 }
             }
-            Effect::Notice(notice) => self.show(node, Seen::Notice(&notice)),
+            Effect::Notice(notice) => self.show(node, Activity::Notice(&notice)),
             Effect::Reply { .. } | Effect::Roster { .. } | Effect::Tell { .. } => {}
             Effect::Stop { why } => panic!("n{node} stops in a crowd without faults: {why:?}"),
         }
@@ -401,7 +401,7 @@ impl Crowd {
         if !self.conns[conn].open {
             return;
         }
-        self.show(node, Seen::Sent(&message));
+        self.show(node, Activity::Sent(&message));
         self.scratch.clear();
         message.encode(&mut self.scratch);
         let sent = self.traffic.entry(message.type_name()).or_default();

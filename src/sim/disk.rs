@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use sensorctl_core::hard_state::{HardState, HeldBody, Position, Record, Recovered, StoreIdentity};
 use sensorctl_core::hlc::Hlc;
 use sensorctl_core::id::{Channel, ClusterId, GroupId, Hash, Index, NodeId, PersistSeq, StoreId, Voter};
-use sensorctl_core::keeping::{Keep, Past};
+use sensorctl_core::keeping::{Keep, MemoryHistory};
 use sensorctl_core::ledger::body::Body;
 use sensorctl_core::ledger::document::Document;
 use sensorctl_core::message::content::Content;
@@ -155,7 +155,7 @@ pub struct Disk {
     /// Documents and bodies in which a bit has flipped.
     rotten: BTreeSet<Hash>,
     /// What is kept of the past.
-    pub past: Past,
+    pub past: MemoryHistory,
     /// What of the past is not durable yet, with the number of each write.
     keeping: VecDeque<(u64, Vec<Keep>)>,
 }
@@ -170,7 +170,7 @@ impl Disk {
             busy_until: 0,
             flipped: false,
             rotten: BTreeSet::new(),
-            past: Past::default(),
+            past: MemoryHistory::default(),
             keeping: VecDeque::new(),
         }
     }
@@ -219,7 +219,7 @@ impl Disk {
 
     /// Makes the next write of the past durable, if its number is not above `up_to`, and shows what it holds to `each`.
     /// Returns its number.
-    pub fn keep_next(&mut self, me: &Voter, up_to: u64, each: impl FnOnce(&Past, &[Keep])) -> Option<u64> {
+    pub fn keep_next(&mut self, me: &Voter, up_to: u64, each: impl FnOnce(&MemoryHistory, &[Keep])) -> Option<u64> {
         self.keeping.front().filter(|(seq, _)| *seq <= up_to)?;
         let (seq, items) = self.keeping.pop_front()?;
         each(&self.past, &items);

@@ -26,3 +26,4 @@ pub mod model;
 pub mod crowd;
 pub mod flight;
 pub mod flood;
+pub mod released;

@@ -5,7 +5,7 @@ use std::cmp::Ordering;
 use std::collections::BinaryHeap;
 
 use crate::fault::Fault;
-use sensorctl_core::alarm::post::Letter;
+use sensorctl_core::alarm::post::Notification;
 use sensorctl_core::event::Command;
 use sensorctl_core::id::{Hash, PersistSeq, Voter};
 use sensorctl_core::message::Message;
@@ -122,13 +122,13 @@ pub enum SimEvent {
     Tell {
         member: usize,
         life: u32,
-        letter: Box<Letter>,
+        letter: Box<Notification>,
     },
     /// It knows that this is done.
     Told {
         member: usize,
         life: u32,
-        letter: Box<Letter>,
+        letter: Box<Notification>,
     },
     /// A gateway leaves to restart.
     Leave {

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::alarm::about::{About, Cause, Sight};
 use crate::alarm::look::{Finding, Findings, Verdict};
-use crate::alarm::post::Said;
+use crate::alarm::post::AlarmConfig;
 use crate::alarm::rule::Checked;
 use crate::id::NodeId;
 use crate::time::Wall;
@@ -30,7 +30,7 @@ pub struct Alarms {
     pub alarms: Vec<Alarm>,
     /// What gateways say of alarms. Their rules count as long as they are not forgotten.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub said: BTreeMap<NodeId, Said>,
+    pub said: BTreeMap<NodeId, AlarmConfig>,
     /// Things that are wrong beside these, and have no room.
     #[serde(skip_serializing_if = "is_zero")]
     pub omitted: u64,
@@ -73,13 +73,13 @@ pub struct Alarm {
     pub news_at: Option<Wall>,
     /// Who is told, by the names of `[[send]]`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub told: BTreeMap<String, Told>,
+    pub told: BTreeMap<String, Delivery>,
 }
 
 /// What somebody was told of an alarm.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Told {
+pub struct Delivery {
     /// The gateway that sends the message.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub by: Option<NodeId>,

@@ -24,7 +24,7 @@ const FAILED_CHARS_MAX: usize = 300;
 /// `@alarms`: what a gateway's configuration says of alarms.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Said {
+pub struct AlarmConfig {
     /// When the gateway read it.
     pub since: Wall,
     /// Its rules.
@@ -80,12 +80,12 @@ pub struct Mark {
 #[serde(default)]
 pub struct Letters {
     /// Those that are to be sent now.
-    pub letters: Vec<Letter>,
+    pub letters: Vec<Notification>,
 }
 
 /// A message that is to be sent.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Letter {
+pub struct Notification {
     /// The gateway that sends it.
     pub by: NodeId,
     /// The region of the alarm, if that is not the gateway's own.
@@ -102,7 +102,7 @@ pub struct Letter {
     pub alarm: Alarm,
 }
 
-impl Letter {
+impl Notification {
     /// Says that it was sent, or why not.
     pub fn mark(&self, at: Wall, outcome: Result<(), String>) -> Mark {
         let Alarm { number, news, .. } = self.alarm;
@@ -120,7 +120,7 @@ impl Letter {
 
 impl Mark {
     /// Whether this was about the letter, or a later one to the same reader.
-    pub fn covers(&self, letter: &Letter) -> bool {
+    pub fn covers(&self, letter: &Notification) -> bool {
         let is_same = Some(self.number) == letter.alarm.number && self.region == letter.region && self.to == letter.to;
         is_same && self.news >= letter.alarm.news
     }
@@ -175,13 +175,13 @@ impl Alarms {
     }
 
     /// The messages that are to be sent. `before` stands before the number of an alarm where people read it.
-    pub fn letters<'a>(&'a self, before: &'a str) -> impl Iterator<Item = Letter> + 'a {
+    pub fn letters<'a>(&'a self, before: &'a str) -> impl Iterator<Item = Notification> + 'a {
         let rung = self.alarms.iter().filter_map(|alarm| Some((alarm, alarm.number?)));
         rung.flat_map(move |(alarm, number)| {
             let due = alarm.told.iter().filter(|(_, told)| told.news < alarm.news);
             due.filter_map(move |(to, told)| {
                 let alarm = Alarm { told: BTreeMap::new(), ..alarm.clone() };
-                Some(Letter {
+                Some(Notification {
                     by: told.by.clone()?,
                     region: None,
                     id: format!("{before}{number}"),
@@ -230,11 +230,11 @@ mod tests {
         Rule { name: "warm".into(), group: Some("cold".into()), above: Some(above), send, ..Rule::default() }
     }
 
-    fn said(since: u64, rules: Vec<Rule>, sends: &[&str]) -> Said {
-        Said { since: at(since), rules, sends: sends.iter().map(|name| (*name).to_owned()).collect() }
+    fn said(since: u64, rules: Vec<Rule>, sends: &[&str]) -> AlarmConfig {
+        AlarmConfig { since: at(since), rules, sends: sends.iter().map(|name| (*name).to_owned()).collect() }
     }
 
-    fn ringing(said: [(&str, Said); 2]) -> Alarms {
+    fn ringing(said: [(&str, AlarmConfig); 2]) -> Alarms {
         let alarm = Alarm {
             rule: "warm".into(),
             about: About::default(),
@@ -276,7 +276,7 @@ mod tests {
         assert_eq!(letter.id, "hamburg:1");
         let mark = letter.mark(at(3), Ok(()));
         assert!(mark.covers(&letter));
-        let abroad = Letter { region: Some(RegionId::new("bremen").unwrap()), ..letter.clone() };
+        let abroad = Notification { region: Some(RegionId::new("bremen").unwrap()), ..letter.clone() };
         assert!(!mark.covers(&abroad) && !letter.is_like(&abroad), "each region has an alarm 1");
         alarms.mark(&mark);
         assert_eq!(to(&alarms, "b"), [""; 0]);
@@ -288,7 +288,7 @@ mod tests {
 
     #[test]
     fn whom_nobody_can_tell_is_still_named() {
-        let mut alarms = ringing([("a", said(1, vec![rule(5.0, &["ghost"])], &[])), ("b", Said::default())]);
+        let mut alarms = ringing([("a", said(1, vec![rule(5.0, &["ghost"])], &[])), ("b", AlarmConfig::default())]);
         alarms.address(&[node("a"), node("b")]);
         assert_eq!(alarms.alarms[0].told["ghost"].by, None);
     }

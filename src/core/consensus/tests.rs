@@ -38,7 +38,7 @@ impl Documents for Shelf {
 }
 
 /// One node's group of the region `main`, on a disk that answers at once.
-struct Desk {
+struct Fixture {
     group: Group,
     writes: Writes,
     shelf: Shelf,
@@ -69,7 +69,7 @@ fn alive(name: char) -> Member {
     Member { voter: voter(name), alive: true, since: REPLACE_AFTER * 2 }
 }
 
-impl Desk {
+impl Fixture {
     fn new(me: char, names: &str) -> Self {
         let genesis = Document::genesis("lab", BTreeMap::from([(main(), names.chars().map(voter).collect())])).unwrap();
         let (hard, params) = (HardState::new(genesis.hash()), ConsensusParams::default());
@@ -225,7 +225,7 @@ impl Desk {
 
 #[test]
 fn a_refused_candidate_asks_for_what_is_newer_than_its_own_and_once() {
-    let mut desk = Desk::new('a', "abcde");
+    let mut desk = Fixture::new('a', "abcde");
     desk.time_out();
     let other = |ballot: u64, index: u64| {
         let hash = Hash::of(&[ballot as u8, index as u8]);
@@ -247,7 +247,7 @@ fn a_refused_candidate_asks_for_what_is_newer_than_its_own_and_once() {
 
 #[test]
 fn a_refused_candidate_takes_what_it_fetched_and_acknowledges_nothing() {
-    let (mut desk, mut leader) = (Desk::new('a', "abc"), Desk::new('b', "abc"));
+    let (mut desk, mut leader) = (Fixture::new('a', "abc"), Fixture::new('b', "abc"));
     leader.lead('c');
     leader.propose();
     let newer = leader.group.hard().accepted;
@@ -262,8 +262,8 @@ fn a_refused_candidate_takes_what_it_fetched_and_acknowledges_nothing() {
 
 #[test]
 fn a_follower_asks_again_for_what_is_committed_until_it_has_it() {
-    let mut desk = Desk::new('a', "abc");
-    let heartbeat = |desk: &mut Desk, index: u64| {
+    let mut desk = Fixture::new('a', "abc");
+    let heartbeat = |desk: &mut Fixture, index: u64| {
         let committed = Some(Position { index: Index(index), hash: Hash::of(&[index as u8]) });
         let (group, leader) = (desk.group.id().clone(), voter('b').node);
         let beat = Heartbeat { group, term: Term(1), leader, round: Round(1), committed };
@@ -278,7 +278,7 @@ fn a_follower_asks_again_for_what_is_committed_until_it_has_it() {
 
 #[test]
 fn a_campaign_says_who_timed_out_on_whom_after_how_long() {
-    let mut desk = Desk::new('a', "abc");
+    let mut desk = Fixture::new('a', "abc");
     let (group, leader) = (desk.group.id().clone(), voter('b').node);
     let beat = Heartbeat { group, term: Term(4), leader: leader.clone(), round: Round(1), committed: None };
     desk.now = desk.now + Duration::from_secs(1);
@@ -299,8 +299,8 @@ fn a_campaign_says_who_timed_out_on_whom_after_how_long() {
 
 #[test]
 fn a_node_tells_the_part_it_plays() {
-    assert_eq!(Desk::new('z', "abc").group.role(), Role::Observer);
-    let mut desk = Desk::new('a', "abc");
+    assert_eq!(Fixture::new('z', "abc").group.role(), Role::Observer);
+    let mut desk = Fixture::new('a', "abc");
     assert_eq!(desk.group.role(), Role::Follower);
     desk.time_out();
     assert_eq!(desk.group.role(), Role::Candidate);
@@ -313,8 +313,8 @@ fn a_node_tells_the_part_it_plays() {
 
 #[test]
 fn a_heartbeat_of_an_older_term_is_answered_with_the_newer_and_not_followed() {
-    let mut desk = Desk::new('a', "abc");
-    let heard = |desk: &mut Desk, leader: char, term: u64| {
+    let mut desk = Fixture::new('a', "abc");
+    let heard = |desk: &mut Fixture, leader: char, term: u64| {
         let (group, leader) = (desk.group.id().clone(), voter(leader).node);
         let beat = Heartbeat { group, term: Term(term), leader, round: Round(1), committed: None };
         desk.facts.clear();
@@ -335,7 +335,7 @@ fn a_heartbeat_of_an_older_term_is_answered_with_the_newer_and_not_followed() {
 
 #[test]
 fn an_answer_to_an_older_ballot_does_not_count_for_the_same_document_proposed_again() {
-    let mut desk = Desk::new('a', "abc");
+    let mut desk = Fixture::new('a', "abc");
     desk.lead('b');
     let first = desk.group.hard().term;
     desk.accepted_by("b");
@@ -354,7 +354,7 @@ fn an_answer_to_an_older_ballot_does_not_count_for_the_same_document_proposed_ag
 
 #[test]
 fn who_votes_alone_leads_once_its_own_vote_is_durable() {
-    let mut desk = Desk::new('a', "a");
+    let mut desk = Fixture::new('a', "a");
     desk.now = desk.group.deadline();
     desk.with(|group, cx, _| {
         group.on_deadline(cx);
@@ -365,7 +365,7 @@ fn who_votes_alone_leads_once_its_own_vote_is_durable() {
 
 #[test]
 fn a_deposed_leader_that_has_learned_of_a_later_commit_takes_late_answers_for_nothing() {
-    let (mut old, mut new) = (Desk::new('a', "abc"), Desk::new('b', "abc"));
+    let (mut old, mut new) = (Fixture::new('a', "abc"), Fixture::new('b', "abc"));
     old.lead('c');
     new.lead('c');
     old.propose();
@@ -384,21 +384,21 @@ fn a_deposed_leader_that_has_learned_of_a_later_commit_takes_late_answers_for_no
 
 #[test]
 fn a_leader_knows_what_each_of_the_others_holds() {
-    let mut desk = Desk::new('a', "abc");
+    let mut desk = Fixture::new('a', "abc");
     desk.lead('b');
     desk.propose();
     desk.accepted_by("b");
     let committed = desk.group.hard().committed;
     assert!(committed.is_some());
     desk.answered_by("b", committed);
-    let holds = |desk: &Desk, name| desk.group.holds(&voter(name).node);
+    let holds = |desk: &Fixture, name| desk.group.holds(&voter(name).node);
     assert_eq!((holds(&desk, 'b'), holds(&desk, 'c')), (committed, None));
-    assert_eq!(Desk::new('a', "abc").group.holds(&voter('b').node), None, "who does not lead is told nothing");
+    assert_eq!(Fixture::new('a', "abc").group.holds(&voter('b').node), None, "who does not lead is told nothing");
 }
 
 #[test]
 fn what_is_held_back_for_the_disk_is_counted() {
-    let mut desk = Desk::new('a', "abc");
+    let mut desk = Fixture::new('a', "abc");
     let group = desk.group.id().clone();
     desk.now = desk.group.deadline();
     desk.with(|group, cx, _| group.on_deadline(cx));
@@ -414,11 +414,11 @@ fn what_is_held_back_for_the_disk_is_counted() {
 
 #[test]
 fn of_two_that_ask_at_once_the_lesser_gives_up() {
-    let mut desk = Desk::new('b', "abc");
+    let mut desk = Fixture::new('b', "abc");
     desk.time_out();
     assert_eq!((desk.asked_by('a', 1, true), desk.group.role()), (None, Role::Candidate), "a is the lesser");
     assert_eq!((desk.asked_by('c', 1, true), desk.group.role()), (None, Role::Follower));
-    let mut late = Desk::new('b', "abc");
+    let mut late = Fixture::new('b', "abc");
     late.now = late.group.deadline();
     let wait = ConsensusParams::default().election_timeout / 6;
     assert_eq!(late.asked_by('a', 1, true), None);
@@ -433,8 +433,8 @@ fn of_two_that_ask_at_once_the_lesser_gives_up() {
 
 #[test]
 fn a_pre_vote_is_refused_while_a_leader_is_heard_and_for_what_could_not_be_voted() {
-    let mut desk = Desk::new('a', "abc");
-    let beat = |desk: &mut Desk| {
+    let mut desk = Fixture::new('a', "abc");
+    let beat = |desk: &mut Fixture| {
         let (group, leader) = (desk.group.id().clone(), voter('b').node);
         let beat = Heartbeat { group, term: Term(4), leader, round: Round(1), committed: None };
         desk.with(|group, cx, shelf| group.on_heartbeat(cx, shelf, &beat));
@@ -450,7 +450,7 @@ fn a_pre_vote_is_refused_while_a_leader_is_heard_and_for_what_could_not_be_voted
     assert_eq!(desk.asked_by('b', 4, false), None);
     assert_eq!(desk.asked_by('c', 4, false), Some(Refusal::VotedOther), "C2");
     assert_eq!((desk.asked_by('c', 4, true), desk.asked_by('b', 4, true)), (Some(Refusal::StaleTerm), None));
-    let mut leader = Desk::new('a', "abc");
+    let mut leader = Fixture::new('a', "abc");
     leader.lead('b');
     assert_eq!(leader.asked_by('c', 9, true), Some(Refusal::HearsLeader), "nobody stands aside for a guess");
     assert!(leader.group.is_leader());
@@ -458,11 +458,11 @@ fn a_pre_vote_is_refused_while_a_leader_is_heard_and_for_what_could_not_be_voted
 
 #[test]
 fn a_leader_says_a_proposal_again_until_it_is_committed_and_then_wants_the_next_in_its_time() {
-    let mut desk = Desk::new('a', "abc");
+    let mut desk = Fixture::new('a', "abc");
     desk.lead('b');
     desk.facts.clear();
     let params = ConsensusParams::default();
-    let due = |desk: &mut Desk, at: Mono| {
+    let due = |desk: &mut Fixture, at: Mono| {
         desk.now = at;
         desk.answered_by("bc", None);
         desk.facts.clear();
@@ -488,12 +488,12 @@ fn a_leader_says_a_proposal_again_until_it_is_committed_and_then_wants_the_next_
 
 #[test]
 fn a_proposal_that_does_not_hold_together_is_refused_and_nothing_is_accepted() {
-    let (mut desk, mut leader) = (Desk::new('a', "abc"), Desk::new('b', "abc"));
+    let (mut desk, mut leader) = (Fixture::new('a', "abc"), Fixture::new('b', "abc"));
     leader.lead('c');
     leader.accepted_by("c");
     leader.propose();
     let first = leader.proposal();
-    let refused = |desk: &mut Desk, propose: CheckpointPropose, why: Refusal| {
+    let refused = |desk: &mut Fixture, propose: CheckpointPropose, why: Refusal| {
         let before = desk.group.hard().accepted;
         assert_eq!(desk.proposed(&propose), Some(why), "{propose:?}");
         assert_eq!(desk.group.hard().accepted, before);
@@ -505,7 +505,7 @@ fn a_proposal_that_does_not_hold_together_is_refused_and_nothing_is_accepted() {
     assert_eq!(desk.proposed(&first), None, "once more");
 
     // Another leader of the same term cannot be; one that says it is, is not believed.
-    let mut rival = Desk::new('c', "abc");
+    let mut rival = Fixture::new('c', "abc");
     rival.lead('b');
     rival.accepted_by("b");
     rival.propose_at(5);
@@ -516,7 +516,7 @@ fn a_proposal_that_does_not_hold_together_is_refused_and_nothing_is_accepted() {
     // What is committed at an index stays there, whatever is proposed later.
     leader.accepted_by("c");
     let committed = leader.group.hard().committed.unwrap();
-    let heartbeat = |desk: &mut Desk| {
+    let heartbeat = |desk: &mut Fixture| {
         let (group, leader) = (desk.group.id().clone(), voter('b').node);
         let beat = Heartbeat { group, term: first.term, leader, round: Round(1), committed: Some(committed) };
         desk.with(|group, cx, shelf| group.on_heartbeat(cx, shelf, &beat));
@@ -534,7 +534,7 @@ fn a_proposal_that_does_not_hold_together_is_refused_and_nothing_is_accepted() {
 
 #[test]
 fn a_voter_that_has_missed_two_changes_of_voters_takes_the_next_proposal_all_the_same() {
-    let (mut leader, mut late) = (Desk::new('a', "abc"), Desk::new('c', "abc"));
+    let (mut leader, mut late) = (Fixture::new('a', "abc"), Fixture::new('c', "abc"));
     let there: Vec<Member> = "abcde".chars().map(alive).collect();
     leader.lead('b');
     leader.accepted_by("b");
@@ -553,15 +553,15 @@ fn a_voter_that_has_missed_two_changes_of_voters_takes_the_next_proposal_all_the
 #[test]
 fn a_leader_whom_no_quorum_answers_or_whose_disk_does_not_leads_no_more() {
     let timeout = ConsensusParams::default().election_timeout_max();
-    let why = |desk: &Desk| {
+    let why = |desk: &Fixture| {
         desk.notices.iter().find_map(|n| if let Notice::SteppedDown { why, .. } = n { Some(*why) } else { None })
     };
-    let mut alone = Desk::new('a', "abc");
+    let mut alone = Fixture::new('a', "abc");
     alone.lead('b');
     alone.now = alone.now + timeout;
     alone.with(|group, cx, _| group.on_deadline(cx));
     assert_eq!(why(&alone), Some(StepDown::NoQuorum));
-    let mut stuck = Desk::new('a', "abc");
+    let mut stuck = Fixture::new('a', "abc");
     stuck.lead('b');
     stuck.accepted_by("b");
     stuck.with(|group, cx, _| {
@@ -577,7 +577,7 @@ fn a_leader_whom_no_quorum_answers_or_whose_disk_does_not_leads_no_more() {
 
 #[test]
 fn an_answer_of_an_earlier_term_confirms_no_read() {
-    let mut desk = Desk::new('a', "abc");
+    let mut desk = Fixture::new('a', "abc");
     desk.lead('b');
     let first = desk.group.hard().term;
     desk.with(|group, cx, _| group.move_to_term(cx, first.next()));
@@ -599,10 +599,10 @@ fn an_answer_of_an_earlier_term_confirms_no_read() {
 
 #[test]
 fn nothing_is_read_from_a_leader_that_has_committed_nothing_in_its_term() {
-    let mut desk = Desk::new('a', "abc");
+    let mut desk = Fixture::new('a', "abc");
     desk.lead('b');
     desk.with(|group, cx, _| group.read_latest(cx, RequestId(7)));
-    let confirmed = |desk: &mut Desk| {
+    let confirmed = |desk: &mut Fixture| {
         let beat = |fact: &Fact| match fact {
             Fact::Ask { message: AgreementMessage::Heartbeat(beat), .. } => Some(beat.round),
             _ => None,
@@ -620,7 +620,7 @@ fn nothing_is_read_from_a_leader_that_has_committed_nothing_in_its_term() {
 
 #[test]
 fn a_refused_pre_vote_teaches_its_term_and_a_granted_one_does_not() {
-    let mut desk = Desk::new('a', "abc");
+    let mut desk = Fixture::new('a', "abc");
     desk.time_out();
     let (id, accepted) = (desk.group.id().clone(), desk.group.hard().accepted);
     let mut after = |granted: bool| {
@@ -635,18 +635,18 @@ fn a_refused_pre_vote_teaches_its_term_and_a_granted_one_does_not() {
 
 #[test]
 fn a_document_is_awaited_from_when_it_is_asked_for_until_it_is_here() {
-    let mut leader = Desk::new('b', "abc");
+    let mut leader = Fixture::new('b', "abc");
     leader.lead('c');
     leader.accepted_by("c");
     leader.propose();
     leader.accepted_by("c");
     let (newer, committed) = (leader.group.hard().accepted, leader.group.hard().committed.unwrap());
     assert_eq!(newer.hash, committed.hash);
-    let (mut refused, mut follower, from) = (Desk::new('a', "abc"), Desk::new('a', "abc"), voter('b').node);
+    let (mut refused, mut follower, from) = (Fixture::new('a', "abc"), Fixture::new('a', "abc"), voter('b').node);
     refused.time_out();
     refused.vote('c', true, false, Some(Refusal::Behind), newer);
     follower.with(|group, cx, shelf| group.learn(cx, shelf, committed, &from));
-    let awaits = |desk: &Desk| [newer.hash, Hash::of(b"another")].map(|hash| desk.group.awaits(&hash));
+    let awaits = |desk: &Fixture| [newer.hash, Hash::of(b"another")].map(|hash| desk.group.awaits(&hash));
     for mut desk in [refused, follower] {
         assert_eq!(awaits(&desk), [true, false]);
         desk.shelf.0.extend(leader.shelf.0.iter().cloned());
@@ -677,7 +677,7 @@ fn encoded(group: &Group, writes: &Writes) -> (Vec<Token>, Vec<Vec<Token>>) {
 
 #[test]
 fn what_is_committed_is_encoded() {
-    let mut desk = Desk::new('a', "abc");
+    let mut desk = Fixture::new('a', "abc");
     let genesis = desk.group.hard().accepted;
     let mut heard = |committed: Option<Position>| {
         let (group, leader) = (desk.group.id().clone(), voter('b').node);
@@ -695,7 +695,7 @@ fn what_is_committed_is_encoded() {
 #[test]
 fn what_waits_for_the_disk_is_encoded_once() {
     let asked_by = |candidates: &str| {
-        let (mut desk, mut seen) = (Desk::new('a', "abc"), None);
+        let (mut desk, mut seen) = (Fixture::new('a', "abc"), None);
         let (id, accepted) = (desk.group.id().clone(), desk.group.hard().accepted);
         desk.with(|group, cx, _| {
             for candidate in candidates.chars().map(voter) {

@@ -25,7 +25,7 @@ const EXPONENT_MAX: i32 = 1000;
 
 /// Values on a grid, each with a class of uncertainty and a count.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(try_from = "Written")]
+#[serde(try_from = "RawGrid")]
 pub struct Grid {
     /// Cells are two to this power wide.
     exponent: i32,
@@ -35,7 +35,7 @@ pub struct Grid {
 
 /// A grid as bytes of unknown origin have it.
 #[derive(Deserialize)]
-struct Written {
+struct RawGrid {
     exponent: i32,
     cells: Vec<(f64, f64, u64)>,
 }
@@ -45,10 +45,10 @@ struct Written {
 #[error("a sketch of values breaks its bounds: {0}")]
 pub struct GridError(&'static str);
 
-impl TryFrom<Written> for Grid {
+impl TryFrom<RawGrid> for Grid {
     type Error = GridError;
 
-    fn try_from(Written { exponent, cells }: Written) -> Result<Self, GridError> {
+    fn try_from(RawGrid { exponent, cells }: RawGrid) -> Result<Self, GridError> {
         if !(EXPONENT_MIN..=EXPONENT_MAX).contains(&exponent) {
             return Err(GridError("the width of its cells"));
         }

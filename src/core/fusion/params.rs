@@ -31,7 +31,7 @@ impl Edition {
 
 /// How estimates are computed. What is at its default is not written.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(from = "Written", into = "Written")]
+#[serde(from = "StoredParams", into = "StoredParams")]
 pub struct FusionParams {
     /// Which way of computing.
     pub edition: Edition,
@@ -57,7 +57,7 @@ pub struct FusionParams {
 /// what people call a group.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(default)]
-struct Written {
+struct StoredParams {
     #[serde(skip_serializing_if = "is_first")]
     edition: Edition,
     #[serde(skip_serializing_if = "is_default_ttl")]
@@ -82,13 +82,13 @@ struct Written {
     exclude: Vec<String>,
 }
 
-impl Default for Written {
+impl Default for StoredParams {
     fn default() -> Self {
         Self::from(FusionParams { edition: Edition::FIRST, ..FusionParams::default() })
     }
 }
 
-impl From<FusionParams> for Written {
+impl From<FusionParams> for StoredParams {
     fn from(mut params: FusionParams) -> Self {
         params.groups.iter_mut().for_each(|rule| rule.label = None);
         let groups = params.groups.iter_mut().enumerate();
@@ -100,9 +100,9 @@ impl From<FusionParams> for Written {
     }
 }
 
-impl From<Written> for FusionParams {
-    fn from(written: Written) -> Self {
-        let Written {
+impl From<StoredParams> for FusionParams {
+    fn from(written: StoredParams) -> Self {
+        let StoredParams {
             edition,
             ttl_ms,
             walk,

@@ -8,7 +8,7 @@ use crate::time::Wall;
 
 /// A value with what is known of its uncertainty beforehand.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(super) struct Said {
+pub(super) struct Prior {
     /// The value.
     pub value: f64,
     /// Its standard uncertainty, if somebody states one.
@@ -42,7 +42,7 @@ pub(super) fn voters<'a>(fresh: &[(&'a Member, f64)], terms: &Terms, at: Wall) -
 /// the sensor's step by the root of three: rounding hides half a step, and of noise about as much again.
 ///
 /// Source: JCGM 100:2008 (GUM), 4.3.7 and F.2.2.1.
-pub(super) fn said(fresh: &[(&Member, f64)], terms: &Terms, at: Wall) -> Vec<Said> {
+pub(super) fn said(fresh: &[(&Member, f64)], terms: &Terms, at: Wall) -> Vec<Prior> {
     let shown = match fresh.iter().any(|(member, _)| member.sigma.is_none() && member.step.is_none()) {
         true => likely_step(fresh.iter().map(|(_, value)| *value)),
         false => 0.0,
@@ -55,14 +55,14 @@ pub(super) fn said(fresh: &[(&Member, f64)], terms: &Terms, at: Wall) -> Vec<Sai
             let own = sigma.max(by_step) * aged;
             (own * own + member.spread * member.spread).sqrt()
         });
-        Said { value: *value, sigma, least: by_step.max(terms.measure.least_sigma).max(member.spread), aged }
+        Prior { value: *value, sigma, least: by_step.max(terms.measure.least_sigma).max(member.spread), aged }
     };
     fresh.iter().map(of_member).collect()
 }
 
 /// Gives everybody an uncertainty: those who state none get that of the scatter of all, but no less than the median of
 /// what the others state.
-pub(super) fn weigh(said: &[Said]) -> Weighed {
+pub(super) fn weigh(said: &[Prior]) -> Weighed {
     let mut stated: Vec<(f64, u64)> = said.iter().filter_map(|said| Some((said.sigma?, 1))).collect();
     let silent = said.len() - stated.len();
     let (scatter, student, near) = if silent == 0 { (0.0, 1.0, Vec::new()) } else { scatter(said) };
@@ -87,7 +87,7 @@ pub(super) fn weigh(said: &[Said]) -> Weighed {
 ///
 /// Near is what lies within a multiple of the narrowest range that holds all but the tolerated number; a step is added to
 /// that range, for values that are equal may differ by as much.
-fn scatter(said: &[Said]) -> (f64, f64, Vec<bool>) {
+fn scatter(said: &[Prior]) -> (f64, f64, Vec<bool>) {
     let n = said.len();
     let mut values: Vec<f64> = said.iter().map(|said| said.value).collect();
     values.sort_unstable_by(f64::total_cmp);
@@ -159,8 +159,8 @@ fn is_whole(value: f64) -> bool {
 mod tests {
     use super::*;
 
-    fn silent(values: &[f64], least: f64) -> Vec<Said> {
-        values.iter().map(|value| Said { value: *value, sigma: None, least, aged: 1.0 }).collect()
+    fn silent(values: &[f64], least: f64) -> Vec<Prior> {
+        values.iter().map(|value| Prior { value: *value, sigma: None, least, aged: 1.0 }).collect()
     }
 
     fn step(values: &[f64]) -> f64 {

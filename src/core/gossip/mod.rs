@@ -60,7 +60,7 @@ pub struct Gossip {
 
 /// Which of the two brought entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Way {
+enum Mechanism {
     Push,
     Repair,
 }
@@ -218,7 +218,7 @@ impl Gossip {
 
     /// Push brought entries.
     fn on_sensor_update(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, link: LinkId, update: SensorUpdate) {
-        let _ = self.merge(cx, replica, (link, Way::Push), update.entries);
+        let _ = self.merge(cx, replica, (link, Mechanism::Push), update.entries);
         self.push.flush(cx, replica);
     }
 
@@ -243,7 +243,7 @@ impl Gossip {
 
     /// Repair brought entries.
     fn on_state_update(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, link: LinkId, update: StateUpdate) {
-        let settled = self.merge(cx, replica, (link, Way::Repair), update.entries);
+        let settled = self.merge(cx, replica, (link, Mechanism::Repair), update.entries);
         let merged = Merged { session: update.session, settled: &settled, more: update.more };
         self.repair.on_update(cx, replica, link, merged);
         self.push.flush(cx, replica);
@@ -255,7 +255,7 @@ impl Gossip {
         &mut self,
         cx: &mut Cx<'_>,
         replica: &mut Replica,
-        (link, way): (LinkId, Way),
+        (link, way): (LinkId, Mechanism),
         entries: Vec<KeyedEntry>,
     ) -> BTreeSet<NodeId> {
         let mut settled = BTreeSet::new();
@@ -268,7 +268,7 @@ impl Gossip {
         for keyed in entries {
             let origin = keyed.origin.clone();
             let own = origin == self.params.node;
-            let repaired = way == Way::Repair || keyed.repaired;
+            let repaired = way == Mechanism::Repair || keyed.repaired;
             let asked = (keyed.confirm && origin == from).then(|| (keyed.channel.clone(), keyed.stamp));
             let outcome = match abroad && !own && keyed.scope == Scope::Region {
                 true => Outcome::Refused { key: keyed.into_parts().0, why: EntryRefusal::Foreign },
@@ -283,7 +283,7 @@ impl Gossip {
                     let lag = Duration::from_millis(wall.millis_after(entry.stamp.wall()).try_into().unwrap_or(0));
                     let is_settled = entry.stamp.wall() < settled_by;
                     let is_first = is_settled && settled.insert(origin.clone());
-                    if way == Way::Repair && is_settled && (is_first || self.push.is_looking_for(&origin)) {
+                    if way == Mechanism::Repair && is_settled && (is_first || self.push.is_looking_for(&origin)) {
                         // Push should have brought it (P9).
                         self.push.on_missed(cx.now.mono, link, &origin, lag);
                     }
@@ -302,7 +302,7 @@ impl Gossip {
                         false => Fact::Accepted { from: from.clone(), key, entry, meaning },
                     });
                 }
-                Outcome::Duplicate if way == Way::Push => {
+                Outcome::Duplicate if way == Mechanism::Push => {
                     self.push.on_duplicate(cx.now.mono, link, &origin, repaired);
                 }
                 Outcome::Duplicate => {}
@@ -317,9 +317,9 @@ impl Gossip {
 
     /// Passes a new entry on to the neighbours. One that a repair brought does not go to neighbours with which no
     /// repair has ended yet: a new node, filled by one neighbour, would send everything to the others, which have it.
-    fn forward(&mut self, key: &Key, entry: &Entry, (link, way): (LinkId, Way), repaired: bool) {
+    fn forward(&mut self, key: &Key, entry: &Entry, (link, way): (LinkId, Mechanism), repaired: bool) {
         let repair = &self.repair;
-        let skip = |other| way == Way::Repair && !repair.has_compared(other);
+        let skip = |other| way == Mechanism::Repair && !repair.has_compared(other);
         self.push.offer(key, entry.scope, Offer::From { link, repaired }, skip);
     }
 

@@ -229,7 +229,7 @@ fn what_a_repair_brought_goes_on_as_such_but_to_the_parent_that_is_about_to_brin
 
 #[test]
 fn an_origin_first_heard_of_by_repair_is_grafted_where_it_may_be_pruned_unheard_of_however_young_it_is() {
-    for (way, grafted) in [(Way::Repair, true), (Way::Push, false)] {
+    for (way, grafted) in [(Mechanism::Repair, true), (Mechanism::Push, false)] {
         let fx = linked(&["eu"], |gossip, cx, replica| {
             for n in 0..40 {
                 let (key, entry) = written(&format!("o{n}"), "a", Duration::ZERO, Scope::Global);
@@ -241,11 +241,11 @@ fn an_origin_first_heard_of_by_repair_is_grafted_where_it_may_be_pruned_unheard_
             let peer = Peer { link, node, store: StoreId(1), region, start, addr, dialed: None, founding: false };
             gossip.on_link_up(cx, replica, peer);
             match way {
-                Way::Repair => {
+                Mechanism::Repair => {
                     let update = StateUpdate { session: 1, entries: of_z("b", 0), more: false };
                     gossip.on_state_update(cx, replica, LINK, update);
                 }
-                Way::Push => {
+                Mechanism::Push => {
                     gossip.on_sensor_update(cx, replica, LINK, SensorUpdate { entries: of_z("b", 0) });
                 }
             }

@@ -11,7 +11,7 @@ use crate::cx::Cx;
 use crate::history::{Fact, History, MESSAGE_BYTES};
 use crate::hlc::Hlc;
 use crate::id::{NodeId, Voter};
-use crate::keeping::{Piece, Place};
+use crate::keeping::{Piece, TailPosition};
 use crate::message::HistoryMessage;
 use crate::message::history::{HistoryFetch, HistoryTail, Part};
 use crate::series;
@@ -25,10 +25,10 @@ const COPY_BYTES_MAX: usize = 16 << 20;
 /// The tail of another gateway.
 #[derive(Debug, Default)]
 pub(super) struct Copy {
-    pieces: BTreeMap<Place, Arc<Piece>>,
+    pieces: BTreeMap<TailPosition, Arc<Piece>>,
     bytes: usize,
     /// Everything up to here is in a block.
-    covered: Place,
+    covered: TailPosition,
     /// Of all lives before this one its gateway has said what it remembers: nothing else of them is in here.
     settled: Hlc,
     ask_due: Mono,
@@ -41,7 +41,7 @@ impl Copy {
 
     /// A block has everything up to here that its gateway remembers. Returns what that may have forgotten: pieces of
     /// earlier lives, if it has not said yet how much of them it remembers.
-    pub fn drop_covered(&mut self, up_to: Place) -> Vec<Arc<Piece>> {
+    pub fn drop_covered(&mut self, up_to: TailPosition) -> Vec<Arc<Piece>> {
         self.covered = self.covered.max(up_to);
         let settled = self.settled;
         self.settled = settled.max(up_to.life);
@@ -61,11 +61,11 @@ impl Copy {
     }
 
     /// The last piece before the first that is missing in this life. `before` is the last one of earlier lives.
-    fn gap(&self, life: Hlc, before: Place) -> Option<Place> {
+    fn gap(&self, life: Hlc, before: TailPosition) -> Option<TailPosition> {
         if before.life < life && before > self.covered && !self.pieces.contains_key(&before) {
             return Some(self.covered);
         }
-        let mut last = if self.covered.life == life { self.covered } else { Place { life, number: 0 } };
+        let mut last = if self.covered.life == life { self.covered } else { TailPosition { life, number: 0 } };
         for place in self.pieces.keys().filter(|place| place.life == life) {
             if *place != last.next() {
                 return Some(last);
@@ -76,11 +76,11 @@ impl Copy {
     }
 
     /// Takes out the pieces of earlier lives that their gateway has forgotten. The others stay until a block has them.
-    fn forgotten(&mut self, life: Hlc, remembered: Place) -> Vec<Arc<Piece>> {
+    fn forgotten(&mut self, life: Hlc, remembered: TailPosition) -> Vec<Arc<Piece>> {
         let settled = self.settled;
         self.settled = settled.max(life);
-        let is_forgotten = |place: &Place| place.life != remembered.life || *place > remembered;
-        let is_new = |place: &Place| (settled..life).contains(&place.life);
+        let is_forgotten = |place: &TailPosition| place.life != remembered.life || *place > remembered;
+        let is_new = |place: &TailPosition| (settled..life).contains(&place.life);
         let forgotten = self.pieces.extract_if(.., |place, _| is_new(place) && is_forgotten(place));
         let forgotten = forgotten.map(|(_, piece)| piece).collect();
         self.bytes = self.pieces.values().map(|piece| piece.samples.len()).sum();
@@ -95,7 +95,7 @@ impl History {
     }
 
     /// The pieces after this one of a chain's tail.
-    pub fn pieces_after(&self, chain: &Voter, after: Place) -> Vec<Arc<Piece>> {
+    pub fn pieces_after(&self, chain: &Voter, after: TailPosition) -> Vec<Arc<Piece>> {
         let copy = self.copies.get(chain).into_iter().flat_map(Copy::pieces);
         let own = self.tail.iter().filter(|_| *chain == self.me);
         own.chain(copy).filter(|piece| piece.place > after).cloned().collect()
@@ -121,7 +121,7 @@ impl History {
     }
 
     /// A keeper asks for the tail after this piece.
-    pub(super) fn on_tail_asked(&mut self, from: &NodeId, after: Place) {
+    pub(super) fn on_tail_asked(&mut self, from: &NodeId, after: TailPosition) {
         let (mut pieces, mut bytes) = (Vec::new(), 0);
         for piece in self.tail.iter().filter(|piece| piece.place > after).cloned().collect::<Vec<_>>() {
             bytes += piece.samples.len();
@@ -146,7 +146,7 @@ impl History {
             if last.life >= copy.settled && copy.ask_due <= now {
                 copy.ask_due = now + self.params.keep_interval;
                 // Only a later life has an answer to this.
-                let part = Part::After(Place { number: u64::MAX, ..*last });
+                let part = Part::After(TailPosition { number: u64::MAX, ..*last });
                 let fetch = HistoryFetch { chain: chain.clone(), part };
                 self.facts.push(Fact::Send { to: chain.node.clone(), message: HistoryMessage::HistoryFetch(fetch) });
             }

@@ -22,7 +22,7 @@ use crate::cx::Cx;
 use crate::effect::Effect;
 use crate::hlc::Hlc;
 use crate::id::{Channel, NodeId, Voter};
-use crate::keeping::{Block, Found, Head, Keep, Piece, Place};
+use crate::keeping::{Block, Head, Keep, Piece, RecoveredHistory, TailPosition};
 use crate::message::HistoryMessage;
 use crate::message::history::{HistoryFetch, HistoryTail, Part};
 use crate::params::HistoryParams;
@@ -77,17 +77,17 @@ pub struct History {
     tail: VecDeque<Arc<Piece>>,
     tail_bytes: usize,
     /// Place of the newest piece.
-    last: Place,
+    last: TailPosition,
     /// The last place that is known of the life before this one.
-    before: Place,
+    before: TailPosition,
     /// False until this life has its first stamp. Its pieces have no place before that.
     has_begun: bool,
     /// The newest piece that the driver was asked to keep.
-    asked: Place,
+    asked: TailPosition,
     keep_due: Mono,
     seal_due: Mono,
     /// The last piece in the block that is being made.
-    sealing: Option<Place>,
+    sealing: Option<TailPosition>,
     /// Whether a part of our chain is being summed up.
     sums_up: bool,
     /// Blocks that the driver was asked to keep.
@@ -111,7 +111,7 @@ pub struct History {
 
 impl History {
     /// Goes on with what the driver has kept.
-    pub fn recover(me: &Voter, params: HistoryParams, found: Found) -> Self {
+    pub fn recover(me: &Voter, params: HistoryParams, found: RecoveredHistory) -> Self {
         let covered = found.heads.get(me).map(|head| head.covers).unwrap_or_default();
         let mut tail = VecDeque::from(found.tail);
         // A tail that was on its way to the disk may have been written after its block.
@@ -152,7 +152,7 @@ impl History {
     /// This node has started, and this is its first stamp.
     pub fn begin(&mut self, start: Hlc) {
         // If our clock was ahead in an earlier life, the first stamp of this one may be lower.
-        self.last = Place { life: start.max(self.last.life.next()), number: 0 };
+        self.last = TailPosition { life: start.max(self.last.life.next()), number: 0 };
         self.has_begun = true;
         // The first piece goes at once, even without readings: from it the keepers learn what we have forgotten.
         self.piece_due = Mono::ZERO;
@@ -246,7 +246,7 @@ impl History {
     }
 
     fn send_tail(&mut self, to: NodeId, chain: Voter, pieces: Vec<Arc<Piece>>) {
-        let before = if chain == self.me { self.before } else { Place::default() };
+        let before = if chain == self.me { self.before } else { TailPosition::default() };
         self.facts.push(Fact::Send { to, message: HistoryMessage::HistoryTail(HistoryTail { chain, before, pieces }) });
     }
 
@@ -310,7 +310,7 @@ impl History {
         self.fetch_next(cx);
     }
 
-    fn drop_covered(&mut self, up_to: Place) {
+    fn drop_covered(&mut self, up_to: TailPosition) {
         while self.tail.front().is_some_and(|piece| piece.place <= up_to) {
             self.drop_oldest();
         }
@@ -395,7 +395,7 @@ impl History {
         (self.ring, self.steady) = (Ring::new(alive), Ring::new(steady));
         // A new keeper gets the whole tail.
         let new: Vec<NodeId> = self.keepers().filter(|keeper| !before.contains(*keeper)).cloned().collect();
-        new.iter().for_each(|keeper| self.on_tail_asked(keeper, Place::default()));
+        new.iter().for_each(|keeper| self.on_tail_asked(keeper, TailPosition::default()));
         let lost: Vec<Voter> = self.copies.keys().filter(|chain| is_lost(chain)).cloned().collect();
         lost.iter().for_each(|chain| self.on_lost(cx, chain));
         self.ask_former(cx.now.mono);

@@ -8,7 +8,7 @@ use crate::cx::Cx;
 use crate::effect::Effect;
 use crate::history::History;
 use crate::id::Hash;
-use crate::keeping::{Block, Keep, Place};
+use crate::keeping::{Block, Keep, TailPosition};
 use crate::series::{Header, Sealed, Span};
 use crate::time::{Mono, Wall};
 use crate::work::Work;
@@ -43,7 +43,7 @@ impl History {
     }
 
     /// Has blocks kept as the next ones of our chain. With the last of them, the tail is covered up to this piece.
-    fn append(&mut self, cx: &mut Cx<'_>, blocks: Vec<Sealed>, up_to: Place) {
+    fn append(&mut self, cx: &mut Cx<'_>, blocks: Vec<Sealed>, up_to: TailPosition) {
         let head = self.heads.get(&self.me).copied();
         let (mut number, mut parent) = head.map_or((0, Header::no_parent()), |head| (head.number, head.id));
         let count = blocks.len();

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::base64_bytes;
 use crate::id::Voter;
-use crate::keeping::{Block, Piece, Place};
+use crate::keeping::{Block, Piece, TailPosition};
 
 /// The newest readings of the sender, as soon as there are some, or those that were asked for.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -15,7 +15,7 @@ pub struct HistoryTail {
     pub chain: Voter,
     /// The last piece of its earlier lives that it has not forgotten.
     #[serde(default)]
-    pub before: Place,
+    pub before: TailPosition,
     /// The pieces, in their order.
     pub pieces: Vec<Arc<Piece>>,
 }
@@ -35,7 +35,7 @@ pub struct HistoryFetch {
 #[serde(rename_all = "lowercase")]
 pub enum Part {
     /// The pieces of the tail after this one.
-    After(Place),
+    After(TailPosition),
     /// A chunk of the block with this number, from a byte of its payload on.
     Block(u64, u64),
 }

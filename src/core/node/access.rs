@@ -10,7 +10,7 @@ use crate::message::AccessMessage;
 use crate::message::session::Hello;
 use crate::node::Node;
 use crate::node::clients::{refuse, reply};
-use crate::roster::{Change, Closed, Grant, Line, Newcomer, Place, TOKEN_NAME_MAX, Welcome};
+use crate::roster::{Assignment, Change, Closed, Grant, Line, Newcomer, TOKEN_NAME_MAX, Welcome};
 use crate::system::NodeInfo;
 use crate::view::Liveness as Life;
 
@@ -88,7 +88,7 @@ impl Node {
     }
 
     /// All that a newcomer needs to run.
-    fn welcome(&self, place: Place, changes: Vec<Change>) -> Welcome {
+    fn welcome(&self, place: Assignment, changes: Vec<Change>) -> Welcome {
         let mut roster = self.access.roster().clone();
         roster.merge(changes);
         let newcomer = &place.node;
@@ -171,7 +171,7 @@ impl Node {
     fn lines_of_members(&self) -> Vec<Change> {
         let there = self.sharing.members().filter(|(_, info)| !info.left);
         let line = |(node, info): (&NodeId, NodeInfo)| {
-            let grant = Grant::Gateway(Place { node: node.clone(), region: None });
+            let grant = Grant::Gateway(Assignment { node: node.clone(), region: None });
             let key = info.key.filter(|key| !self.access.roster().mentions(key))?;
             Some((key, Line::new(grant, node, info.start.wall())))
         };

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::alarm::judge::{Alarms, KEPT};
-use crate::alarm::post::{ABROAD_MAX, Letter, Letters, Mark, Marks, Said};
+use crate::alarm::post::{ABROAD_MAX, AlarmConfig, Letters, Mark, Marks, Notification};
 use crate::alarm::rule::Checked;
 use crate::consensus::Group;
 use crate::cx::Cx;
@@ -35,7 +35,7 @@ pub(super) struct Alarming {
     /// When it looks at everything again; never while it does.
     pub look_due: Mono,
     /// Messages that are being sent.
-    under_way: Vec<Letter>,
+    under_way: Vec<Notification>,
     /// Messages that were sent, as long as no committed document says so.
     marks: Vec<Mark>,
     /// What this node thinks of them while nobody leads.
@@ -95,7 +95,7 @@ impl Node {
         if own.rules.is_empty() && own.sends.is_empty() && !is_said {
             return;
         }
-        let said = Said { since: start.wall(), rules: own.rules.clone(), sends: own.sends.clone() };
+        let said = AlarmConfig { since: start.wall(), rules: own.rules.clone(), sends: own.sends.clone() };
         let value = Value::of(&said);
         if held.is_none_or(|held| held.value != value) {
             self.sharing.publish(cx, key.channel, value);
@@ -109,7 +109,7 @@ impl Node {
         let index = committed.map(|header| header.index);
         let alarms = committed.and_then(|header| header.alarms.as_deref()).cloned().unwrap_or_default();
         let before = self.before_number();
-        let (own, others): (Vec<Letter>, Vec<Letter>) =
+        let (own, others): (Vec<Notification>, Vec<Notification>) =
             alarms.letters(&before).partition(|letter| letter.by == self.me.node);
         self.ask_abroad(cx, others);
         if *self.alarming.before.get_or_insert(index) >= index {
@@ -121,7 +121,7 @@ impl Node {
             let is_abroad = letter.region.as_ref().is_some_and(|region| *region != self.params.region);
             is_abroad && letter.by == self.me.node && letter.alarm.news_at.is_some_and(|at| now < at + KEPT)
         });
-        let letters: Vec<Letter> = own.into_iter().chain(asked).collect();
+        let letters: Vec<Notification> = own.into_iter().chain(asked).collect();
         self.alarming.marks.retain(|mark| {
             let alarm = alarms.alarms.iter().find(|alarm| alarm.number == Some(mark.number));
             let told = alarm.and_then(|alarm| alarm.told.get(&mark.to));
@@ -150,7 +150,7 @@ impl Node {
     }
 
     /// Sends a message, unless that is done or under way.
-    pub(super) fn send_letter(&mut self, cx: &mut Cx<'_>, letter: Letter) {
+    pub(super) fn send_letter(&mut self, cx: &mut Cx<'_>, letter: Notification) {
         let Alarming { marks, under_way, .. } = &mut self.alarming;
         let is_done = !letter.unconfirmed && marks.iter().any(|mark| mark.covers(&letter));
         if !is_done && !under_way.iter().any(|sent| sent.is_like(&letter)) {
@@ -161,11 +161,12 @@ impl Node {
 
     /// As the leader, asks gateways of other regions to send what the newest committed document wants of them. Others take
     /// back what they have asked.
-    fn ask_abroad(&mut self, cx: &mut Cx<'_>, letters: Vec<Letter>) {
+    fn ask_abroad(&mut self, cx: &mut Cx<'_>, letters: Vec<Notification>) {
         let home = &self.params.region;
-        let is_abroad = |letter: &Letter| self.sharing.info_of(&letter.by).is_some_and(|info| info.region != *home);
+        let is_abroad =
+            |letter: &Notification| self.sharing.info_of(&letter.by).is_some_and(|info| info.region != *home);
         let letters = letters.into_iter().filter(|letter| self.is_leader() && is_abroad(letter)).take(ABROAD_MAX);
-        let letters = letters.map(|letter| Letter { region: Some(home.clone()), ..letter }).collect();
+        let letters = letters.map(|letter| Notification { region: Some(home.clone()), ..letter }).collect();
         let key = Key::new(self.me.node.clone(), system::channel(system::TELL));
         let (asked, value) = (self.replica().get(&key), Value::of(&Letters { letters }));
         let is_asked = match asked {
@@ -184,7 +185,7 @@ impl Node {
     }
 
     /// A message was sent, or given up.
-    pub(super) fn on_told(&mut self, cx: &mut Cx<'_>, letter: &Letter, outcome: Result<(), String>) {
+    pub(super) fn on_told(&mut self, cx: &mut Cx<'_>, letter: &Notification, outcome: Result<(), String>) {
         self.alarming.under_way.retain(|sent| sent != letter);
         if letter.unconfirmed {
             return self.on_told_alone(cx, letter, outcome);
@@ -245,7 +246,7 @@ impl Node {
     /// Takes over what gateways say of their alarms. What a dead one has said stays until it is forgotten (W1).
     pub(super) fn gather_said(&self, alarms: &mut Alarms) {
         for (node, entry) in self.replica().of_channel(system::ALARMS) {
-            if let Ok(said) = entry.value.read::<Said>() {
+            if let Ok(said) = entry.value.read::<AlarmConfig>() {
                 alarms.said.insert(node.clone(), said);
             }
         }

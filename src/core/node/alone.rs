@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use crate::alarm::judge::Alarms;
-use crate::alarm::post::Letter;
+use crate::alarm::post::Notification;
 use crate::alarm::rule::{Checked, Rule};
 use crate::consensus::Group;
 use crate::cx::Cx;
@@ -71,16 +71,17 @@ impl Node {
             alarms.address(&there);
             let before = self.before_number();
             // Those that a document wants of a gateway that lives are sent as always.
-            let known: Vec<Letter> = agreed.letters(&before).filter(|letter| there.contains(&letter.by)).collect();
-            let is_known = |letter: &Letter| {
+            let known: Vec<Notification> =
+                agreed.letters(&before).filter(|letter| there.contains(&letter.by)).collect();
+            let is_known = |letter: &Notification| {
                 known.iter().any(|known| known.is_like(letter) && known.alarm.news >= letter.alarm.news)
             };
             let own = alarms.letters(&before).filter(|letter| letter.by == self.me.node && !is_known(letter));
-            let is_numbered = |letter: &Letter| letter.alarm.number <= Some(agreed.last);
-            let letters: Vec<Letter> = own
+            let is_numbered = |letter: &Notification| letter.alarm.number <= Some(agreed.last);
+            let letters: Vec<Notification> = own
                 .map(|letter| {
                     let id = if is_numbered(&letter) { letter.id.clone() } else { String::new() };
-                    Letter { id, unconfirmed: true, ..letter }
+                    Notification { id, unconfirmed: true, ..letter }
                 })
                 .collect();
             let mut shown = alarms.clone();
@@ -94,7 +95,7 @@ impl Node {
     }
 
     /// A message was sent of which documents know nothing.
-    pub(super) fn on_told_alone(&mut self, cx: &Cx<'_>, letter: &Letter, outcome: Result<(), String>) {
+    pub(super) fn on_told_alone(&mut self, cx: &Cx<'_>, letter: &Notification, outcome: Result<(), String>) {
         if let Some(alarms) = self.alarming.alone.as_mut().and_then(|alone| alone.alarms.as_mut()) {
             alarms.mark(&letter.mark(cx.now.wall, outcome));
         }

@@ -22,7 +22,7 @@ use crate::time::Mono;
 /// A turn ends after this time, also if its gateway has not come back. So long is a missing voter waited for.
 pub const TURN_MAX: Duration = Duration::from_secs(120);
 /// Who gets no turn within this time is refused, and runs on. It begins anew whenever another gets one.
-const PATIENCE: Duration = Duration::from_secs(300);
+const TURN_TIMEOUT: Duration = Duration::from_secs(300);
 /// The following are in election timeouts: a number is replaced by a new one.
 const RENEWED: u32 = 4;
 /// It counts no more.
@@ -103,7 +103,7 @@ impl Node {
             self.turns.waiting.iter_mut().for_each(|(_, since)| *since = now);
             self.turns.last.clone_from(&given);
         }
-        let late = self.turns.waiting.extract_if(.., |(_, since)| now >= *since + PATIENCE).collect::<Vec<_>>();
+        let late = self.turns.waiting.extract_if(.., |(_, since)| now >= *since + TURN_TIMEOUT).collect::<Vec<_>>();
         late.into_iter().for_each(|(request, _)| refuse(cx, request, RefusedCommand::NoTurn));
         if self.turns.took.is_some_and(|took| now < took + valid) {
             // It is about to leave.

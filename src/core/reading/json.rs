@@ -49,7 +49,7 @@ mod tests {
 
     use super::*;
     use crate::reading::Quality;
-    use crate::reading::usual::Usual;
+    use crate::reading::usual::RawReading;
     use crate::time::Wall;
 
     proptest! {
@@ -68,7 +68,7 @@ mod tests {
             prop_assert_eq!(written, json.as_bytes());
             let is_signed = [sigma, step].into_iter().flatten().any(f64::is_sign_negative);
             let is_usual = value.is_some() && quality.is_good() && !is_signed && !json.contains('\\');
-            prop_assert_eq!(Usual::of(&json).map(Reading::from), is_usual.then_some(reading));
+            prop_assert_eq!(RawReading::of(&json).map(Reading::from), is_usual.then_some(reading));
         }
     }
 }

@@ -12,7 +12,7 @@ const BLOCK: usize = 16;
 
 /// A valid reading of good quality, written as [`Reading::write_json`] does and without escapes. Nearly all are.
 #[derive(Clone, Copy, Debug)]
-pub struct Usual<'a> {
+pub struct RawReading<'a> {
     /// The JSON of a finite number.
     pub value: &'a str,
     /// Text that needs no escapes.
@@ -28,7 +28,7 @@ pub struct Usual<'a> {
     machine: bool,
 }
 
-impl<'a> Usual<'a> {
+impl<'a> RawReading<'a> {
     /// The reading that is all of `json`. `None` leaves the text to `serde_json` and [`Reading::check`].
     pub fn of(json: &'a str) -> Option<Self> {
         Self::at_start(json).filter(|(_, rest)| rest.is_empty()).map(|(usual, _)| usual)
@@ -51,8 +51,8 @@ impl<'a> Usual<'a> {
     }
 }
 
-impl From<Usual<'_>> for Reading {
-    fn from(Usual { value, unit, sigma, note, time, step, device, machine }: Usual<'_>) -> Self {
+impl From<RawReading<'_>> for Reading {
+    fn from(RawReading { value, unit, sigma, note, time, step, device, machine }: RawReading<'_>) -> Self {
         let number = |json: &str| json.parse().expect("Rust reads every number of JSON");
         Self {
             value: Some(number(value)),
@@ -140,7 +140,7 @@ mod tests {
     #[test]
     fn a_text_that_is_written_otherwise_is_the_same_valid_reading_or_is_left_to_serde() {
         let json = r#"{"value":-2.5,"unit":"K","sigma":1,"note":"n","time":17,"step":0.5,"device":"d","machine":true}"#;
-        assert!(Usual::of(json).is_some());
+        assert!(RawReading::of(json).is_some());
         let long =
             [UNIT_BYTES_MAX, DEVICE_BYTES_MAX, NOTE_BYTES_MAX, FINITE_BYTES_MAX + 9].map(|len| "9".repeat(len + 1));
         let short = [
@@ -150,7 +150,7 @@ mod tests {
         for at in 0..json.len() {
             for new in short.into_iter().chain(["[1,2]", r#","value":1,"#]).chain(long.iter().map(String::as_str)) {
                 let changed = [&json[..at], new, &json[at + 1..]].concat();
-                if let Some(read) = Usual::of(&changed).map(Reading::from) {
+                if let Some(read) = RawReading::of(&changed).map(Reading::from) {
                     assert_eq!(read.check(), Ok(()), "{changed}");
                     assert_eq!(Some(read), serde_json::from_str(&changed).ok(), "{changed}");
                 }

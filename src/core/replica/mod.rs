@@ -16,7 +16,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use crate::hlc::Hlc;
 use crate::id::{Channel, NodeId};
 use crate::lookup::Lookup;
-use crate::replica::shelf::{Item, Place, Shelf, bits_of};
+use crate::replica::shelf::{Item, Shelf, Slot, bits_of};
 use crate::replica::shelves::Shelves;
 use crate::state::entry::{Entry, EntryRefusal, Key, KeyRef, KeyedEntry, Scope};
 use crate::state::sketch;
@@ -456,7 +456,7 @@ impl Replica {
     }
 
     /// Adds an entry at the place that was found for it.
-    fn put(&mut self, key: Key, entry: Entry, place: Place) {
+    fn put(&mut self, key: Key, entry: Entry, place: Slot) {
         if key.channel.as_str().starts_with(system::FORGET_CHANNEL)
             && let Ok(Meaning::ForgetChannel(forget)) = system::understand(&key.channel, &entry.value)
         {

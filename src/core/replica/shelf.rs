@@ -32,7 +32,7 @@ pub(super) struct Shelf {
 }
 
 /// Row and index of a channel's item. `Err` if there is none, with the place where it belongs.
-pub(super) type Place = Result<(usize, usize), (usize, usize)>;
+pub(super) type Slot = Result<(usize, usize), (usize, usize)>;
 
 /// Largest number of items in a row. A new item moves at most this many others.
 const ITEMS_MAX: usize = 128;
@@ -74,7 +74,7 @@ impl Shelf {
     }
 
     /// Puts an item at the place that [`Shelf::find`] has returned. Returns the item that it replaces.
-    pub fn put(&mut self, place: Place, item: Item) -> Option<Item> {
+    pub fn put(&mut self, place: Slot, item: Item) -> Option<Item> {
         let old = match place {
             Ok((row, at)) => Some(std::mem::replace(&mut self.rows[row][at], item)),
             Err((row, at)) => {
@@ -109,7 +109,7 @@ impl Shelf {
     }
 
     /// Finds the place of a channel.
-    pub fn find(&self, channel: &Channel) -> Place {
+    pub fn find(&self, channel: &Channel) -> Slot {
         let (row, at) = self.last.get();
         let (row, near) = (row as usize, at as usize);
         if let Some(items) = self.rows.get(row) {
@@ -133,7 +133,7 @@ impl Shelf {
         self.rows.get(row).map_or(Err((0, 0)), |items| self.found(row, search(items, channel)))
     }
 
-    fn found(&self, row: usize, at: Result<usize, usize>) -> Place {
+    fn found(&self, row: usize, at: Result<usize, usize>) -> Slot {
         let (Ok(near) | Err(near)) = at;
         self.last.set((row as u32, near as u32));
         at.map(|at| (row, at)).map_err(|at| (row, at))

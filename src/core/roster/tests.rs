@@ -14,7 +14,7 @@ fn key(name: &str) -> Hash {
 }
 
 fn gateway(name: &str) -> Change {
-    (key(name), Line::new(Grant::Gateway(Place { node: node(name), region: None }), &node(name), NOW))
+    (key(name), Line::new(Grant::Gateway(Assignment { node: node(name), region: None }), &node(name), NOW))
 }
 
 fn token(secret: &str, uses: u32, bound: Option<&str>) -> Change {
@@ -115,7 +115,7 @@ fn lines_are_written_as_before() {
 fn changes() -> impl Strategy<Value = Vec<Change>> {
     let stamp = (0..3u64, 0..3usize).prop_map(|(at, by)| (Wall::from_millis(at), node(["a", "b", "c"][by])));
     let grant = prop_oneof![
-        (0..3usize).prop_map(|n| Grant::Gateway(Place { node: node(["a", "b", "c"][n]), region: None })),
+        (0..3usize).prop_map(|n| Grant::Gateway(Assignment { node: node(["a", "b", "c"][n]), region: None })),
         Just(Grant::Client { name: "grafana".to_owned(), role: Role::Read, until: None }),
         Just(token("s", 2, None).1.grant),
     ];

@@ -13,7 +13,7 @@ use crate::hlc::{Hlc, Stamp};
 use crate::id::{Channel, NodeId};
 use crate::reading::Reading;
 use crate::reading::json::write_part;
-use crate::reading::usual::Usual;
+use crate::reading::usual::RawReading;
 
 /// The key of an entry: an origin and one of its channels. Only the origin writes it.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -102,7 +102,7 @@ impl Value {
 
     /// The value at the start of a text, and what follows it.
     pub fn at_start(text: &str) -> Option<(Self, &str)> {
-        let (json, rest) = text.split_at(match Usual::at_start(text) {
+        let (json, rest) = text.split_at(match RawReading::at_start(text) {
             Some((_, rest)) => text.len() - rest.len(),
             None => end_of_json(text)?,
         });
@@ -124,7 +124,7 @@ impl Value {
 
     /// Reads the text as a reading; `None` if it is not one.
     pub fn reading(&self) -> Option<Reading> {
-        Usual::of(self.as_str()).map(Reading::from).or_else(|| self.read().ok())
+        RawReading::of(self.as_str()).map(Reading::from).or_else(|| self.read().ok())
     }
 
     /// Checks the bounds that every value keeps.

@@ -49,7 +49,7 @@ impl Symbol {
 #[derive(Clone, Copy)]
 struct Hashed {
     symbol: Symbol,
-    places: Places,
+    places: SymbolIndices,
 }
 
 impl Hashed {
@@ -61,13 +61,13 @@ impl Hashed {
         bits = (bits ^ (bits >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
         bits ^= bits >> 31;
         let symbol = Symbol { sum: fingerprint, check: bits as u32, count: 1 };
-        Self { symbol, places: Places { state: bits | 1, next: 0 } }
+        Self { symbol, places: SymbolIndices { state: bits | 1, next: 0 } }
     }
 }
 
 /// Numbers of the symbols that a fingerprint is mapped to: 0, then ever thinner.
 #[derive(Clone, Copy)]
-struct Places {
+struct SymbolIndices {
     state: u64,
     /// Signed, as processors convert such numbers faster.
     next: i32,
@@ -91,7 +91,7 @@ fn after(place: i32, drawn: f64) -> i32 {
     place.wrapping_add(1).wrapping_add(skip)
 }
 
-impl Iterator for Places {
+impl Iterator for SymbolIndices {
     type Item = usize;
 
     fn next(&mut self) -> Option<usize> {

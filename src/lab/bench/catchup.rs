@@ -8,17 +8,18 @@ use indicatif::ProgressBar;
 use serde::Serialize;
 
 use crate::bench::convergence::held::Times;
-use crate::bench::crew::orders::{FLOOD_TIMEOUT, Flood, Kept, Order, Share, Stream, Told, flood_share};
+use crate::bench::crew::orders::{FLOOD_TIMEOUT, Flood, Kept, Order, Share, Stream, WorkerMessage, flood_share};
 use crate::bench::crew::plan::Schedule;
-use crate::bench::crew::{Crew, CrewPlan, Place};
+use crate::bench::crew::{Crew, CrewPlan, Hosting};
 use crate::bench::host::Host;
 use crate::bench::{Percentiles, bar};
 use crate::figure;
 use crate::figure::{Figure, Measured, number, time};
 use crate::threshold::Threshold;
+use sensorctl_cli::context::Context;
 use sensorctl_cli::error::CliError;
-use sensorctl_cli::output::{Column, duration_us, or_dash, text};
-use sensorctl_cli::{Context, output};
+use sensorctl_cli::print::output;
+use sensorctl_cli::print::output::{Column, duration_us, or_dash, text};
 use sensorctl_runtime::clock::machine_micros;
 
 #[derive(Args)]
@@ -212,7 +213,7 @@ async fn filled(args: &CatchupArgs, progress: &ProgressBar) -> Result<Crew, CliE
     let plan = CrewPlan {
         nodes: NODES,
         regions: 1,
-        place: Place::Processes(NODES),
+        place: Hosting::Processes(NODES),
         voters: NODES,
         checkpoint_ms: PUSHES * PUSH_INTERVAL.as_millis() as u64,
         top_checkpoint_ms: None,
@@ -247,8 +248,8 @@ async fn newcomer(args: &CatchupArgs, progress: &ProgressBar) -> Result<Newcomer
     let (mut shares, mut filled) = (Vec::new(), None);
     while shares.len() < NODES || filled.is_none() {
         match crew.next(FLOOD_TIMEOUT).await?.1 {
-            Told::Wrote(share) => shares.push(share),
-            Told::Flooded { share } => filled = Some(share),
+            WorkerMessage::Wrote(share) => shares.push(share),
+            WorkerMessage::Flooded { share } => filled = Some(share),
             _ => {}
         }
     }
@@ -281,7 +282,7 @@ fn pushes(count: u64) -> Schedule {
 async fn push(crew: &mut Crew, count: u64) -> Result<Percentiles, CliError> {
     let schedule = pushes(count.max(20));
     crew.order_all(&Order::Write { schedule }).await?;
-    let wrote = |told| if let Told::Wrote(share) = told { Some(share) } else { None };
+    let wrote = |told| if let WorkerMessage::Wrote(share) = told { Some(share) } else { None };
     let shares = crew.answers(Duration::from_micros(schedule.takes_us()), wrote).await?;
     percentiles(schedule, &shares)
 }
@@ -306,7 +307,7 @@ async fn pause(args: &CatchupArgs, progress: &ProgressBar) -> Result<Paused, Cli
     crew.order(0, &Order::Stream { stream }).await?;
     let takes = Duration::from_secs(args.pause_s);
     let streamed = loop {
-        if let Told::Streamed { streamed } = crew.next(FLOOD_TIMEOUT + takes).await?.1 {
+        if let WorkerMessage::Streamed { streamed } = crew.next(FLOOD_TIMEOUT + takes).await?.1 {
             break streamed;
         }
     };
@@ -332,7 +333,7 @@ async fn pause(args: &CatchupArgs, progress: &ProgressBar) -> Result<Paused, Cli
 async fn kept(crew: &mut Crew, i: usize, keys: u64, value: u64) -> Result<Kept, CliError> {
     crew.order(i, &Order::Kept { keys, value }).await?;
     loop {
-        if let (from, Told::Kept { kept }) = crew.next(FLOOD_TIMEOUT).await?
+        if let (from, WorkerMessage::Kept { kept }) = crew.next(FLOOD_TIMEOUT).await?
             && from == i
         {
             return Ok(kept);

@@ -8,18 +8,19 @@ use indicatif::ProgressBar;
 use serde::Serialize;
 
 use crate::bench::convergence::List;
-use crate::bench::crew::orders::Told;
+use crate::bench::crew::orders::WorkerMessage;
 use crate::bench::crew::plan::name;
-use crate::bench::crew::{Crew, CrewPlan, Place};
+use crate::bench::crew::{Crew, CrewPlan, Hosting};
 use crate::bench::host::Host;
 use crate::bench::mark::Mark;
 use crate::bench::{Percentiles, bar, histogram, record};
 use crate::figure;
 use crate::figure::{Figure, Measured, time};
 use crate::threshold::{Threshold, verdict};
+use sensorctl_cli::context::Context;
 use sensorctl_cli::error::CliError;
-use sensorctl_cli::output::{Column, duration_us, number, or_dash, text};
-use sensorctl_cli::{Context, output};
+use sensorctl_cli::print::output;
+use sensorctl_cli::print::output::{Column, duration_us, number, or_dash, text};
 use sensorctl_core::rng::Rng;
 use sensorctl_runtime::clock::machine_micros;
 
@@ -151,7 +152,7 @@ impl Cluster {
         let plan = CrewPlan {
             nodes,
             regions: 1,
-            place: Place::Processes(nodes),
+            place: Hosting::Processes(nodes),
             voters: nodes.min(VOTERS_MAX),
             checkpoint_ms: 5000,
             top_checkpoint_ms: None,
@@ -206,7 +207,7 @@ impl Cluster {
 
     /// Waits until all other gateways have reported `what` about the victim. Returns the time of each report, by the
     /// number of the gateway, in µs of the machine's clock. `have` holds reports that arrived before.
-    async fn said_by_all(&mut self, victim: usize, what: &Mark, have: Said) -> Result<Said, CliError> {
+    async fn said_by_all(&mut self, victim: usize, what: &Mark, have: ReportTimes) -> Result<ReportTimes, CliError> {
         let (others, mut all) = (self.crew.plan().nodes - 1, have);
         let listening = async {
             while all.keys().filter(|place| **place != victim).count() < others {
@@ -240,12 +241,12 @@ struct Death {
 }
 
 /// Time of a report, by the number of the gateway that made it.
-type Said = BTreeMap<usize, u64>;
+type ReportTimes = BTreeMap<usize, u64>;
 
 /// Number of the gateway and time, if `told` reports `what`.
-fn said(told: &Told, what: &Mark) -> Option<(usize, u64)> {
+fn said(told: &WorkerMessage, what: &Mark) -> Option<(usize, u64)> {
     match told {
-        Told::Marked { place, at_us, mark } if mark == what => Some((*place, *at_us)),
+        WorkerMessage::Marked { place, at_us, mark } if mark == what => Some((*place, *at_us)),
         _ => None,
     }
 }

@@ -12,9 +12,10 @@ use crate::bench::host::Host;
 use crate::figure;
 use crate::figure::{Figure, Measured};
 use crate::threshold::Threshold;
+use sensorctl_cli::context::Context;
 use sensorctl_cli::error::CliError;
-use sensorctl_cli::output::{Column, number};
-use sensorctl_cli::{Context, output};
+use sensorctl_cli::print::output;
+use sensorctl_cli::print::output::{Column, number};
 
 #[derive(Args)]
 #[command(

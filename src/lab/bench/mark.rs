@@ -10,7 +10,7 @@ use sensorctl_core::notice::Notice;
 use sensorctl_core::state::entry::{Entry, Key};
 use sensorctl_core::system;
 use sensorctl_core::system::Meaning;
-use sensorctl_core::view::Seen;
+use sensorctl_core::view::Activity;
 
 /// Name of the top in marks. A region has its own name.
 pub const TOP: &str = "top";
@@ -43,12 +43,12 @@ pub enum Mark {
 
 impl Mark {
     /// The marks in an event at gateway `node`.
-    pub fn of(seen: Seen<'_>, node: &str) -> Vec<Self> {
+    pub fn of(seen: Activity<'_>, node: &str) -> Vec<Self> {
         match seen {
-            Seen::Changed(key, entry) => Self::of_entry(key, entry),
-            Seen::Notice(notice) => Self::of_notice(notice).into_iter().collect(),
-            Seen::Sent(message) => Self::of_sent(node, message).into_iter().collect(),
-            Seen::Received(message) => Self::of_received(node, message).into_iter().collect(),
+            Activity::Changed(key, entry) => Self::of_entry(key, entry),
+            Activity::Notice(notice) => Self::of_notice(notice).into_iter().collect(),
+            Activity::Sent(message) => Self::of_sent(node, message).into_iter().collect(),
+            Activity::Received(message) => Self::of_received(node, message).into_iter().collect(),
         }
     }
 

@@ -20,7 +20,7 @@ use hdrhistogram::Histogram;
 use indicatif::{ProgressBar, ProgressStyle};
 use serde::{Deserialize, Serialize};
 
-use sensorctl_cli::Context;
+use sensorctl_cli::context::Context;
 use sensorctl_cli::error::{CliError, Kind};
 
 #[derive(Args)]

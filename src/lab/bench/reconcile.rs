@@ -8,9 +8,10 @@ use clap::Args;
 use serde::Serialize;
 
 use crate::bench::bar;
+use sensorctl_cli::context::Context;
 use sensorctl_cli::error::{CliError, Kind};
-use sensorctl_cli::output::{Column, number};
-use sensorctl_cli::{Context, output};
+use sensorctl_cli::print::output;
+use sensorctl_cli::print::output::{Column, number};
 use sensorctl_core::effect::Effect;
 use sensorctl_core::event::Event;
 use sensorctl_core::hard_state::{HardState, Recovered, StoreIdentity};

@@ -8,16 +8,17 @@ use indicatif::ProgressBar;
 use serde::Serialize;
 
 use crate::bench::bar;
-use crate::bench::crew::orders::{FLOOD_TIMEOUT, Flood, FloodShare, Heard, Order, Told, flood_share};
+use crate::bench::crew::orders::{FLOOD_TIMEOUT, Flood, FloodShare, HotKeyState, Order, WorkerMessage, flood_share};
 use crate::bench::crew::plan::Traffic;
-use crate::bench::crew::{Crew, CrewPlan, Place};
+use crate::bench::crew::{Crew, CrewPlan, Hosting};
 use crate::bench::host::Host;
 use crate::figure;
 use crate::figure::{Figure, Measured, number, time};
 use crate::threshold::Threshold;
+use sensorctl_cli::context::Context;
 use sensorctl_cli::error::CliError;
-use sensorctl_cli::output::{Column, NONE, or_dash, text, wide};
-use sensorctl_cli::{Context, output};
+use sensorctl_cli::print::output;
+use sensorctl_cli::print::output::{Column, NONE, or_dash, text, wide};
 
 #[derive(Args)]
 #[command(
@@ -176,7 +177,7 @@ pub async fn run(cx: &Context, args: ThroughputArgs) -> Result<(), CliError> {
     let plan = CrewPlan {
         nodes,
         regions: 1,
-        place: Place::Processes(nodes),
+        place: Hosting::Processes(nodes),
         voters: nodes.min(3),
         checkpoint_ms: 5000,
         top_checkpoint_ms: None,
@@ -270,7 +271,7 @@ impl Bench {
         let first = self.heated + 1;
         self.crew.order_all(&Order::Heat { writer: 0, millis: args.hot_ms, first }).await?;
         let heated = self.crew.answers(FLOOD_TIMEOUT, |told| match told {
-            Told::Heated { heat } => Some(heat),
+            WorkerMessage::Heated { heat } => Some(heat),
             _ => None,
         });
         let heat = heated.await?.into_iter().flatten().next();
@@ -278,12 +279,12 @@ impl Bench {
         self.heated += heat.written;
         self.crew.order_all(&Order::Cool { value: self.heated }).await?;
         let cooled = self.crew.answers(FLOOD_TIMEOUT, |told| match told {
-            Told::Cooled { heard } => Some(heard),
+            WorkerMessage::Cooled { heard } => Some(heard),
             _ => None,
         });
-        let heard: BTreeMap<usize, Heard> = cooled.await?.into_iter().flatten().collect();
+        let heard: BTreeMap<usize, HotKeyState> = cooled.await?.into_iter().flatten().collect();
         let elsewhere = heard.iter().filter(|(place, _)| **place != 0);
-        let seen = |(place, heard): (&usize, &Heard)| heard.changes - self.seen.get(place).copied().unwrap_or(0);
+        let seen = |(place, heard): (&usize, &HotKeyState)| heard.changes - self.seen.get(place).copied().unwrap_or(0);
         let seen: u64 = elsewhere.map(seen).sum();
         self.seen = heard.iter().map(|(place, heard)| (*place, heard.changes)).collect();
         let held_us = heard.values().map(|heard| heard.at_us).max().unwrap_or(heat.stopped_us);

@@ -4,7 +4,7 @@ use clap::Args;
 use serde::Serialize;
 
 use crate::bench::convergence::List;
-use crate::bench::crew::{CrewPlan, Place};
+use crate::bench::crew::{CrewPlan, Hosting};
 use sensorctl_sim::crowd::{Links, Plan};
 
 /// Arguments that say where the gateways run, and how long messages and writes take there.
@@ -75,7 +75,7 @@ pub fn crew(nodes: u32, regions: u32, top_checkpoint_ms: Option<u64>) -> CrewPla
     CrewPlan {
         nodes: all,
         regions: regions as usize,
-        place: Place::Processes(all),
+        place: Hosting::Processes(all),
         voters: nodes as usize,
         checkpoint_ms: 5000,
         top_checkpoint_ms,

@@ -9,13 +9,14 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use crate::chaos::history::{Action, FaultEvent, History, Level, Op, SeenCheckpoint};
+use sensorctl_cli::client::home::LocalNode;
 use sensorctl_cli::client::{Client, Target};
 use sensorctl_cli::error::CliError;
-use sensorctl_cli::get::encode;
-use sensorctl_cli::home::LocalNode;
 use sensorctl_core::rng::Rng;
+use sensorctl_core::spelling::encode;
 use sensorctl_runtime::clock::machine_micros;
-use sensorctl_shell::http::model::{CheckpointRow, Checkpoints, Latest, PushReading, PutReply, Readings};
+use sensorctl_shell::api::model::{CheckpointRow, Checkpoints, Latest, PutReply, Readings};
+use sensorctl_shell::formats::json::PushReading;
 
 /// How long a client waits for an answer. After that it does not know whether the operation worked.
 const TIMEOUT: Duration = Duration::from_secs(5);

@@ -13,9 +13,9 @@ use std::time::Duration;
 use clap::ValueEnum;
 
 use crate::chaos::clients::Recorder;
-use sensorctl_cli::cluster::{nodes, process};
+use sensorctl_cli::client::home::{LocalCluster, LocalNode};
 use sensorctl_cli::error::CliError;
-use sensorctl_cli::home::{LocalCluster, LocalNode};
+use sensorctl_cli::local::process;
 use sensorctl_core::rng::Rng;
 
 /// A kind of fault.
@@ -216,7 +216,7 @@ impl Injector {
     }
 
     async fn start(&mut self, node: &LocalNode, set: &[String]) -> Result<(), CliError> {
-        self.children.push(nodes::run_node(node, set).await?);
+        self.children.push(process::run_node(node, set).await?);
         Ok(())
     }
 
@@ -224,7 +224,8 @@ impl Injector {
     async fn start_missing(&mut self) -> Result<(), CliError> {
         let missing: Vec<&LocalNode> =
             self.nodes.iter().filter(|node| process::Processes::running(node).is_none()).collect();
-        let started = futures_util::future::try_join_all(missing.iter().map(|node| nodes::run_node(node, &[]))).await?;
+        let started =
+            futures_util::future::try_join_all(missing.iter().map(|node| process::run_node(node, &[]))).await?;
         self.children.extend(started);
         Ok(())
     }

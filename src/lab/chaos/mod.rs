@@ -18,12 +18,15 @@ use crate::chaos::clients::{Clients, Recorder};
 use crate::chaos::faults::{Fault, Injector};
 use crate::chaos::history::History;
 use crate::chaos::oracles::Violation;
+use sensorctl_cli::client::home::LocalCluster;
 use sensorctl_cli::client::{Client, Target};
-use sensorctl_cli::cluster::process;
+use sensorctl_cli::context::Context;
 use sensorctl_cli::error::{CliError, Kind};
-use sensorctl_cli::home::LocalCluster;
-use sensorctl_cli::output::{duration_ms, number, text};
-use sensorctl_cli::{Context, node, output, status};
+use sensorctl_cli::local::process;
+use sensorctl_cli::print::output;
+use sensorctl_cli::print::output::{duration_ms, number, text};
+use sensorctl_cli::signals;
+use sensorctl_cli::verbs::status;
 use sensorctl_core::rng::Rng;
 use sensorctl_runtime::clock::machine_micros;
 use sensorctl_shell::config::Span;
@@ -66,7 +69,7 @@ const HEALTHY_TIMEOUT: Duration = Duration::from_secs(90);
 const LOOK: Duration = Duration::from_millis(100);
 
 #[derive(Serialize)]
-struct Found {
+struct ChaosReport {
     schema: &'static str,
     cluster: String,
     seed: u64,
@@ -88,7 +91,7 @@ struct Operations {
 pub fn run(cx: &Context, args: &ChaosArgs) -> Result<(), CliError> {
     if let Some(file) = &args.judge {
         let history = History::load(file)?;
-        let found = Found::of("-", 0, 0.0, &history, BTreeMap::new(), BTreeMap::new());
+        let found = ChaosReport::of("-", 0, 0.0, &history, BTreeMap::new(), BTreeMap::new());
         return found.report(cx, &history, Some(file));
     }
     let cluster = cx.home.cluster(&cx.home.meant(args.name.as_deref())?)?;
@@ -103,7 +106,7 @@ pub fn run(cx: &Context, args: &ChaosArgs) -> Result<(), CliError> {
 }
 
 /// Runs clients and faults, and returns the result with the history.
-async fn run_faults(args: &ChaosArgs, cluster: &LocalCluster) -> Result<(Found, History), CliError> {
+async fn run_faults(args: &ChaosArgs, cluster: &LocalCluster) -> Result<(ChaosReport, History), CliError> {
     let addrs = cluster.nodes.iter().map(|node| node.api.clone()).collect();
     let client = Client::new(Target { addrs, cluster: Some(cluster.name.clone()) });
     if process::running(cluster).len() < cluster.nodes.len() {
@@ -125,7 +128,7 @@ async fn run_faults(args: &ChaosArgs, cluster: &LocalCluster) -> Result<(Found, 
     let bar = Bar::new(args.duration);
     let struck = tokio::select! {
         struck = strike(&mut injector, &faults, args.duration, &mut rng, &bar, &recorder) => struck,
-        () = node::terminated() => Err(CliError::silent(Kind::Interrupted)),
+        () = signals::terminated() => Err(CliError::silent(Kind::Interrupted)),
     };
     bar.say("ending all faults", &recorder);
     // End all faults, even after an error: no network may stay cut, no process stopped, no disk full.
@@ -139,7 +142,7 @@ async fn run_faults(args: &ChaosArgs, cluster: &LocalCluster) -> Result<(Found, 
     clients.look_at_all().await?;
     bar.done();
     let history = recorder.history();
-    Ok((Found::of(&cluster.name, seed, duration_s, &history, injector.done, skipped), history))
+    Ok((ChaosReport::of(&cluster.name, seed, duration_s, &history, injector.done, skipped), history))
 }
 
 /// The faults to cause, and those that cannot be caused here, with the reason.
@@ -243,7 +246,7 @@ async fn agree(client: &Client, cluster: &LocalCluster) -> Result<(), CliError> 
     })
 }
 
-impl Found {
+impl ChaosReport {
     fn of(
         cluster: &str,
         seed: u64,

@@ -16,7 +16,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Why a request failed. Failures are counted by these kinds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Trouble {
+pub enum RequestError {
     /// The gateway does not accept connections, or the connection broke.
     Connection,
     /// There was no answer in time.
@@ -29,7 +29,7 @@ pub enum Trouble {
     Refused,
 }
 
-impl Trouble {
+impl RequestError {
     /// Name in results.
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -63,16 +63,17 @@ impl Conn {
         Self { addr, sender: None }
     }
 
-    async fn sender(&mut self) -> Result<&mut SendRequest<Body>, Trouble> {
+    async fn sender(&mut self) -> Result<&mut SendRequest<Body>, RequestError> {
         let stands = match &mut self.sender {
             Some(sender) => sender.ready().await.is_ok(),
             None => false,
         };
         if !stands {
             let stream = timeout(CONNECT_TIMEOUT, TcpStream::connect(&self.addr)).await;
-            let stream = stream.map_err(|_| Trouble::Timeout)?.map_err(|_| Trouble::Connection)?;
+            let stream = stream.map_err(|_| RequestError::Timeout)?.map_err(|_| RequestError::Connection)?;
             let _ = stream.set_nodelay(true);
-            let (sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(|_| Trouble::Connection)?;
+            let (sender, connection) =
+                http1::handshake(TokioIo::new(stream)).await.map_err(|_| RequestError::Connection)?;
             tokio::spawn(connection);
             self.sender = Some(sender);
         }
@@ -87,20 +88,26 @@ impl Conn {
     /// Sends a request and reads the whole answer.
     ///
     /// # Errors
-    /// [`Trouble`] if there is no successful answer within `limit`.
-    pub async fn ask(&mut self, method: Method, path: &str, body: Vec<u8>, limit: Duration) -> Result<(), Trouble> {
+    /// [`RequestError`] if there is no successful answer within `limit`.
+    pub async fn ask(
+        &mut self,
+        method: Method,
+        path: &str,
+        body: Vec<u8>,
+        limit: Duration,
+    ) -> Result<(), RequestError> {
         let request = self.request(method, path, Body::from(body));
         let asked = async {
-            let answer = self.sender().await?.send_request(request).await.map_err(|_| Trouble::Connection)?;
+            let answer = self.sender().await?.send_request(request).await.map_err(|_| RequestError::Connection)?;
             let status = answer.status();
             let mut body = Body::new(answer.into_body()).into_data_stream();
             while let Some(bytes) = body.next().await {
-                bytes.map_err(|_| Trouble::Connection)?;
+                bytes.map_err(|_| RequestError::Connection)?;
             }
-            if status.is_success() { Ok(()) } else { Err(Trouble::of(status)) }
+            if status.is_success() { Ok(()) } else { Err(RequestError::of(status)) }
         };
-        let outcome = timeout(limit, asked).await.unwrap_or(Err(Trouble::Timeout));
-        if matches!(outcome, Err(Trouble::Timeout | Trouble::Connection)) {
+        let outcome = timeout(limit, asked).await.unwrap_or(Err(RequestError::Timeout));
+        if matches!(outcome, Err(RequestError::Timeout | RequestError::Connection)) {
             // The late answer must not be taken for the answer to the next request.
             self.sender = None;
         }
@@ -110,20 +117,20 @@ impl Conn {
     /// Opens a stream of server-sent events.
     ///
     /// # Errors
-    /// [`Trouble`] if it does not open.
-    pub async fn events(&mut self, path: &str) -> Result<Events, Trouble> {
+    /// [`RequestError`] if it does not open.
+    pub async fn events(&mut self, path: &str) -> Result<Events, RequestError> {
         let request = self.request(Method::GET, path, Body::empty());
         let opened = async {
-            let answer = self.sender().await?.send_request(request).await.map_err(|_| Trouble::Connection)?;
+            let answer = self.sender().await?.send_request(request).await.map_err(|_| RequestError::Connection)?;
             let status = answer.status();
             let stream = Body::new(answer.into_body()).into_data_stream();
             if status.is_success() {
                 Ok(Events { stream, buffer: Vec::new(), read: 0 })
             } else {
-                Err(Trouble::of(status))
+                Err(RequestError::of(status))
             }
         };
-        timeout(CONNECT_TIMEOUT, opened).await.unwrap_or(Err(Trouble::Timeout))
+        timeout(CONNECT_TIMEOUT, opened).await.unwrap_or(Err(RequestError::Timeout))
     }
 }
 
@@ -131,12 +138,12 @@ impl Conn {
     /// Opens a stream of events, waits for the first one, and closes the stream.
     ///
     /// # Errors
-    /// [`Trouble`] if there is none within `limit`.
-    pub async fn first_event(&mut self, path: &str, limit: Duration) -> Result<(), Trouble> {
+    /// [`RequestError`] if there is none within `limit`.
+    pub async fn first_event(&mut self, path: &str, limit: Duration) -> Result<(), RequestError> {
         let mut events = self.events(path).await?;
-        let came = timeout(limit, events.next(|_| {})).await.map_err(|_| Trouble::Timeout);
+        let came = timeout(limit, events.next(|_| {})).await.map_err(|_| RequestError::Timeout);
         self.sender = None;
-        if came? { Ok(()) } else { Err(Trouble::Connection) }
+        if came? { Ok(()) } else { Err(RequestError::Connection) }
     }
 }
 

@@ -12,7 +12,7 @@ use tokio::task::{JoinHandle, JoinSet};
 
 use crate::load::conn::Conn;
 use crate::load::schedule::{Kind, Op, Plan};
-use crate::load::stats::{Outcome, Seen, Stats};
+use crate::load::stats::{Arrivals, Outcome, Stats};
 use crate::pace;
 use sensorctl_cli::error::CliError;
 use sensorctl_runtime::clock::machine_micros;
@@ -61,7 +61,7 @@ pub struct Ran {
     /// Acknowledged writes.
     pub acked: Vec<Op>,
     /// What each watcher has seen.
-    pub seen: Vec<Seen>,
+    pub seen: Vec<Arrivals>,
     /// Number of changes that were too fast for the watchers.
     pub gaps: u64,
 }
@@ -188,7 +188,7 @@ struct Watcher {
 #[derive(Default)]
 struct WatchedSoFar {
     /// Numbers of the readings, and when they were seen by the clock of this machine.
-    seen: Seen,
+    seen: Arrivals,
     gaps: u64,
 }
 
@@ -236,7 +236,7 @@ fn last_of_each_channel(job: &Job, acked: &[Op]) -> HashSet<u64> {
 }
 
 /// Waits until every watcher has seen the last readings, or until the timeout.
-async fn collect(watchers: Vec<Watcher>, last: &HashSet<u64>, begun_us: u64) -> (Vec<Seen>, u64) {
+async fn collect(watchers: Vec<Watcher>, last: &HashSet<u64>, begun_us: u64) -> (Vec<Arrivals>, u64) {
     let caught_up = async {
         let mut looks = tokio::time::interval(Duration::from_millis(5));
         for watcher in &watchers {

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, HashMap};
 use hdrhistogram::Histogram;
 use serde::Serialize;
 
-use crate::load::conn::Trouble;
+use crate::load::conn::RequestError;
 use crate::load::schedule::{Kind, Op};
 
 /// Percentiles of times in µs; zeros of none.
@@ -58,7 +58,7 @@ pub struct Outcome {
     pub sent_us: u64,
     /// When the answer was complete.
     pub done_us: u64,
-    pub result: Result<(), Trouble>,
+    pub result: Result<(), RequestError>,
 }
 
 /// Sums over all operations.
@@ -140,21 +140,21 @@ pub struct Convergence {
 }
 
 /// What one watcher saw, in order: the number of each reading, and the time in µs after the start.
-pub type Seen = Vec<(u64, u64)>;
+pub type Arrivals = Vec<(u64, u64)>;
 
 /// Computes when each acknowledged reading reached the watched gateways. `key` gives the number of a reading's channel.
 pub fn convergence(
     acked: &[Op],
-    seen: &[Seen],
+    seen: &[Arrivals],
     gaps: u64,
     key: impl Fn(&Op, u64) -> u64,
 ) -> (Convergence, Histogram<u64>) {
     let (mut to_all, mut to_first) = (histogram(), histogram());
     let mut result = Convergence { watched: seen.len(), gaps, ..Convergence::default() };
     let keys: HashMap<u64, u64> = acked.iter().flat_map(|op| readings(op).map(|n| (n, key(op, n)))).collect();
-    let by_key: Vec<HashMap<u64, Seen>> = seen.iter().map(|seen| in_order(seen, &keys)).collect();
+    let by_key: Vec<HashMap<u64, Arrivals>> = seen.iter().map(|seen| in_order(seen, &keys)).collect();
     for (op, number) in acked.iter().flat_map(|op| readings(op).map(move |number| (op, number))) {
-        let at = |shown: &HashMap<u64, Seen>| {
+        let at = |shown: &HashMap<u64, Arrivals>| {
             let shown = shown.get(&keys[&number])?;
             Some(shown.get(shown.partition_point(|(other, _)| *other < number))?.1.saturating_sub(op.due_us))
         };
@@ -180,8 +180,8 @@ fn readings(op: &Op) -> std::ops::Range<u64> {
 }
 
 /// For each channel, the readings that a watcher saw, without those that came after a newer one.
-fn in_order(seen: &Seen, keys: &HashMap<u64, u64>) -> HashMap<u64, Seen> {
-    let mut by_key: HashMap<u64, Seen> = HashMap::new();
+fn in_order(seen: &Arrivals, keys: &HashMap<u64, u64>) -> HashMap<u64, Arrivals> {
+    let mut by_key: HashMap<u64, Arrivals> = HashMap::new();
     for (number, at) in seen {
         let Some(key) = keys.get(number) else { continue };
         let shown = by_key.entry(*key).or_default();
@@ -205,7 +205,12 @@ mod tests {
         let mut stats = Stats::new(1000);
         stats.add(&Outcome { op: put(0, 0), sent_us: 0, done_us: 50_000, result: Ok(()) });
         stats.add(&Outcome { op: put(1, 10_000), sent_us: 50_000, done_us: 50_200, result: Ok(()) });
-        stats.add(&Outcome { op: put(2, 20_000), sent_us: 20_010, done_us: 21_000, result: Err(Trouble::Timeout) });
+        stats.add(&Outcome {
+            op: put(2, 20_000),
+            sent_us: 20_010,
+            done_us: 21_000,
+            result: Err(RequestError::Timeout),
+        });
         assert_eq!((stats.missed, stats.sent, stats.ok, stats.errors["timeout"]), (1, 3, 2, 1));
         assert_eq!((stats.corrected.min() / 100, stats.uncorrected.min()), (401, 200));
     }

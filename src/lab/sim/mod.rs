@@ -11,9 +11,10 @@ use clap_complete::engine::{ArgValueCandidates, CompletionCandidate};
 use indicatif::{ProgressBar, ProgressStyle};
 use serde::Serialize;
 
+use sensorctl_cli::context::Context;
 use sensorctl_cli::error::{CliError, Kind};
-use sensorctl_cli::output::{Column, number, text};
-use sensorctl_cli::{Context, output};
+use sensorctl_cli::print::output;
+use sensorctl_cli::print::output::{Column, number, text};
 use sensorctl_sim::cluster::{Progress, RunReport, run as simulate, run_watched};
 use sensorctl_sim::fault::Fault;
 use sensorctl_sim::minimize::minimize;
@@ -72,7 +73,7 @@ fn candidates() -> Vec<CompletionCandidate> {
 
 /// Result of a run or a sweep. Scripts rely on the names of the fields.
 #[derive(Serialize)]
-struct Found {
+struct SweepReport {
     schema: &'static str,
     scenario: String,
     seeds: u64,
@@ -84,7 +85,7 @@ struct Found {
     global_commits: u64,
     elections: u64,
     answered: u64,
-    violations: Vec<Broken>,
+    violations: Vec<FailedSeed>,
     faults: std::collections::BTreeMap<&'static str, u64>,
     spread: Option<Spreading>,
     /// Most memory that this process has used, in MiB; `None` if the system does not say.
@@ -192,7 +193,7 @@ impl Spreading {
 }
 
 #[derive(Clone, Serialize)]
-struct Broken {
+struct FailedSeed {
     seed: u64,
     scenario: String,
     oracle: String,
@@ -247,7 +248,7 @@ fn one(cx: &Context, args: &RunArgs) -> Result<(), CliError> {
         )));
     }
     let found =
-        Found::of(&scenario, std::slice::from_ref(&report), took_us, |_| replay(&args.scenario, args.seed, &cut));
+        SweepReport::of(&scenario, std::slice::from_ref(&report), took_us, |_| replay(&args.scenario, args.seed, &cut));
     found.print(cx)?;
     if args.minimize && report.violation.is_some() {
         eprintln!("\nlooking for a smaller run");
@@ -275,13 +276,13 @@ fn replay(scenario: &str, seed: u64, cut: &Cut) -> String {
     text
 }
 
-impl Found {
+impl SweepReport {
     fn of(scenario: &Scenario, reports: &[RunReport], took_us: u64, replay: impl Fn(u64) -> String) -> Self {
         let sum = |of: fn(&RunReport) -> u64| reports.iter().map(of).sum::<u64>();
         let steps = sum(|report| report.steps);
         let broken = |report: &RunReport| {
             let violation = report.violation.clone()?;
-            Some(Broken {
+            Some(FailedSeed {
                 seed: report.seed,
                 scenario: scenario.name.clone(),
                 oracle: violation.oracle.to_owned(),
@@ -309,7 +310,7 @@ impl Found {
     }
 
     fn print(&self, cx: &Context) -> Result<(), CliError> {
-        const COLUMNS: &[Column<Found>] = &[
+        const COLUMNS: &[Column<SweepReport>] = &[
             text("scenario", |sweep| sweep.scenario.clone()),
             number("seeds", |sweep| sweep.seeds.to_string()),
             number("steps", |sweep| sweep.steps.to_string()),

@@ -4,9 +4,10 @@ use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
 use serde::Serialize;
 
+use sensorctl_cli::context::Context;
 use sensorctl_cli::error::{CliError, Kind};
-use sensorctl_cli::output::{Column, number, text};
-use sensorctl_cli::{Context, output};
+use sensorctl_cli::print::output;
+use sensorctl_cli::print::output::{Column, number, text};
 use sensorctl_sim::model::{Bounds, walk};
 
 #[derive(Args)]

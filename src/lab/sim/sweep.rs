@@ -8,10 +8,11 @@ use clap_complete::engine::ArgValueCandidates;
 use indicatif::{ProgressBar, ProgressStyle};
 use serde::Serialize;
 
-use crate::sim::{Found, how_far, replay, scenarios};
+use crate::sim::{SweepReport, how_far, replay, scenarios};
+use sensorctl_cli::context::Context;
 use sensorctl_cli::error::CliError;
-use sensorctl_cli::output::Format;
-use sensorctl_cli::{Context, output};
+use sensorctl_cli::print::output;
+use sensorctl_cli::print::output::Format;
 use sensorctl_sim::cluster::{RunReport, run as simulate, run_watched};
 use sensorctl_sim::scenario::Scenario;
 use sensorctl_sim::swarm::{Cut, Plan};
@@ -49,7 +50,7 @@ fn parse_seeds(text: &str) -> Result<std::ops::Range<u64>, String> {
 #[derive(Serialize)]
 struct Sweeps {
     schema: &'static str,
-    scenarios: Vec<Found>,
+    scenarios: Vec<SweepReport>,
 }
 
 pub fn run(cx: &Context, args: &SweepArgs) -> Result<(), CliError> {
@@ -76,7 +77,7 @@ pub fn run(cx: &Context, args: &SweepArgs) -> Result<(), CliError> {
     outcome
 }
 
-fn sweep(scenario: &Scenario, name: &str, args: &SweepArgs) -> Result<Found, CliError> {
+fn sweep(scenario: &Scenario, name: &str, args: &SweepArgs) -> Result<SweepReport, CliError> {
     let count = args.seeds.end - args.seeds.start;
     let style =
         ProgressStyle::with_template("{prefix:>10} {bar:30} {pos}/{len} seeds {eta} {msg}").expect("a template");
@@ -122,7 +123,7 @@ fn sweep(scenario: &Scenario, name: &str, args: &SweepArgs) -> Result<Found, Cli
     let took_us = sensorctl_runtime::clock::machine_micros() - begun;
     let mut reports = reports.into_inner().expect("no holder panics");
     reports.sort_by_key(|report| report.seed);
-    Ok(Found::of(scenario, &reports, took_us, |seed| replay(name, seed, &Cut::default())))
+    Ok(SweepReport::of(scenario, &reports, took_us, |seed| replay(name, seed, &Cut::default())))
 }
 
 /// The message behind the progress bar.

@@ -58,7 +58,7 @@ pub fn read(dir: &Path) -> io::Result<Roster> {
 mod tests {
     use super::*;
     use sensorctl_core::id::{Hash, NodeId};
-    use sensorctl_core::roster::{Grant, Line, Place};
+    use sensorctl_core::roster::{Assignment, Grant, Line};
     use sensorctl_core::time::Wall;
 
     #[test]
@@ -67,7 +67,7 @@ mod tests {
         let data = dir.path().join("data");
         assert_eq!(read(&data).unwrap(), Roster::default());
         let node = NodeId::new("gw-1").unwrap();
-        let grant = Grant::Gateway(Place { node: node.clone(), region: None });
+        let grant = Grant::Gateway(Assignment { node: node.clone(), region: None });
         let roster: Roster = [(Hash::of(b"key"), Line::new(grant, &node, Wall::from_millis(7)))].into_iter().collect();
         write(&data, &roster).unwrap();
         assert_eq!(read(&data).unwrap(), roster);

@@ -16,7 +16,7 @@ use std::str::FromStr;
 use data_encoding::BASE32_NOPAD_NOCASE;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::chance;
+use crate::entropy;
 use sensorctl_core::id::Hash;
 use sensorctl_core::system::Addr;
 
@@ -99,7 +99,7 @@ impl Token {
     pub fn new(kind: Kind, key: &Hash, addrs: impl IntoIterator<Item = Addr>) -> Self {
         let short = |addr: &Addr| addr.len() <= usize::from(u8::MAX);
         let addrs = addrs.into_iter().filter(short).take(ADDRS_MAX).collect();
-        Self { kind, secret: Secret(chance::bits().to_le_bytes()), key: half(key), addrs }
+        Self { kind, secret: Secret(entropy::bits().to_le_bytes()), key: half(key), addrs }
     }
 
     /// What the roster knows it by: the SHA-256 of its secret.

@@ -40,8 +40,8 @@ use sensorctl_core::time::Wall;
 use folder::Folder;
 use headers::Line;
 use index::{Entry, Index, Spot};
-pub use read::Wanted;
-pub use sums::Question;
+pub use read::SeriesFilter;
+pub use sums::SummaryQuery;
 use tail::Tail;
 
 /// Room for a history if nobody says otherwise.

@@ -13,7 +13,7 @@ use crate::history::tail::Tail;
 use crate::history::{History, Inner, headers};
 use crate::storage::Depth;
 use sensorctl_core::id::{NodeId, StoreId, Voter};
-use sensorctl_core::keeping::{Block, Found};
+use sensorctl_core::keeping::{Block, RecoveredHistory};
 
 /// The folder of a history in the data directory.
 const FOLDER: &str = "history";
@@ -23,7 +23,7 @@ const MEMORY_BYTES_MAX: u64 = 64 << 20;
 impl History {
     /// Takes up the history of the store `me` in this data directory, or begins one there; without any, one in memory.
     /// It takes `size_max` bytes at most, and writes as far as the store beside it.
-    pub fn open(dir: Option<&Path>, me: &Voter, size_max: u64, depth: Depth) -> (Self, Found) {
+    pub fn open(dir: Option<&Path>, me: &Voter, size_max: u64, depth: Depth) -> (Self, RecoveredHistory) {
         let Some(dir) = dir.map(|dir| dir.join(FOLDER)) else {
             let (folder, size_max) = (Folder::Memory(Mutex::default()), size_max.min(MEMORY_BYTES_MAX));
             return Self::new(me, folder, size_max, Contents::default());
@@ -47,12 +47,12 @@ impl History {
         Self::open(None, &me, 0, Depth::System).0
     }
 
-    fn new(me: &Voter, folder: Folder, size_max: u64, contents: Contents) -> (Self, Found) {
+    fn new(me: &Voter, folder: Folder, size_max: u64, contents: Contents) -> (Self, RecoveredHistory) {
         let Contents { index, newest, mut tail } = contents;
         // The store may be new, and the tail that of the one before.
         newest.values().filter(|block| block.header.node == me.node).for_each(|block| tail.cover(block.covers));
         let heads = newest.into_iter().map(|(chain, block)| (chain, block.head())).collect();
-        let found = Found { heads, tail: tail.pieces().map(Arc::clone).collect() };
+        let found = RecoveredHistory { heads, tail: tail.pieces().map(Arc::clone).collect() };
         let (index, tail) = (Mutex::new(index), Mutex::new(tail));
         (Self(Arc::new(Inner { me: me.clone(), folder, size_max, index, tail, damaged: Mutex::default() })), found)
     }

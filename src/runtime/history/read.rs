@@ -7,13 +7,13 @@ use crate::history::headers::Line;
 use crate::history::index::Entry;
 use crate::history::{History, headers, payloads};
 use sensorctl_core::id::{Channel, NodeId, Voter};
-use sensorctl_core::keeping::{Block, Place};
+use sensorctl_core::keeping::{Block, TailPosition};
 use sensorctl_core::series;
 use sensorctl_core::series::{Kind, Series};
 use sensorctl_core::time::Wall;
 
 /// Says which readings are asked for.
-pub type Wanted<'a> = &'a dyn Fn(&NodeId, &Channel) -> bool;
+pub type SeriesFilter<'a> = &'a dyn Fn(&NodeId, &Channel) -> bool;
 
 /// Samples in the blocks of a part, if there are several.
 const PART_SAMPLES: u64 = 200_000;
@@ -26,7 +26,7 @@ impl History {
     }
 
     /// What a block holds, and the last piece of the tail that is in it or in an earlier one.
-    pub fn covers(&self, chain: &Voter, number: u64) -> Option<(Kind, Place)> {
+    pub fn covers(&self, chain: &Voter, number: u64) -> Option<(Kind, TailPosition)> {
         let mut entry = self.index().get(chain, number)?;
         entry.payload = None;
         let block = self.load(entry)?;
@@ -48,17 +48,17 @@ impl History {
     /// one time, that in the chain of the sensor's own gateway counts, and then that with the higher number.
     ///
     /// Takes memory for all of them, a hundred bytes each: ask for long times [part](Self::part) by part.
-    pub fn read(&self, from: Wall, to: Wall, wanted: Wanted<'_>) -> Series {
+    pub fn read(&self, from: Wall, to: Wall, wanted: SeriesFilter<'_>) -> Series {
         self.read_of(from, to, None, wanted)
     }
 
     /// The same, from one chain alone if there is one.
-    pub(super) fn read_of(&self, from: Wall, to: Wall, chain: Option<&Voter>, wanted: Wanted<'_>) -> Series {
+    pub(super) fn read_of(&self, from: Wall, to: Wall, chain: Option<&Voter>, wanted: SeriesFilter<'_>) -> Series {
         let entries = self.index().between(from, to, chain);
         self.samples_in(entries, from, to, wanted)
     }
 
-    pub(super) fn samples_in(&self, blocks: Vec<Entry>, from: Wall, to: Wall, wanted: Wanted<'_>) -> Series {
+    pub(super) fn samples_in(&self, blocks: Vec<Entry>, from: Wall, to: Wall, wanted: SeriesFilter<'_>) -> Series {
         let (mut own, mut others) = (Series::new(), Series::new());
         for Block { header, payload, .. } in blocks.into_iter().filter_map(|entry| self.load(entry)) {
             // It may have been deleted just now.

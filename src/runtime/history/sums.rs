@@ -6,7 +6,7 @@ use tracing::warn;
 
 use crate::history::History;
 use crate::history::index::{Entry, Index};
-use crate::history::read::Wanted;
+use crate::history::read::SeriesFilter;
 use sensorctl_core::id::Voter;
 use sensorctl_core::series;
 use sensorctl_core::series::{Due, Kind, Sealed, Series, Span, Table};
@@ -16,8 +16,8 @@ const HOUR: u64 = 3_600_000;
 const DAY: u64 = 24 * HOUR;
 
 /// What is asked for.
-pub struct Question<'a> {
-    pub wanted: Wanted<'a>,
+pub struct SummaryQuery<'a> {
+    pub wanted: SeriesFilter<'a>,
     /// Samples that are in no block yet.
     pub recent: &'a Series,
 }
@@ -49,24 +49,24 @@ impl History {
     pub fn sum_up(&self, now: Wall) -> Option<Sealed> {
         let me = &self.0.me;
         let due = series::due(&self.index().marks(me), now)?;
-        let all = Question { wanted: &|_, _| true, recent: &Series::new() };
+        let all = SummaryQuery { wanted: &|_, _| true, recent: &Series::new() };
         Some(due.seal(&self.rows_of(due, Some(me), &all)))
     }
 
     /// Rows of a time: of minutes or of hours, whichever it says.
-    pub fn rows(&self, time: Due, question: &Question<'_>) -> Table {
+    pub fn rows(&self, time: Due, question: &SummaryQuery<'_>) -> Table {
         self.rows_of(time, None, question)
     }
 
     /// Hours of this time of which samples are gone.
     pub fn thinned(&self, time: Due) -> Vec<Due> {
         let time = Due { kind: Kind::Minute, ..time };
-        let nothing = Question { wanted: &|_, _| false, recent: &Series::new() };
+        let nothing = SummaryQuery { wanted: &|_, _| false, recent: &Series::new() };
         let all = stretches(&self.index(), time, None, &nothing).into_iter();
         all.filter(|stretch| stretch.is_thinned).map(|stretch| stretch.time).collect()
     }
 
-    fn rows_of(&self, time: Due, chain: Option<&Voter>, question: &Question<'_>) -> Table {
+    fn rows_of(&self, time: Due, chain: Option<&Voter>, question: &SummaryQuery<'_>) -> Table {
         let mut all = Table::new();
         let stretches = stretches(&self.index(), time, chain, question);
         for stretch in stretches {
@@ -91,7 +91,7 @@ impl History {
     }
 
     /// Rows of minutes from samples: from all of them, or, if some are gone, from those that are newer than the rows.
-    fn minutes(&self, stretch: &Stretch, chain: Option<&Voter>, question: &Question<'_>) -> Table {
+    fn minutes(&self, stretch: &Stretch, chain: Option<&Voter>, question: &SummaryQuery<'_>) -> Table {
         let (mut table, mut from, end) = (Table::new(), stretch.time.from, stretch.time.to);
         while from < end {
             // A minute is never cut in two.
@@ -112,7 +112,7 @@ impl History {
     }
 
     /// Rows of hours from those of minutes, day by day.
-    fn hours(&self, time: Due, chain: Option<&Voter>, question: &Question<'_>) -> Table {
+    fn hours(&self, time: Due, chain: Option<&Voter>, question: &SummaryQuery<'_>) -> Table {
         let (mut table, mut from) = (Table::new(), time.from);
         while from < time.to {
             let to = Wall::from_millis((from.as_millis() / DAY + 1) * DAY).min(time.to);
@@ -124,7 +124,7 @@ impl History {
         table
     }
 
-    fn rows_in(&self, entry: Entry, time: Due, wanted: Wanted<'_>) -> Table {
+    fn rows_in(&self, entry: Entry, time: Due, wanted: SeriesFilter<'_>) -> Table {
         let Some(block) = self.load(entry) else { return Table::new() };
         let Some(payload) = block.payload else { return Table::new() };
         let mut rows = series::unpack_rows(&payload, wanted).unwrap_or_else(|error| {
@@ -138,7 +138,7 @@ impl History {
     }
 }
 
-fn recent(question: &Question<'_>, time: Due) -> Series {
+fn recent(question: &SummaryQuery<'_>, time: Due) -> Series {
     let parts = question.recent.iter().map(|(source, samples)| (source.clone(), time.part(samples).to_vec()));
     parts.filter(|(_, samples)| !samples.is_empty()).collect()
 }
@@ -162,7 +162,7 @@ struct Known {
 }
 
 /// Cuts a time into stretches. Rows sum up hours or days as a whole, or nothing of them.
-fn stretches(index: &Index, time: Due, chain: Option<&Voter>, question: &Question<'_>) -> Vec<Stretch> {
+fn stretches(index: &Index, time: Due, chain: Option<&Voter>, question: &SummaryQuery<'_>) -> Vec<Stretch> {
     let length = if time.kind == Kind::Hour { DAY } else { HOUR };
     let (first, last) = (time.from.as_millis() / length, time.to.as_millis().saturating_sub(1) / length);
     let mut slots: BTreeMap<u64, BTreeMap<u32, Known>> = (first..=last).map(|slot| (slot, BTreeMap::new())).collect();

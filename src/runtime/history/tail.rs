@@ -22,7 +22,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::history::folder::Folder;
 use sensorctl_core::hlc::Hlc;
-use sensorctl_core::keeping::{Piece, Place};
+use sensorctl_core::keeping::{Piece, TailPosition};
 
 /// What a flash card writes at least.
 pub(super) const PAGE_BYTES: usize = 4096;
@@ -36,7 +36,7 @@ const GROWTH_BYTES: usize = 64 << 10;
 /// The tail, open for writing.
 #[derive(Default)]
 pub(super) struct Tail {
-    pieces: BTreeMap<Place, Arc<Piece>>,
+    pieces: BTreeMap<TailPosition, Arc<Piece>>,
     round: u64,
     /// Where the next record goes; `None` if it begins the other file.
     end: Option<usize>,
@@ -73,7 +73,7 @@ impl Tail {
     }
 
     /// A durable block covers all pieces up to this one.
-    pub fn cover(&mut self, up_to: Place) {
+    pub fn cover(&mut self, up_to: TailPosition) {
         let before = self.pieces.len();
         self.pieces.retain(|place, _| *place > up_to);
         if self.pieces.len() < before {
@@ -143,7 +143,7 @@ fn unpack(packed: &[u8]) -> Vec<Piece> {
         let (samples, after) = after.split_at_checked(u32::from_le_bytes(*length) as usize)?;
         rest = after;
         let life = Hlc::from_bits(u64::from_le_bytes(*life));
-        let place = Place { life, number: u64::from_le_bytes(*number) };
+        let place = TailPosition { life, number: u64::from_le_bytes(*number) };
         Some(Piece { place, samples: samples.to_vec() })
     };
     std::iter::from_fn(&mut next).collect()

@@ -9,7 +9,7 @@ use super::*;
 use crate::storage::Depth;
 use sensorctl_core::hlc::Hlc;
 use sensorctl_core::id::{Channel, Hash, NodeId, StoreId};
-use sensorctl_core::keeping::{Found, Past, Piece, Place};
+use sensorctl_core::keeping::{MemoryHistory, Piece, RecoveredHistory, TailPosition};
 use sensorctl_core::series;
 use sensorctl_core::series::{Due, Header, Kind, Sample, Sealed, Series, Table};
 
@@ -21,7 +21,7 @@ fn store(node: &str) -> Voter {
     Voter { node: NodeId::new(node).unwrap(), store: StoreId(1) }
 }
 
-fn open(dir: &TempDir, size_max: u64) -> (History, Found) {
+fn open(dir: &TempDir, size_max: u64) -> (History, RecoveredHistory) {
     History::open(Some(dir.path()), &store("gw-1"), size_max, Depth::System)
 }
 
@@ -53,7 +53,7 @@ fn block(chain: &Voter, number: u64, hour: u64, samples: &Series) -> Block {
         len: payload.len() as u64,
         payload: Hash::of(&payload),
     };
-    Block { header, covers: Place { life: Hlc::from_bits(1), number: number * 10 }, payload: Some(payload) }
+    Block { header, covers: TailPosition { life: Hlc::from_bits(1), number: number * 10 }, payload: Some(payload) }
 }
 
 fn keep_block(history: &History, block: &Block) {
@@ -61,14 +61,14 @@ fn keep_block(history: &History, block: &Block) {
 }
 
 fn piece(number: u64) -> Arc<Piece> {
-    Arc::new(Piece { place: Place { life: Hlc::from_bits(1), number }, samples: vec![number as u8; 50] })
+    Arc::new(Piece { place: TailPosition { life: Hlc::from_bits(1), number }, samples: vec![number as u8; 50] })
 }
 
 fn keep_tail(history: &History, numbers: std::ops::RangeInclusive<u64>) {
     history.keep(&[Keep::Tail(numbers.map(piece).collect())]).unwrap();
 }
 
-fn numbers(found: &Found) -> Vec<u64> {
+fn numbers(found: &RecoveredHistory) -> Vec<u64> {
     found.tail.iter().map(|piece| piece.place.number).collect()
 }
 
@@ -214,11 +214,11 @@ fn next(chain: &Voter, number: u64, sealed: Sealed) -> Block {
     let (len, hash) = (payload.len() as u64, Hash::of(&payload));
     let (node, store) = (chain.node.clone(), chain.store);
     let header = Header { node, store, number, parent: Header::no_parent(), kind, from, to, count, len, payload: hash };
-    Block { header, covers: Place::default(), payload: Some(payload) }
+    Block { header, covers: TailPosition::default(), payload: Some(payload) }
 }
 
-fn question(recent: &Series) -> Question<'_> {
-    Question { wanted: &|_, _| true, recent }
+fn question(recent: &Series) -> SummaryQuery<'_> {
+    SummaryQuery { wanted: &|_, _| true, recent }
 }
 
 fn hours(kind: Kind, from: u64, to: u64) -> Due {
@@ -233,7 +233,7 @@ fn samples_in(table: &Table) -> u64 {
 fn sums_are_those_of_all_samples_also_of_late_ones() {
     let own = store("gw-1");
     let (history, _) = History::open(None, &own, LARGE, Depth::Disk);
-    let (mut past, mut number) = (Past::default(), 0);
+    let (mut past, mut number) = (MemoryHistory::default(), 0);
     let mut keep = |sealed: Option<Sealed>, raw: Option<Block>| {
         number += 1;
         let block = raw.unwrap_or_else(|| next(&own, number, sealed.unwrap()));

@@ -46,7 +46,7 @@ impl Watchers {
         lock(&self.0).is_empty()
     }
 
-    pub fn tell(&self, changes: &[Change]) {
+    pub fn publish(&self, changes: &[Change]) {
         lock(&self.0).retain(|queue| queue.upgrade().inspect(|queue| lock(queue).add(changes)).is_some());
     }
 }
@@ -113,12 +113,12 @@ mod tests {
         let watchers = Watchers::default();
         let [mut door, mut flood] =
             ["door", "flood"].map(|name| watchers.add(Box::new(move |key| key.channel.as_str() == name)));
-        watchers.tell(&[change("door", 1)]);
-        watchers.tell(&(0..CHANGES_KEPT + 3).map(|value| change("flood", value)).collect::<Vec<_>>());
+        watchers.publish(&[change("door", 1)]);
+        watchers.publish(&(0..CHANGES_KEPT + 3).map(|value| change("flood", value)).collect::<Vec<_>>());
         assert_eq!((door.take(), door.take()), (Some(Ok(change("door", 1))), None));
         assert_eq!((flood.take(), flood.take()), (Some(Err(Missed(3))), Some(Ok(change("flood", 3)))));
         drop((door, flood));
-        watchers.tell(&[change("door", 2)]);
+        watchers.publish(&[change("door", 2)]);
         assert!(watchers.is_empty());
     }
 }

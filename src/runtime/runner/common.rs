@@ -25,10 +25,10 @@ static OF_PROCESS: LazyLock<Common> = LazyLock::new(Common::default);
 
 /// The last values and results. The process and each of its nodes hold a clone.
 #[derive(Clone, Default)]
-pub(super) struct Common(Arc<Kept>);
+pub(super) struct Common(Arc<Cache>);
 
 #[derive(Default)]
-struct Kept {
+struct Cache {
     values: OnceLock<Vec<Mutex<Option<Value>>>>,
     results: Mutex<VecDeque<(Work, Done)>>,
 }

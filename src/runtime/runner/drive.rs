@@ -38,7 +38,7 @@ pub(super) struct Driver {
     queues: Queues,
     clock: Clock,
     fx: Vec<Effect>,
-    alarm: Alarm,
+    alarm: Timer,
     lateness: Lateness,
     /// The node's task. `None` before it runs and after the end: then nobody else may feed the node.
     task: Option<Waker>,
@@ -114,7 +114,7 @@ impl Driver {
             queues,
             clock,
             fx: Vec::new(),
-            alarm: Alarm::new(),
+            alarm: Timer::new(),
             lateness: Lateness::default(),
             task: None,
             end: None,
@@ -230,12 +230,12 @@ impl Queues {
 ///
 /// A node that is woken early does nothing, so an alarm is left where it is when the deadline moves away: with every
 /// event that comes it moves a little, and setting a timer is dearer than many an event.
-struct Alarm {
+struct Timer {
     sleep: Pin<Box<Sleep>>,
     at: Mono,
 }
 
-impl Alarm {
+impl Timer {
     fn new() -> Self {
         Self { sleep: Box::pin(tokio::time::sleep_until(instant(Mono::NEVER).into())), at: Mono::NEVER }
     }

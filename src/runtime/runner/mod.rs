@@ -32,7 +32,7 @@ use crate::storage::{Opened, WriteError};
 use crate::telemetry::Metrics;
 use crate::transport;
 use crate::transport::{LinkHandle, Listener, MemoryNet, Sink};
-use sensorctl_core::alarm::post::Letter;
+use sensorctl_core::alarm::post::Notification;
 use sensorctl_core::effect::StopReason;
 use sensorctl_core::event::{Command, Event, RefusedCommand, Reply};
 use sensorctl_core::id::{Hash, LinkId, PersistSeq};
@@ -42,7 +42,7 @@ use sensorctl_core::params::Params;
 use sensorctl_core::roster::{Newcomer, NotAdmitted, Welcome};
 use sensorctl_core::system::Addr;
 use sensorctl_core::time::Now;
-use sensorctl_core::view::Seen;
+use sensorctl_core::view::Activity;
 
 use changes::Watchers;
 pub use changes::{Change, Changes, Missed};
@@ -94,11 +94,11 @@ pub struct Start {
 /// Delivers the notifications of alarms.
 pub trait Notify: Send + Sync {
     /// Sends one notification, with retries. The error says why the receiver did not get it.
-    fn notify<'a>(&'a self, notification: &'a Letter) -> BoxFuture<'a, Result<(), String>>;
+    fn notify<'a>(&'a self, notification: &'a Notification) -> BoxFuture<'a, Result<(), String>>;
 }
 
 /// Looks on while the node works; keep it short, the node waits.
-pub type Observer = Box<dyn FnMut(Seen<'_>) + Send>;
+pub type Observer = Box<dyn FnMut(Activity<'_>) + Send>;
 
 /// A look at the node between two events, at the time that it believes.
 type Look = Box<dyn FnOnce(&Node, Now) + Send>;

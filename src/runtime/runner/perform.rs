@@ -11,10 +11,10 @@ use tracing::error;
 use crate::runner::keep::Keeper;
 use crate::runner::{Change, Input, Links, Observer, Shared, Watchers};
 use crate::storage::{Storage, Writer};
-use crate::telemetry::{Metrics, tell};
+use crate::telemetry::{Metrics, log_notice};
 use crate::transport;
 use crate::transport::LinkHandle;
-use sensorctl_core::alarm::post::Letter;
+use sensorctl_core::alarm::post::Notification;
 use sensorctl_core::effect::{Effect, StopReason};
 use sensorctl_core::event::{Event, Reply};
 use sensorctl_core::id::{Hash, LinkId, NodeId, RequestId};
@@ -24,7 +24,7 @@ use sensorctl_core::message::{GossipMessage, Message};
 use sensorctl_core::notice::Notice;
 use sensorctl_core::system::Addr;
 use sensorctl_core::time::Wall;
-use sensorctl_core::view::Seen;
+use sensorctl_core::view::Activity;
 use sensorctl_core::work::Work;
 
 /// Work that takes no longer is done where it is asked for: a thread is not worth its while.
@@ -118,14 +118,14 @@ impl Performer {
                     _ => {}
                 }
                 self.shared.metrics.count_repaired("in", message);
-                self.show(Seen::Received(message));
+                self.show(Activity::Received(message));
             }
             _ => {}
         }
         event
     }
 
-    fn show(&mut self, seen: Seen<'_>) {
+    fn show(&mut self, seen: Activity<'_>) {
         if let Some(observe) = &mut self.observer {
             observe(seen);
         }
@@ -168,7 +168,7 @@ impl Performer {
                 Effect::ReadBlock { chain, number } => self.keeper.read(chain, number),
                 Effect::SumUp { now } => self.keeper.sum_up(now),
                 Effect::Compute { work } => self.compute(work),
-                Effect::Tell { letter } => self.tell(letter),
+                Effect::Tell { letter } => self.notify(letter),
                 Effect::Reply { request, reply } => {
                     let place = self.answers.binary_search_by_key(&request, |(request, _)| *request);
                     if let Some((_, answer)) = place.ok().and_then(|at| self.answers.remove(at)) {
@@ -176,7 +176,7 @@ impl Performer {
                     }
                 }
                 Effect::Changed { key, entry } => {
-                    self.show(Seen::Changed(&key, &entry));
+                    self.show(Activity::Changed(&key, &entry));
                     if key.origin != self.node {
                         self.shared.metrics.observe_lag(wall.millis_after(entry.stamp.wall()).max(0) as u64);
                     }
@@ -190,7 +190,7 @@ impl Performer {
                     }
                 }
                 Effect::Notice(notice) => {
-                    self.show(Seen::Notice(&notice));
+                    self.show(Activity::Notice(&notice));
                     self.log(&notice);
                 }
                 Effect::Stop { why } => return Some(why),
@@ -199,7 +199,7 @@ impl Performer {
         self.framed = None;
         // Peers first: telling a watcher wakes somebody who then wants this processor, or the other one.
         if !self.changed.is_empty() {
-            self.watchers.tell(&self.changed);
+            self.watchers.publish(&self.changed);
             self.changed.clear();
         }
         None
@@ -207,7 +207,7 @@ impl Performer {
 
     /// Logs and counts a notice.
     pub fn log(&self, notice: &Notice) {
-        self.shared.span.in_scope(|| tell(notice, &self.shared.metrics));
+        self.shared.span.in_scope(|| log_notice(notice, &self.shared.metrics));
     }
 
     /// Frees what long frames have needed.
@@ -218,7 +218,7 @@ impl Performer {
     }
 
     fn send(&mut self, link: LinkId, message: Message, notify: bool) {
-        self.show(Seen::Sent(&message));
+        self.show(Activity::Sent(&message));
         let Some(handle) = self.links.get(&link) else { return };
         // What one has pushed to it, the next often has as well: names that are shared compare at once.
         let again = self.framed.as_ref().is_some_and(
@@ -270,18 +270,18 @@ impl Performer {
 
     /// Tells somebody of an alarm, which may take an hour.
     #[inline(never)]
-    fn tell(&self, letter: Box<Letter>) {
+    fn notify(&self, notification: Box<Notification>) {
         let shared = self.shared.clone();
         tokio::spawn(async move {
             let sending = async {
                 match &shared.notifier {
-                    Some(notifier) => notifier.notify(&letter).await,
+                    Some(notifier) => notifier.notify(&notification).await,
                     None => Err("this node has no notifier".to_owned()),
                 }
             };
             tokio::select! {
                 outcome = sending => {
-                    let _ = shared.inputs.send(Input::Event(Event::Told { letter, outcome })).await;
+                    let _ = shared.inputs.send(Input::Event(Event::Told { letter: notification, outcome })).await;
                 }
                 () = shared.stopped.cancelled() => {}
             }

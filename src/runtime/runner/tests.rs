@@ -7,7 +7,7 @@ use crate::storage::Storage;
 use sensorctl_core::event::Ack;
 use sensorctl_core::id::{Channel, NodeId, RegionId};
 use sensorctl_core::reading::Reading;
-use sensorctl_core::roster::{Grant, Line, Place, Roster};
+use sensorctl_core::roster::{Assignment, Grant, Line, Roster};
 use sensorctl_core::time::Wall;
 use sensorctl_core::view::{Liveness, View};
 
@@ -115,7 +115,7 @@ async fn a_newcomer_with_a_token_is_let_in_once_and_told_all_that_it_needs() {
     let identity = Identity::in_memory();
     let issuer = identity.key();
     let token = Token::new(Kind::Gateway, &issuer, [addr.clone()]);
-    let place = Place { node: node.clone(), region: None };
+    let place = Assignment { node: node.clone(), region: None };
     let until = Wall::from_millis(u64::MAX >> 16);
     let grants = [
         (issuer, Grant::Gateway(place)),

@@ -11,7 +11,7 @@ use redb::ReadableDatabase;
 
 use crate::storage::change::{Change, In, decode};
 use crate::storage::journal::Journal;
-use crate::storage::open::{Depth, OpenError, STORE_FILE, Trouble, io_error, trouble};
+use crate::storage::open::{Depth, OpenError, OpenFailure, STORE_FILE, io_error, trouble};
 use crate::storage::tables::{seal, unseal};
 use crate::storage::{Storage, Writing, tables};
 
@@ -40,7 +40,7 @@ impl Storage {
     }
 
     /// Does what stands in the journal, or begins one in a new store.
-    pub(super) fn take_up_layout(&self, dir: &Path, depth: Depth) -> Result<(), Trouble> {
+    pub(super) fn take_up_layout(&self, dir: &Path, depth: Depth) -> Result<(), OpenFailure> {
         let (layout, chain) = {
             let read = self.db().begin_read().map_err(|error| trouble(dir, error))?;
             let meta = read.open_table(tables::META).map_err(|error| trouble(dir, error))?;
@@ -58,22 +58,22 @@ impl Storage {
             None if layout <= PLAIN => writing.marks.write_each(),
             None => self.begin_journal(dir, writing).map_err(|error| trouble(dir, error))?,
         }
-        say_layout(dir, if writing.journal.is_some() { tables::FORMAT_VERSION } else { PLAIN })
-            .map_err(|error| Trouble::Fatal(io_error(dir, error)))
+        write_layout(dir, if writing.journal.is_some() { tables::FORMAT_VERSION } else { PLAIN })
+            .map_err(|error| OpenFailure::Fatal(io_error(dir, error)))
     }
 
-    fn take_up_journal(&self, dir: &Path, chain: u64, depth: Depth) -> Result<Journal, Trouble> {
+    fn take_up_journal(&self, dir: &Path, chain: u64, depth: Depth) -> Result<Journal, OpenFailure> {
         let file = Journal::path_of(&dir.join(STORE_FILE));
         let opened = Journal::open(&file, chain, false, depth == Depth::Disk);
         let (mut journal, batches) = opened.map_err(|error| match error.kind() {
             // What was promised last stood there.
-            io::ErrorKind::NotFound => Trouble::Corrupt(format!("its journal {} is gone", file.display())),
-            io::ErrorKind::InvalidData => Trouble::Corrupt(format!("its journal {} is damaged", file.display())),
-            _ => Trouble::Fatal(io_error(dir, error)),
+            io::ErrorKind::NotFound => OpenFailure::Corrupt(format!("its journal {} is gone", file.display())),
+            io::ErrorKind::InvalidData => OpenFailure::Corrupt(format!("its journal {} is damaged", file.display())),
+            _ => OpenFailure::Fatal(io_error(dir, error)),
         })?;
         let mut changes = Vec::new();
         for batch in &batches {
-            changes.extend(decode(batch).ok_or_else(|| Trouble::Corrupt("its journal cannot be read".into()))?);
+            changes.extend(decode(batch).ok_or_else(|| OpenFailure::Corrupt("its journal cannot be read".into()))?);
         }
         if !changes.is_empty() {
             self.apply_and_restart(&mut journal, changes).map_err(|error| trouble(dir, error))?;
@@ -99,11 +99,11 @@ impl Storage {
         let Some(dir) = self.dir.as_deref().filter(|_| writing.journal.is_none()) else { return Ok(()) };
         self.begin_journal(dir, writing)?;
         writing.marks.write_seldom();
-        Ok(say_layout(dir, tables::FORMAT_VERSION)?)
+        Ok(write_layout(dir, tables::FORMAT_VERSION)?)
     }
 }
 
-fn say_layout(dir: &Path, layout: u32) -> io::Result<()> {
+fn write_layout(dir: &Path, layout: u32) -> io::Result<()> {
     let (path, said) = (dir.join(LAYOUT_FILE), format!("{layout}\n"));
     if fs::read_to_string(&path).ok().as_ref() == Some(&said) { Ok(()) } else { fs::write(path, said) }
 }

@@ -9,6 +9,8 @@
 //! Invariant: a batch is answered only once it is as durable as the store's [`Depth`] says; a failed write is never
 //! retried, it stops the node.
 
+pub mod hash_prefix;
+
 mod change;
 mod guard;
 mod journal;

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 
 use redb::{Database, DatabaseError, ReadableDatabase, ReadableTable, StorageError};
 
-use crate::chance;
+use crate::entropy;
 use crate::storage::guard::guarded;
 use crate::storage::journal::Journal;
 use crate::storage::marks::Marks;
@@ -55,7 +55,7 @@ pub enum OpenError {
 }
 
 /// What stands in the way of taking up a store as it is.
-pub(super) enum Trouble {
+pub(super) enum OpenFailure {
     Corrupt(String),
     Fatal(OpenError),
 }
@@ -70,7 +70,7 @@ pub enum Depth {
     System,
 }
 
-impl From<Corrupt> for Trouble {
+impl From<Corrupt> for OpenFailure {
     fn from(corrupt: Corrupt) -> Self {
         Self::Corrupt(corrupt.to_string())
     }
@@ -96,15 +96,15 @@ impl Storage {
         let lock = Arc::new(lock(dir)?);
         let path = dir.join(STORE_FILE);
         let taken = guarded(|| take_up(dir, &path, depth, &lock));
-        match taken.unwrap_or_else(|why| Err(Trouble::Corrupt(format!("reading it fails: {why}")))) {
+        match taken.unwrap_or_else(|why| Err(OpenFailure::Corrupt(format!("reading it fails: {why}")))) {
             Ok(opened) => Ok(opened),
-            Err(Trouble::Fatal(error)) => Err(error),
-            Err(Trouble::Corrupt(why)) => {
+            Err(OpenFailure::Fatal(error)) => Err(error),
+            Err(OpenFailure::Corrupt(why)) => {
                 let aside = set_aside(dir, &path, "corrupt").map_err(|error| io_error(dir, error))?;
                 match take_up(dir, &path, depth, &lock) {
                     Ok(opened) => Ok(Opened { set_aside: Some((aside, why)), ..opened }),
-                    Err(Trouble::Fatal(error)) => Err(error),
-                    Err(Trouble::Corrupt(why)) => Err(OpenError::Store { dir: dir.to_owned(), why }),
+                    Err(OpenFailure::Fatal(error)) => Err(error),
+                    Err(OpenFailure::Corrupt(why)) => Err(OpenError::Store { dir: dir.to_owned(), why }),
                 }
             }
         }
@@ -113,12 +113,12 @@ impl Storage {
     /// A store that lives in memory and dies with the process: for benchmarks and tests.
     pub fn in_memory() -> Opened {
         let storage = Self::new(Medium::Memory(Mutex::default()), None, None);
-        let identity = StoreIdentity { id: StoreId(chance::bits()), fresh: true };
+        let identity = StoreIdentity { id: StoreId(entropy::bits()), fresh: true };
         Opened { storage, identity, recovered: Recovered::default(), set_aside: None }
     }
 
     /// Reads the identity, or writes one into an empty store.
-    fn claim(&self, dir: &Path) -> Result<StoreIdentity, Trouble> {
+    fn claim(&self, dir: &Path) -> Result<StoreIdentity, OpenFailure> {
         let found = {
             let read = self.db().begin_read().map_err(|error| trouble(dir, error))?;
             match read.open_table(tables::META) {
@@ -127,7 +127,7 @@ impl Storage {
                     let format: Option<u32> = format.map(|v| unseal("layout", v.value())).transpose()?;
                     if let Some(found) = format.filter(|found| *found > tables::FORMAT_VERSION) {
                         let (dir, known) = (dir.to_owned(), tables::FORMAT_VERSION);
-                        return Err(Trouble::Fatal(OpenError::Newer { dir, found, known }));
+                        return Err(OpenFailure::Fatal(OpenError::Newer { dir, found, known }));
                     }
                     let id = meta.get(tables::STORE_ID).map_err(|error| trouble(dir, error))?;
                     id.map(|v| unseal::<StoreId>("store id", v.value())).transpose()?
@@ -139,7 +139,7 @@ impl Storage {
         if let Some(id) = found {
             return Ok(StoreIdentity { id, fresh: false });
         }
-        let id = StoreId(chance::bits());
+        let id = StoreId(entropy::bits());
         let write = self.db().begin_write().map_err(|error| trouble(dir, error))?;
         {
             let mut meta = write.open_table(tables::META).map_err(|error| trouble(dir, error))?;
@@ -158,7 +158,7 @@ impl Storage {
     }
 
     /// Everything a node starts on.
-    fn recover(&self, dir: &Path) -> Result<Recovered, Trouble> {
+    fn recover(&self, dir: &Path) -> Result<Recovered, OpenFailure> {
         let read = self.db().begin_read().map_err(|error| trouble(dir, error))?;
         let mut recovered = Recovered::default();
 
@@ -195,7 +195,7 @@ impl Storage {
             recovered.ledger.push((group_id(group)?, Position { index: Index(index), hash }));
         }
 
-        let thinned = self.thinned().map_err(|error| Trouble::Corrupt(error.to_string()))?;
+        let thinned = self.thinned().map_err(|error| OpenFailure::Corrupt(error.to_string()))?;
         let thinned = thinned.into_iter().filter_map(|(group, index)| Some((group.parse().ok()?, Index(index))));
         recovered.thinned = thinned.collect();
 
@@ -208,12 +208,13 @@ impl Storage {
         needed.sort_unstable();
         needed.dedup();
         for hash in needed {
-            let missing = || Trouble::Corrupt(format!("document {} that the hard state names is gone", hash.short()));
-            let document = self.document(&hash).map_err(|error| Trouble::Corrupt(error.to_string()))?;
+            let missing =
+                || OpenFailure::Corrupt(format!("document {} that the hard state names is gone", hash.short()));
+            let document = self.document(&hash).map_err(|error| OpenFailure::Corrupt(error.to_string()))?;
             recovered.documents.push(document.ok_or_else(missing)?);
         }
         if recovered.cluster.is_some() && recovered.hard.is_empty() {
-            return Err(Trouble::Corrupt("the hard state is gone".into()));
+            return Err(OpenFailure::Corrupt("the hard state is gone".into()));
         }
 
         let held = read.open_table(tables::HELD).map_err(|error| trouble(dir, error))?;
@@ -227,8 +228,8 @@ impl Storage {
             // The body of an accepted document was promised by an ACK (C4): without it the promise is broken.
             match self.body(&hash) {
                 Ok(Some(body)) => bodies.push(body),
-                Ok(None) => return Err(Trouble::Corrupt(format!("body {} of a checkpoint is gone", hash.short()))),
-                Err(error) => return Err(Trouble::Corrupt(error.to_string())),
+                Ok(None) => return Err(OpenFailure::Corrupt(format!("body {} of a checkpoint is gone", hash.short()))),
+                Err(error) => return Err(OpenFailure::Corrupt(error.to_string())),
             }
         }
         // The newest readings held stand in for what this node had learned of the others.
@@ -254,12 +255,12 @@ pub(super) fn create(dir: &Path, path: &Path, lock: Option<Arc<File>>) -> Result
     let storage = Storage::new(Medium::Disk(db), lock, Some(dir.to_owned()));
     match storage.claim(dir).and_then(|_| storage.take_up_layout(dir, Depth::Disk)) {
         Ok(_) => Ok(storage),
-        Err(Trouble::Fatal(error)) => Err(error),
-        Err(Trouble::Corrupt(why)) => Err(failed(why)),
+        Err(OpenFailure::Fatal(error)) => Err(error),
+        Err(OpenFailure::Corrupt(why)) => Err(failed(why)),
     }
 }
 
-fn take_up(dir: &Path, path: &Path, depth: Depth, lock: &Arc<File>) -> Result<Opened, Trouble> {
+fn take_up(dir: &Path, path: &Path, depth: Depth, lock: &Arc<File>) -> Result<Opened, OpenFailure> {
     let mut builder = Database::builder();
     builder.set_cache_size(CACHE_BYTES);
     let db = match depth {
@@ -267,12 +268,12 @@ fn take_up(dir: &Path, path: &Path, depth: Depth, lock: &Arc<File>) -> Result<Op
         Depth::System => Unsynced::open(path).and_then(|file| builder.create_with_backend(file)),
     };
     let db = db.map_err(|error| match error {
-        DatabaseError::DatabaseAlreadyOpen => Trouble::Fatal(OpenError::InUse { dir: dir.to_owned() }),
+        DatabaseError::DatabaseAlreadyOpen => OpenFailure::Fatal(OpenError::InUse { dir: dir.to_owned() }),
         DatabaseError::Storage(StorageError::Io(error)) if error.kind() == io::ErrorKind::InvalidData => {
-            Trouble::Corrupt(error.to_string())
+            OpenFailure::Corrupt(error.to_string())
         }
         DatabaseError::Storage(error) => trouble(dir, error),
-        error => Trouble::Fatal(OpenError::Store { dir: dir.to_owned(), why: error.to_string() }),
+        error => OpenFailure::Fatal(OpenError::Store { dir: dir.to_owned(), why: error.to_string() }),
     })?;
     let storage = Storage::new(Medium::Disk(db), Some(lock.clone()), Some(dir.to_owned()));
     let identity = storage.claim(dir)?;
@@ -282,16 +283,18 @@ fn take_up(dir: &Path, path: &Path, depth: Depth, lock: &Arc<File>) -> Result<Op
 }
 
 /// Sorts what the library says into what replacing the store would mend and what it would not.
-pub(super) fn trouble(dir: &Path, error: impl Into<redb::Error>) -> Trouble {
+pub(super) fn trouble(dir: &Path, error: impl Into<redb::Error>) -> OpenFailure {
     match error.into() {
-        redb::Error::Io(error) => Trouble::Fatal(io_error(dir, error)),
-        redb::Error::Backend(error) => Trouble::Fatal(OpenError::Store { dir: dir.to_owned(), why: error.to_string() }),
-        error => Trouble::Corrupt(error.to_string()),
+        redb::Error::Io(error) => OpenFailure::Fatal(io_error(dir, error)),
+        redb::Error::Backend(error) => {
+            OpenFailure::Fatal(OpenError::Store { dir: dir.to_owned(), why: error.to_string() })
+        }
+        error => OpenFailure::Corrupt(error.to_string()),
     }
 }
 
-fn group_id(text: &str) -> Result<GroupId, Trouble> {
-    text.parse().map_err(|_| Trouble::Corrupt(format!("group {text:?} has no such name")))
+fn group_id(text: &str) -> Result<GroupId, OpenFailure> {
+    text.parse().map_err(|_| OpenFailure::Corrupt(format!("group {text:?} has no such name")))
 }
 
 fn lock(dir: &Path) -> Result<File, OpenError> {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use crate::chance;
+use crate::entropy;
 use crate::storage::marks::Marks;
 use crate::storage::open::OpenError;
 use crate::storage::tables::seal;
@@ -83,7 +83,7 @@ impl Storage {
             None => None,
         };
         let mark = self.clock_mark()?;
-        let store = StoreId(chance::bits());
+        let store = StoreId(entropy::bits());
         let voter = Voter { node: recovery.node.clone(), store };
         let voters = BTreeMap::from([(recovery.region.clone(), vec![voter])]);
         let genesis = Document::recovered_genesis(recovery.cluster, voters, recovery.from)?;

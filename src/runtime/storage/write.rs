@@ -7,8 +7,8 @@ use redb::Durability;
 use tokio::sync::mpsc;
 use tracing::warn;
 
-use crate::chance;
 use crate::clock::Clock;
+use crate::entropy;
 use crate::storage::change::{Change, In, apply, encode};
 use crate::storage::journal::Journal;
 use crate::storage::open::io_hint;
@@ -129,7 +129,7 @@ impl Storage {
         journal: &mut Journal,
         mut changes: Vec<Change<'_>>,
     ) -> Result<(), redb::Error> {
-        let chain = chance::seed();
+        let chain = entropy::seed();
         changes.push(Change::put(In::Meta, tables::JOURNAL.as_bytes(), seal(&chain)));
         self.apply(&changes, Durability::Immediate)?;
         journal.restart(chain);

@@ -16,7 +16,7 @@ use sensorctl_core::notice::{Notice, StepDown};
 use sensorctl_core::state::entry::EntryRefusal;
 
 /// Writes a notice to the log at its level (see the table in `docs/architecture.md`) and counts it.
-pub fn tell(notice: &Notice, metrics: &Metrics) {
+pub fn log_notice(notice: &Notice, metrics: &Metrics) {
     metrics.count_notice(notice);
     match notice {
         Notice::Joined { cluster, founded: true } => info!(cluster = %cluster.short(), "founded the cluster"),

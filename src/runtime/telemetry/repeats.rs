@@ -16,10 +16,10 @@ const LINES_MAX: usize = 256;
 
 /// The lines of the last minute.
 #[derive(Debug, Default)]
-pub(super) struct Repeats(BTreeMap<String, Seen>);
+pub(super) struct Repeats(BTreeMap<String, Occurrences>);
 
 #[derive(Debug)]
-struct Seen {
+struct Occurrences {
     since: Mono,
     times: u64,
 }
@@ -39,7 +39,7 @@ impl Repeats {
         });
         let is_known = self.0.contains_key(text);
         if is_known || self.0.len() < LINES_MAX {
-            let seen = self.0.entry(text.to_owned()).or_insert(Seen { since: now, times: 0 });
+            let seen = self.0.entry(text.to_owned()).or_insert(Occurrences { since: now, times: 0 });
             seen.times += 1;
             if seen.times > WRITTEN {
                 return written;

@@ -76,13 +76,13 @@ impl Lags {
         last.millis[at] = millis.try_into().unwrap_or(u32::MAX);
         last.noted += 1;
         if at + 1 == LAGS_KEPT {
-            last.tell(&self.histogram);
+            last.flush(&self.histogram);
         }
     }
 
     /// Gives the histogram what it lacks.
     pub fn catch_up(&self) {
-        self.last.lock().expect("no holder panics").tell(&self.histogram);
+        self.last.lock().expect("no holder panics").flush(&self.histogram);
     }
 
     /// Median of the last arrivals, in milliseconds.
@@ -97,7 +97,7 @@ impl Lags {
 
 impl Ring {
     #[cold]
-    fn tell(&mut self, histogram: &Histogram) {
+    fn flush(&mut self, histogram: &Histogram) {
         for number in std::mem::replace(&mut self.observed, self.noted)..self.noted {
             histogram.observe(f64::from(self.millis[number as usize % LAGS_KEPT]) / 1000.0);
         }

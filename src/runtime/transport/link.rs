@@ -15,11 +15,11 @@ use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::transport::frames::Frames;
-use crate::transport::socket::{Outlet, Taken, halves};
+use crate::transport::socket::{Outlet, WriteProgress, halves};
 use crate::transport::{
     FRAME_TIMEOUT, HANGUP_TIMEOUT, HELLO_BYTES_MAX, HELLO_TIMEOUT, QUEUE_BYTES_MAX, Sink, WRITE_TIMEOUT, frame, tls,
 };
-use crate::waiting::Silence;
+use crate::waiting::IdleTimer;
 use sensorctl_core::event::Event;
 use sensorctl_core::id::{Hash, LinkId};
 use sensorctl_core::message::session::ErrorMessage;
@@ -65,7 +65,7 @@ impl LinkHandle {
     /// A peer that lets more than [`QUEUE_BYTES_MAX`] pile up is hung up on.
     pub fn send(&self, bytes: &[u8], notify: bool) -> bool {
         let mut waiting = self.out.waiting();
-        let written = if waiting.is_idle() { waiting.write_now(bytes) } else { Taken::default() };
+        let written = if waiting.is_idle() { waiting.write_now(bytes) } else { WriteProgress::default() };
         if written.bytes == bytes.len() && !written.rest {
             return notify;
         }
@@ -96,7 +96,7 @@ impl Waiting {
     }
 
     /// What the network takes at once. An error is for the writer to find.
-    fn write_now(&self, bytes: &[u8]) -> Taken {
+    fn write_now(&self, bytes: &[u8]) -> WriteProgress {
         self.direct.as_ref().and_then(|stream| stream.try_write(bytes).ok()).unwrap_or_default()
     }
 }
@@ -162,7 +162,7 @@ async fn read_frames<S: Sink>(
     let link = handle.id;
     // Room is made for a frame as soon as it is announced: a stranger is not given much.
     let (mut frame_timeout, mut bytes_max) = (HELLO_TIMEOUT, HELLO_BYTES_MAX);
-    let (mut frames, mut silence) = (Frames::new(read), Silence::new(frame_timeout));
+    let (mut frames, mut silence) = (Frames::new(read), IdleTimer::new(frame_timeout));
     loop {
         silence.begin(frame_timeout);
         let next = tokio::select! {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use tokio::net::TcpListener;
 use tracing::warn;
 
-use crate::transport::door::Door;
+use crate::transport::peer_port::PeerPort;
 use crate::transport::{MemoryListener, Sink, link};
 
 /// Why a port could not be had.
@@ -70,7 +70,7 @@ async fn serve_memory<S: Sink>(listener: Option<MemoryListener>, sink: &Arc<S>) 
 
 async fn serve_tcp<S: Sink>(listener: Option<TcpListener>, sink: &Arc<S>) {
     let Some(listener) = listener else { return };
-    let door = Arc::new(Door::new(sink.clone()));
+    let door = Arc::new(PeerPort::new(sink.clone()));
     loop {
         let room = door.room().await;
         match listener.accept().await {

@@ -7,13 +7,13 @@
 //!
 //! Invariant: memory per link is bounded: one frame being read, and [`QUEUE_BYTES_MAX`] waiting to be sent.
 
-mod door;
+mod peer_port;
 mod frames;
 mod join;
 mod link;
 mod listen;
 mod memory;
-mod places;
+mod handshake_slots;
 mod reach;
 mod socket;
 mod tls;

@@ -29,7 +29,7 @@ pub struct Outlet {
 
 /// How much of some bytes went out.
 #[derive(Clone, Copy, Default)]
-pub struct Taken {
+pub struct WriteProgress {
     /// So many of the first need not be written again.
     pub bytes: usize,
     /// Some of those are sealed and still here: [`Outlet::write`] sends them, even if it is given nothing more.
@@ -54,16 +54,16 @@ impl Outlet {
     ///
     /// # Errors
     /// [`io::ErrorKind::WouldBlock`] if it takes nothing now, others if it never will.
-    pub fn try_write(&self, bytes: &[u8]) -> io::Result<Taken> {
+    pub fn try_write(&self, bytes: &[u8]) -> io::Result<WriteProgress> {
         let Some(session) = &self.session else {
-            return Ok(Taken { bytes: self.socket.try_write(bytes)?, rest: false });
+            return Ok(WriteProgress { bytes: self.socket.try_write(bytes)?, rest: false });
         };
         let mut session = lock(session);
         self.flush(&mut session)?;
         let taken = session.writer().write(bytes)?;
         match self.flush(&mut session) {
             Err(error) if error.kind() != io::ErrorKind::WouldBlock => Err(error),
-            flushed => Ok(Taken { bytes: taken, rest: flushed.is_err() }),
+            flushed => Ok(WriteProgress { bytes: taken, rest: flushed.is_err() }),
         }
     }
 

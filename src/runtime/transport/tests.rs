@@ -14,14 +14,14 @@ use crate::access::{Identity, Kind, Token};
 use sensorctl_core::id::{NodeId, RegionId};
 use sensorctl_core::message::SessionMessage;
 use sensorctl_core::message::session::{ErrorCode, ErrorMessage};
-use sensorctl_core::roster::{Change, Grant, Line, Place, Roster};
+use sensorctl_core::roster::{Assignment, Change, Grant, Line, Roster};
 use sensorctl_core::time::Wall;
 
 /// Long enough for a slow machine; nothing below waits for it when all is well.
 const TIMEOUT: Duration = Duration::from_secs(60);
 const FRAME_MAX: usize = 16 * 1024 * 1024;
 
-enum Heard {
+enum SinkEvent {
     Up(LinkHandle, Option<Hash>),
     Message(Message),
     Down,
@@ -34,7 +34,7 @@ enum Heard {
 /// A gateway that only listens and remembers.
 struct Ears {
     keyring: Option<Arc<Keyring>>,
-    heard: mpsc::UnboundedSender<Heard>,
+    heard: mpsc::UnboundedSender<SinkEvent>,
     next: AtomicU64,
     /// The token with which it lets in whoever has it.
     token: OnceLock<Hash>,
@@ -42,15 +42,15 @@ struct Ears {
 
 impl Sink for Ears {
     async fn up(&self, handle: LinkHandle, _: Option<Addr>, key: Option<Hash>) {
-        let _ = self.heard.send(Heard::Up(handle, key));
+        let _ = self.heard.send(SinkEvent::Up(handle, key));
     }
 
     async fn event(&self, event: Event) {
         let heard = match event {
-            Event::Received { message, .. } => Heard::Message(*message),
-            Event::LinkDown { .. } => Heard::Down,
-            Event::LinkReady { .. } => Heard::Ready,
-            Event::DialFailed { .. } => Heard::DialFailed,
+            Event::Received { message, .. } => SinkEvent::Message(*message),
+            Event::LinkDown { .. } => SinkEvent::Down,
+            Event::LinkReady { .. } => SinkEvent::Ready,
+            Event::DialFailed { .. } => SinkEvent::DialFailed,
             other => panic!("no link says {other:?}"),
         };
         let _ = self.heard.send(heard);
@@ -59,11 +59,11 @@ impl Sink for Ears {
     fn count_in(&self, _: &'static str, _: usize) {}
 
     fn reject(&self, _: LinkId, why: String, _: bool) {
-        let _ = self.heard.send(Heard::Rejected(why));
+        let _ = self.heard.send(SinkEvent::Rejected(why));
     }
 
     fn dialed(&self, _: &Addr, outcome: Result<(), String>) {
-        let _ = self.heard.send(Heard::Dialed(outcome));
+        let _ = self.heard.send(SinkEvent::Dialed(outcome));
     }
 
     fn next_link(&self) -> LinkId {
@@ -98,7 +98,7 @@ impl Sink for Ears {
 
 struct Gateway {
     ears: Arc<Ears>,
-    heard: Mutex<mpsc::UnboundedReceiver<Heard>>,
+    heard: Mutex<mpsc::UnboundedReceiver<SinkEvent>>,
     addr: Addr,
     _serving: AbortOnDropHandle<()>,
 }
@@ -108,7 +108,7 @@ fn name(name: &str) -> NodeId {
 }
 
 fn member(key: Hash, node: &str) -> Change {
-    let grant = Grant::Gateway(Place { node: name(node), region: None });
+    let grant = Grant::Gateway(Assignment { node: name(node), region: None });
     (key, Line::new(grant, &name("gw-1"), Wall::from_millis(1)))
 }
 
@@ -140,7 +140,7 @@ impl Gateway {
     }
 
     /// The next thing heard that `wanted` makes something of.
-    async fn hear<T>(&self, mut wanted: impl FnMut(Heard) -> Option<T>) -> T {
+    async fn hear<T>(&self, mut wanted: impl FnMut(SinkEvent) -> Option<T>) -> T {
         let mut heard = self.heard.lock().await;
         let wait = async {
             loop {
@@ -153,20 +153,20 @@ impl Gateway {
     }
 
     async fn up(&self) -> (LinkHandle, Option<Hash>) {
-        self.hear(|heard| if let Heard::Up(handle, key) = heard { Some((handle, key)) } else { None }).await
+        self.hear(|heard| if let SinkEvent::Up(handle, key) = heard { Some((handle, key)) } else { None }).await
     }
 
     async fn message(&self) -> Message {
-        self.hear(|heard| if let Heard::Message(message) = heard { Some(message) } else { None }).await
+        self.hear(|heard| if let SinkEvent::Message(message) = heard { Some(message) } else { None }).await
     }
 
     /// Why its dial came to nothing.
     async fn why(&self) -> String {
-        self.hear(|heard| if let Heard::Dialed(Err(why)) = heard { Some(why) } else { None }).await
+        self.hear(|heard| if let SinkEvent::Dialed(Err(why)) = heard { Some(why) } else { None }).await
     }
 
     async fn rejected(&self) -> String {
-        self.hear(|heard| if let Heard::Rejected(why) = heard { Some(why) } else { None }).await
+        self.hear(|heard| if let SinkEvent::Rejected(why) = heard { Some(why) } else { None }).await
     }
 }
 
@@ -197,8 +197,8 @@ async fn gateways_of_a_closed_cluster_prove_their_keys_and_frames_of_any_length_
             let mut come = None;
             let both = |heard| {
                 match heard {
-                    Heard::Ready => is_out = true,
-                    Heard::Message(message) => come = Some(message),
+                    SinkEvent::Ready => is_out = true,
+                    SinkEvent::Message(message) => come = Some(message),
                     _ => {}
                 }
                 is_out.then(|| come.take()).flatten()
@@ -207,7 +207,7 @@ async fn gateways_of_a_closed_cluster_prove_their_keys_and_frames_of_any_length_
         }
     }
     to_a.hang_up();
-    a.hear(|heard| matches!(heard, Heard::Down).then_some(())).await;
+    a.hear(|heard| matches!(heard, SinkEvent::Down).then_some(())).await;
 }
 
 #[tokio::test]
@@ -257,7 +257,7 @@ async fn a_dial_that_meets_the_wrong_one_says_so() {
     assert!(a.why().await.contains("speaks no TLS"));
     a.dial(&stranger);
     assert!(a.why().await.contains("its key is not on the roster"));
-    a.hear(|heard| matches!(heard, Heard::DialFailed).then_some(())).await;
+    a.hear(|heard| matches!(heard, SinkEvent::DialFailed).then_some(())).await;
 
     // It was removed, and has not heard of it.
     a.ears.keyring().unwrap().set(Arc::new([member(a_key, "gw-0")].into_iter().collect()));

@@ -1,19 +1,16 @@
 //! Posts messages to webhooks.
 
-use std::fs;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use reqwest::Client;
 use reqwest::redirect::Policy;
-use reqwest::{Certificate, Client};
-use rustls::RootCertStore;
-use rustls::pki_types::CertificateDer;
-use rustls::pki_types::pem::PemObject as _;
 
 use crate::config::SendConfig;
-use crate::http::tls;
 use crate::text::chain;
+use crate::tls;
+use crate::tls::ca_file::authorities;
 
 /// How an address begins that is asked over TLS.
 const SECURE: &str = "https:";
@@ -54,28 +51,6 @@ pub(super) async fn post(client: &Client, url: &str, body: &str) -> Result<(), S
     }
 }
 
-/// Reads the certificates of authorities from a PEM file.
-///
-/// # Errors
-/// What is wrong with the file, as words that follow the name of the setting.
-pub fn authorities(path: &Path) -> Result<Vec<Certificate>, String> {
-    let file = path.display();
-    let text = fs::read(path).map_err(|error| format!("cannot be read: {file}: {error}"))?;
-    let damaged = |why: String| format!("names {file}, which is damaged: {why}");
-    let found: Vec<CertificateDer<'_>> =
-        CertificateDer::pem_slice_iter(&text).collect::<Result<_, _>>().map_err(|error| damaged(error.to_string()))?;
-    if found.is_empty() {
-        return Err(format!("names {file}, which has no certificate; write those of your authorities into it as PEM"));
-    }
-    let mut store = RootCertStore::empty();
-    let read = |certificate: CertificateDer<'_>| {
-        let read = Certificate::from_der(&certificate).map_err(|error| damaged(chain(&error)))?;
-        store.add(certificate.into_owned()).map_err(|error| damaged(error.to_string()))?;
-        Ok(read)
-    };
-    found.into_iter().map(read).collect()
-}
-
 #[cfg(test)]
 mod tests {
     use rustls::ServerConfig;
@@ -85,6 +60,7 @@ mod tests {
     use tokio_rustls::TlsAcceptor;
 
     use super::*;
+    use std::fs;
 
     const TIMEOUT: Duration = Duration::from_secs(30);
 

@@ -5,11 +5,11 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
-use crate::alarms::authorities;
 use crate::config::duration::Span;
-use crate::config::place::Locator;
+use crate::config::locator::Locator;
 use crate::config::raw::RawNode;
 use crate::config::{ConfigError, error, fusion, paths, text};
+use crate::tls::ca_file::authorities;
 use sensorctl_core::alarm::rule::{Checked, NAME_BYTES_MAX, Rule, When};
 use sensorctl_core::fusion::params::Rules;
 

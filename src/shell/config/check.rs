@@ -8,13 +8,13 @@ use std::time::Duration;
 use glob::Pattern;
 
 use crate::config::duration::Span;
+use crate::config::joined::ExplicitSettings;
+use crate::config::locator::Locator;
 use crate::config::mqtt::Broker;
-use crate::config::place::Locator;
 use crate::config::raw::{RawLogFormat, RawNode};
 use crate::config::sources::SourceConfig;
-use crate::config::told::Said;
 use crate::config::{AccessConfig, ConfigError, IN_MEMORY, NodeConfig, TokenSource, address, level, paths};
-use crate::http::certificate;
+use crate::tls::certificate;
 use sensorctl_core::archive::THINNED_AFTER;
 use sensorctl_core::id::{NodeId, RegionId};
 use sensorctl_core::params::{AlarmParams, ConsensusParams, GossipParams, LivenessParams, Params, election_spread};
@@ -199,7 +199,7 @@ pub(super) fn node(mut raw: RawNode, at: &Locator<'_>, folders: Folders<'_>) -> 
         outputs,
         sources,
         doubts: f.doubts,
-        said: Said::default(),
+        said: ExplicitSettings::default(),
         raw,
     })
 }

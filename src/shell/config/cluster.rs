@@ -9,7 +9,7 @@ use toml::{Table, Value};
 
 use crate::config::check::Folders;
 use crate::config::duration::Span;
-use crate::config::place::Locator;
+use crate::config::locator::Locator;
 use crate::config::raw::RawNode;
 use crate::config::sources::{SimulatedSource, SourceConfig, SystemSource};
 use crate::config::{ConfigError, NodeConfig, Overrides, address, error, outputs, text};

@@ -5,7 +5,7 @@ use std::fmt;
 use serde::de::DeserializeOwned;
 use toml::{Table, Value};
 
-use crate::config::place::{Locator, Path, path_at};
+use crate::config::locator::{Locator, Path, path_at};
 use crate::config::token::masked;
 use crate::config::{sources, text};
 

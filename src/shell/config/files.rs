@@ -9,14 +9,14 @@ use crate::config::paths;
 
 /// What a `url` means that names files.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Place {
+pub enum Destination {
     /// A folder that this machine sees, by its whole path.
     Folder(PathBuf),
     /// A bucket, and what the keys in it begin with: nothing, or names between slashes.
     S3 { bucket: String, path: String },
 }
 
-impl Place {
+impl Destination {
     /// Reads an address. A wrong one may hold a password, and is not repeated.
     ///
     /// # Errors
@@ -47,8 +47,8 @@ impl Place {
 
 /// Checks what only some kinds of outputs have, and makes paths whole. What is wrong is given to `add` with the setting's name.
 pub(super) fn check(output: &mut OutputConfig, has_history: bool, mut add: impl FnMut(&str, String)) {
-    let place = (output.kind == OutputKind::Parquet).then(|| Place::parse(&output.url));
-    let is_s3 = !matches!(place, None | Some(Ok(Place::Folder(_))));
+    let place = (output.kind == OutputKind::Parquet).then(|| Destination::parse(&output.url));
+    let is_s3 = !matches!(place, None | Some(Ok(Destination::Folder(_))));
     for (key, value) in [("s3_endpoint", &output.s3_endpoint), ("s3_region", &output.s3_region)] {
         if !value.is_empty() && !is_s3 {
             add(key, "belongs to kind = \"parquet\" with a url that begins with s3://".to_owned());
@@ -76,13 +76,13 @@ pub(super) fn check(output: &mut OutputConfig, has_history: bool, mut add: impl 
     }
     match place {
         Err(why) => add("url", why),
-        Ok(Place::Folder(path)) => {
+        Ok(Destination::Folder(path)) => {
             if !output.user.is_empty() {
                 add("user", "belongs to a url that begins with s3://".to_owned());
             }
             output.url = path.display().to_string();
         }
-        Ok(Place::S3 { .. }) => {}
+        Ok(Destination::S3 { .. }) => {}
     }
 }
 
@@ -99,14 +99,14 @@ mod tests {
 
     #[test]
     fn files_go_to_a_folder_or_to_s3() {
-        let s3 = |bucket: &str, path: &str| Place::S3 { bucket: bucket.into(), path: path.into() };
+        let s3 = |bucket: &str, path: &str| Destination::S3 { bucket: bucket.into(), path: path.into() };
         for (url, place) in [
-            ("/srv/readings", Place::Folder("/srv/readings".into())),
+            ("/srv/readings", Destination::Folder("/srv/readings".into())),
             ("s3://readings", s3("readings", "")),
             ("s3://lab.readings/", s3("lab.readings", "")),
             ("s3://lab/all readings/new/", s3("lab", "all readings/new")),
         ] {
-            assert_eq!(Place::parse(&read(&format!("url = {url:?}")).unwrap().url), Ok(place), "{url}");
+            assert_eq!(Destination::parse(&read(&format!("url = {url:?}")).unwrap().url), Ok(place), "{url}");
         }
     }
 

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use crate::config::duration::Span;
 use crate::config::raw::{RawFusion, RawNode};
-use crate::fusion::FusionConfig;
 use sensorctl_core::fusion::params::{Edition, FusionParams, Rules};
 use sensorctl_core::fusion::units::Conversion;
 use sensorctl_core::id::{Channel, NodeId};
@@ -130,4 +129,32 @@ fn incompatible(raw: &RawNode, rules: &Rules) -> Vec<String> {
         }
     }
     found
+}
+
+/// What a node fuses beyond what it agrees upon.
+#[derive(Clone, Debug, PartialEq)]
+pub struct FusionConfig {
+    /// Whether own sensors are watched, and readings of faulty ones marked.
+    pub diagnose: bool,
+    /// A sensor this long away from its peers drifts.
+    pub drift_after: Duration,
+    /// A sensor beside one of this quantity runs on the battery that it measures.
+    pub battery_quantity: String,
+    /// Below this a battery is low; 0 for never.
+    pub battery_min: f64,
+    /// How fast what is measured wanders, in the estimates' own standard uncertainties per root second; 0 does not
+    /// smooth.
+    pub smoothing: f64,
+}
+
+impl Default for FusionConfig {
+    fn default() -> Self {
+        Self {
+            diagnose: true,
+            drift_after: Duration::from_secs(12 * 3600),
+            battery_quantity: "voltage".into(),
+            battery_min: 0.0,
+            smoothing: 0.0,
+        }
+    }
 }

@@ -12,16 +12,16 @@ pub mod outputs;
 pub mod paths;
 pub mod raw;
 pub mod sources;
-pub mod told;
+pub mod joined;
 
 mod access;
 mod check;
 mod duration;
 mod error;
-mod fusion;
+pub mod fusion;
 mod level;
 mod overrides;
-mod place;
+mod locator;
 mod text;
 mod token;
 
@@ -29,17 +29,17 @@ use std::path::{Path, PathBuf};
 
 use glob::Pattern;
 
-use crate::fusion::FusionConfig;
+use crate::config::fusion::FusionConfig;
 use sensorctl_core::id::{NodeId, RegionId};
 use sensorctl_core::params::Params;
 use sensorctl_core::roster::Welcome;
 use sensorctl_runtime::telemetry::LogFormat;
 
 use check::Folders;
+use joined::ExplicitSettings;
+use locator::Locator;
 use mqtt::MqttConfig;
 use outputs::OutputConfig;
-use place::Locator;
-use told::Said;
 
 pub use access::AccessConfig;
 pub use alarms::SendConfig;
@@ -89,7 +89,7 @@ pub struct NodeConfig {
     pub sources: Vec<SourceConfig>,
     /// What is allowed and probably not meant, each with its place.
     pub doubts: Vec<String>,
-    said: Said,
+    said: ExplicitSettings,
     raw: RawNode,
 }
 
@@ -116,10 +116,10 @@ impl NodeConfig {
         let folders = Folders { data_dir, sources: Some(folder) };
         let at = Locator::new(&text, &file);
         let mut raw = overrides.apply(&text, &file, error::parse(&text, &at)?)?;
-        let said = Said::new(&text, overrides);
+        let said = ExplicitSettings::new(&text, overrides);
         let in_memory = raw.node.data_dir == IN_MEMORY;
         if let Some(dir) = paths::resolve(&raw.node.data_dir, data_dir).ok().filter(|_| !in_memory) {
-            told::fill(&mut raw, &said, &dir)?;
+            joined::fill(&mut raw, &said, &dir)?;
         }
         Ok(Self { said, ..check::node(raw, &at, folders)? })
     }

@@ -4,9 +4,9 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-use crate::alarms::authorities;
 use crate::config::paths;
 use crate::config::raw::RawNode;
+use crate::tls::ca_file::authorities;
 use sensorctl_core::pattern::Pattern;
 
 /// The ports of MQTT without TLS and with it.
@@ -72,7 +72,7 @@ pub struct MqttConfig {
 }
 
 /// How a file names a broker.
-pub(super) struct Said<'a> {
+pub(super) struct BrokerSettings<'a> {
     pub server: &'a str,
     pub user: &'a str,
     pub password_file: &'a str,
@@ -99,13 +99,17 @@ pub(super) fn check(raw: &RawNode, folder: &Path, mut add: impl FnMut(&'static s
         add("sensors", "stands there without mqtt.server, the broker that it is for".to_owned());
     }
     let discovery = (!mqtt.discovery.is_empty()).then(|| mqtt.discovery.clone());
-    let said =
-        Said { server: &mqtt.server, user: &mqtt.user, password_file: &mqtt.password_file, ca_file: &mqtt.ca_file };
+    let said = BrokerSettings {
+        server: &mqtt.server,
+        user: &mqtt.user,
+        password_file: &mqtt.password_file,
+        ca_file: &mqtt.ca_file,
+    };
     let broker = said.broker(folder, add)?;
     Some(MqttConfig { broker, prefix, discovery, sensors })
 }
 
-impl Said<'_> {
+impl BrokerSettings<'_> {
     /// The broker, if one is named; what is wrong is given to `add` with its key.
     pub fn broker(&self, folder: &Path, mut add: impl FnMut(&'static str, String)) -> Option<Broker> {
         let Self { server, user, password_file, ca_file } = *self;

@@ -7,9 +7,9 @@ use reqwest::Url;
 use serde::{Deserialize, Serialize};
 use toml::Value;
 
-use crate::alarms::authorities;
 use crate::config::raw::RawNode;
 use crate::config::{files, paths};
+use crate::tls::ca_file::authorities;
 use sensorctl_core::pattern::Pattern;
 
 /// One entry. Of a checked one all paths are whole.

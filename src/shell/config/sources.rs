@@ -1,5 +1,9 @@
 //! What a file may say of local sensors: one `[[sources]]` each.
 
+pub mod modbus;
+pub mod opcua;
+pub mod scrape;
+
 mod lines;
 mod machine;
 mod mqtt;
@@ -12,13 +16,13 @@ use toml::{Table, Value};
 
 use crate::config::duration::Span;
 use crate::config::error::ConfigError;
+use crate::config::locator::{Locator, Path};
 use crate::config::mqtt::Broker;
-use crate::config::place::{Locator, Path};
 use crate::config::raw::RawNode;
+use crate::config::sources::modbus::ModbusSource;
+use crate::config::sources::opcua::OpcuaSource;
+use crate::config::sources::scrape::ScrapeSource;
 use crate::config::{check, error, paths, text};
-use crate::sensors::modbus::ModbusSource;
-use crate::sensors::opcua::OpcuaSource;
-use crate::sensors::scrape::ScrapeSource;
 use sensorctl_core::id::Channel;
 
 pub use lines::{ExecSource, FileSource, ReplaySource, StdinSource};

@@ -1,7 +1,6 @@
 //! Connections to programs of others that gateways send to or listen to, one file for each protocol.
 
 pub mod folder;
-pub mod lines;
 pub mod login;
 pub mod modbus;
 pub mod mqtt;

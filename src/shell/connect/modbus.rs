@@ -8,6 +8,7 @@ use std::fmt;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
+use crate::formats::registers::Table;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -20,53 +21,6 @@ const HEAD: usize = 6;
 const REST_MAX: usize = 254;
 /// What is added to the function of an answer that refuses.
 const REFUSES: u8 = 0x80;
-
-/// The four tables of a device.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Table {
-    /// Switches that can be set.
-    Coil,
-    /// Switches that can only be read.
-    Discrete,
-    /// Numbers that can be set.
-    Holding,
-    /// Numbers that can only be read.
-    Input,
-}
-
-impl Table {
-    /// All tables, in the order of their functions.
-    pub const ALL: [Self; 4] = [Self::Coil, Self::Discrete, Self::Holding, Self::Input];
-
-    /// Its name in the configuration.
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Coil => "coil",
-            Self::Discrete => "discrete",
-            Self::Holding => "holding",
-            Self::Input => "input",
-        }
-    }
-
-    /// Whether it holds switches.
-    pub const fn has_bits(self) -> bool {
-        matches!(self, Self::Coil | Self::Discrete)
-    }
-
-    /// How much one request may ask for.
-    pub const fn count_max(self) -> usize {
-        if self.has_bits() { 2000 } else { 125 }
-    }
-
-    const fn function(self) -> u8 {
-        match self {
-            Self::Coil => 1,
-            Self::Discrete => 2,
-            Self::Holding => 3,
-            Self::Input => 4,
-        }
-    }
-}
 
 /// Why there is no value.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -151,8 +105,8 @@ impl Server {
                     answer
                 }
                 // Servers hang up on those who say nothing for long.
-                Ok(Err(Broken::Closed(_))) if is_old => continue,
-                Ok(Err(Broken::Closed(why) | Broken::Strange(why))) => Err(Failure::Silent(why)),
+                Ok(Err(LinkError::Closed(_))) if is_old => continue,
+                Ok(Err(LinkError::Closed(why) | LinkError::Strange(why))) => Err(Failure::Silent(why)),
                 Err(_) => {
                     // One device may be off while others behind the same server answer.
                     *place = (!link.is_quiet).then_some(Link { is_quiet: true, ..link });
@@ -164,7 +118,7 @@ impl Server {
 }
 
 /// Why a connection is of no more use.
-enum Broken {
+enum LinkError {
     Closed(String),
     Strange(String),
 }
@@ -195,35 +149,35 @@ impl Link {
         table: Table,
         first: u16,
         count: usize,
-    ) -> Result<Result<Vec<u16>, Failure>, Broken> {
+    ) -> Result<Result<Vec<u16>, Failure>, LinkError> {
         self.number = self.number.wrapping_add(1);
         let function = table.function();
         let mut request = Vec::with_capacity(12);
         for word in [self.number, 0, 6, u16::from_be_bytes([unit, function]), first, count as u16] {
             request.extend(word.to_be_bytes());
         }
-        let closed = |error: std::io::Error| Broken::Closed(error.to_string());
+        let closed = |error: std::io::Error| LinkError::Closed(error.to_string());
         self.stream.write_all(&request).await.map_err(closed)?;
         loop {
             while let Some((number, answer)) = cut(&mut self.heard)? {
                 // Another number is a late answer to a request that nobody waits for any more.
                 if number == self.number {
-                    return read(&answer, unit, function, count, table.has_bits()).map_err(Broken::Strange);
+                    return read(&answer, unit, function, count, table.has_bits()).map_err(LinkError::Strange);
                 }
             }
             if self.stream.read_buf(&mut self.heard).await.map_err(closed)? == 0 {
-                return Err(Broken::Closed("the server has hung up".to_owned()));
+                return Err(LinkError::Closed("the server has hung up".to_owned()));
             }
         }
     }
 }
 
 /// Takes the first message out of what was heard, once it is there as a whole: its number, function and data.
-fn cut(heard: &mut Vec<u8>) -> Result<Option<(u16, Vec<u8>)>, Broken> {
+fn cut(heard: &mut Vec<u8>) -> Result<Option<(u16, Vec<u8>)>, LinkError> {
     let Some(&[n1, n0, p1, p0, l1, l0]) = heard.first_chunk::<HEAD>() else { return Ok(None) };
     let length = usize::from(u16::from_be_bytes([l1, l0]));
     if (p1, p0) != (0, 0) || !(3..=REST_MAX).contains(&length) {
-        return Err(Broken::Strange("what answers there does not speak Modbus TCP".to_owned()));
+        return Err(LinkError::Strange("what answers there does not speak Modbus TCP".to_owned()));
     }
     if heard.len() < HEAD + length {
         return Ok(None);
@@ -285,6 +239,6 @@ mod tests {
         heard.extend([2, 0, 8]);
         assert!(matches!(cut(&mut heard), Ok(Some((7, answer))) if answer == [0x83, 2]));
         assert_eq!(heard, [0, 8], "the next one has begun");
-        assert!(matches!(cut(&mut b"HTTP/1.1 400".to_vec()), Err(Broken::Strange(_))));
+        assert!(matches!(cut(&mut b"HTTP/1.1 400".to_vec()), Err(LinkError::Strange(_))));
     }
 }

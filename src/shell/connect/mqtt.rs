@@ -15,8 +15,8 @@ use tokio::time::timeout;
 
 use crate::config::mqtt::Broker;
 use crate::connect::tls::hinted;
-use crate::http::tls;
 use crate::text::chain;
+use crate::tls;
 
 /// A broker notices after one and a half times this that a gateway is gone without a word.
 const KEEP_ALIVE_S: u16 = 5;
@@ -31,7 +31,7 @@ const OUTBOX: usize = 64;
 
 /// A message of somebody.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Heard {
+pub struct IncomingMessage {
     /// Where it was published.
     pub topic: String,
     /// What it says.
@@ -43,7 +43,7 @@ pub struct Heard {
 /// A connection that stands. Dropping it ends it, and the broker publishes the will.
 pub struct Link {
     client: AsyncClient,
-    heard: mpsc::Receiver<Heard>,
+    heard: mpsc::Receiver<IncomingMessage>,
     task: JoinHandle<String>,
 }
 
@@ -93,7 +93,7 @@ impl Link {
     }
 
     /// The next message that the gateway listens to; `None` once the connection has ended.
-    pub async fn hear(&mut self) -> Option<Heard> {
+    pub async fn hear(&mut self) -> Option<IncomingMessage> {
         self.heard.recv().await
     }
 
@@ -133,12 +133,12 @@ async fn accepted(events: &mut EventLoop) -> Result<(), String> {
 }
 
 /// Keeps a connection running until it breaks, and hands over what comes.
-async fn pass_on(mut events: EventLoop, hear: mpsc::Sender<Heard>) -> String {
+async fn pass_on(mut events: EventLoop, hear: mpsc::Sender<IncomingMessage>) -> String {
     loop {
         match events.poll().await {
             Ok(Event::Incoming(Packet::Publish(message))) => {
                 let Ok(topic) = String::from_utf8(message.topic.to_vec()) else { continue };
-                let heard = Heard { topic, payload: message.payload.to_vec(), is_retained: message.retain };
+                let heard = IncomingMessage { topic, payload: message.payload.to_vec(), is_retained: message.retain };
                 if hear.send(heard).await.is_err() {
                     return "nobody listens any more".to_owned();
                 }

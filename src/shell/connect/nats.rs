@@ -3,7 +3,7 @@
 //! A stream answers each message that it has taken. Where no stream takes a subject nobody answers, and a message has arrived once
 //! the server has read it: it answers a `PING` after all that came before. So a subject that nobody answers for is asked about once.
 
-mod said;
+mod reply;
 mod wire;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,16 +16,16 @@ use serde_json::json;
 use tokio::time::timeout;
 
 use crate::connect::login::Login;
-use sensorctl_runtime::chance;
+use sensorctl_runtime::entropy;
 
-use said::Said;
+use reply::ServerReply;
 use wire::Wire;
 
 /// How long a server may take to let a client in, and to take what is published at a time.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 /// A stream that answers within this time need not be asked about.
-const PATIENCE: Duration = Duration::from_millis(250);
+const QUICK_ACK: Duration = Duration::from_millis(250);
 /// Messages that may wait for their answers.
 const IN_FLIGHT: usize = 500;
 /// Where JetStream says which streams take a subject.
@@ -63,7 +63,7 @@ pub struct Message {
 
 /// Why messages were not taken.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Untaken {
+pub enum PublishError {
     /// They may be another time. At this place is the first without an answer. The connection is of no more use.
     Later(String, usize),
     /// At least one of them never will be.
@@ -123,7 +123,9 @@ impl Link {
 
     async fn enter(server: &Server, login: &Login, name: &str) -> Result<Self, String> {
         let mut wire = Wire::open(server).await?;
-        let Said::Info(info) = wire.hear().await? else { return Err("the server does not say what it is".to_owned()) };
+        let ServerReply::Info(info) = wire.hear().await? else {
+            return Err("the server does not say what it is".to_owned());
+        };
         if !info.headers {
             return Err("the server is too old; it takes no headers before version 2.2".to_owned());
         }
@@ -143,7 +145,7 @@ impl Link {
             Login::User(user, password) => (hello["user"], hello["pass"]) = (json!(user), json!(password)),
             Login::Token(token) => hello["auth_token"] = json!(token),
         }
-        let inbox = format!("_INBOX.{:032x}", chance::bits());
+        let inbox = format!("_INBOX.{:032x}", entropy::bits());
         wire.write(&format!("CONNECT {hello}\r\nSUB {inbox}.* 1\r\n")).await?;
         let mut link = Self { wire, inbox, number: 0, max_payload: info.max_payload, plain: BTreeSet::new() };
         link.ping().await?;
@@ -172,11 +174,11 @@ impl Link {
     ///
     /// # Errors
     /// If one was not.
-    pub async fn publish(&mut self, messages: &[Message]) -> Result<(), Untaken> {
+    pub async fn publish(&mut self, messages: &[Message]) -> Result<(), PublishError> {
         let is_long = |message: &&Message| head(message).len() + message.payload.len() > self.max_payload;
         if let Some(message) = messages.iter().find(is_long) {
             let why = format!("a message on {} is longer than the server's max_payload", message.subject);
-            return Err(Untaken::Refused(why));
+            return Err(PublishError::Refused(why));
         }
         for (part, place) in messages.chunks(IN_FLIGHT).zip((0..).step_by(IN_FLIGHT)) {
             let (mut round, first) = (Round::default(), self.number + 1);
@@ -184,10 +186,10 @@ impl Link {
             if let Err(why) = published.unwrap_or_else(|_| Err(format!("no answer in {} s", ANSWER_TIMEOUT.as_secs())))
             {
                 let open = round.silent.keys().next().map_or(0, |number| number - first);
-                return Err(Untaken::Later(why, place + open as usize));
+                return Err(PublishError::Later(why, place + open as usize));
             }
             if let Some(why) = round.refused {
-                return Err(Untaken::Refused(why));
+                return Err(PublishError::Refused(why));
             }
         }
         Ok(())
@@ -207,7 +209,7 @@ impl Link {
             self.note(round, number, answer)?;
         }
         while round.silent.values().any(|subject| !self.plain.contains(*subject)) {
-            let Ok(answer) = timeout(PATIENCE, self.answer()).await else { break };
+            let Ok(answer) = timeout(QUICK_ACK, self.answer()).await else { break };
             let Some((number, answer)) = answer? else { continue };
             self.note(round, number, answer)?;
         }
@@ -286,8 +288,8 @@ impl Link {
     async fn answer(&mut self) -> Result<Option<(u64, Option<Answer>)>, String> {
         loop {
             let (subject, status, payload) = match self.wire.hear().await? {
-                Said::Pong => return Ok(None),
-                Said::Message { subject, status, payload } => (subject, status, payload),
+                ServerReply::Pong => return Ok(None),
+                ServerReply::Message { subject, status, payload } => (subject, status, payload),
                 _ => continue,
             };
             let number = subject.rsplit('.').next().and_then(|number| number.parse().ok());

@@ -36,7 +36,7 @@ const NOWHERE: &str = "/dev/null/opcua";
 
 /// A value, as its server tells it.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Told {
+pub struct DataChange {
     /// The number, or 1 and 0 of a switch.
     pub value: Option<f64>,
     /// What the server says of it.
@@ -48,7 +48,7 @@ pub struct Told {
 }
 
 /// What one place of a subscription is.
-pub struct Place {
+pub struct MonitoredItem {
     /// Why the server has no such value.
     pub refused: Option<String>,
     /// Its unit, if the server knows one.
@@ -57,14 +57,14 @@ pub struct Place {
 
 /// A subscription that stands. Dropping it ends it.
 pub struct Link {
-    news: Arc<News>,
+    news: Arc<PendingValues>,
     session: SessionDropGuard,
     task: JoinHandle<StatusCode>,
 }
 
 /// The newest values that nobody has read yet, by their places.
 #[derive(Default)]
-struct News {
+struct PendingValues {
     values: Mutex<BTreeMap<usize, DataValue>>,
     has_some: Notify,
 }
@@ -112,11 +112,11 @@ impl Link {
     ///
     /// # Errors
     /// If the server refuses all, or does not answer.
-    pub async fn watch(&self, nodes: &[String], every: Duration) -> Result<Vec<Place>, String> {
+    pub async fn watch(&self, nodes: &[String], every: Duration) -> Result<Vec<MonitoredItem>, String> {
         self.subscribe(nodes, every).with_subscriber(NoSubscriber::default()).await
     }
 
-    async fn subscribe(&self, nodes: &[String], every: Duration) -> Result<Vec<Place>, String> {
+    async fn subscribe(&self, nodes: &[String], every: Duration) -> Result<Vec<MonitoredItem>, String> {
         let wrong = |error: opcua::types::Error| error.to_string();
         let ids: Vec<NodeId> = nodes.iter().map(|node| node.parse().unwrap_or_default()).collect();
         let news = self.news.clone();
@@ -144,7 +144,8 @@ impl Link {
         let made = self.session.create_monitored_items(subscription, TimestampsToReturn::Both, requests).await;
         let refused = made.map_err(wrong)?.into_iter().map(|item| item.result.status_code);
         let units = units(&self.session, &ids).await;
-        let place = |(status, unit): (StatusCode, _)| Place { refused: status.is_bad().then(|| why(status)), unit };
+        let place =
+            |(status, unit): (StatusCode, _)| MonitoredItem { refused: status.is_bad().then(|| why(status)), unit };
         Ok(refused.zip(units).map(place).collect())
     }
 
@@ -152,7 +153,7 @@ impl Link {
     ///
     /// # Errors
     /// Why the connection has ended.
-    pub async fn hear(&mut self) -> Result<Vec<(usize, Told)>, String> {
+    pub async fn hear(&mut self) -> Result<Vec<(usize, DataChange)>, String> {
         loop {
             let values = std::mem::take(&mut *self.news.values.lock().unwrap_or_else(PoisonError::into_inner));
             if !values.is_empty() {
@@ -190,7 +191,7 @@ async fn units(session: &Session, ids: &[NodeId]) -> Vec<Option<String>> {
     units
 }
 
-fn told(value: DataValue) -> Told {
+fn told(value: DataValue) -> DataChange {
     let status = value.status.unwrap_or(StatusCode::Good);
     let number = match &value.value {
         Some(Variant::Boolean(is_on)) => Some(f64::from(u8::from(*is_on))),
@@ -205,7 +206,7 @@ fn told(value: DataValue) -> Told {
     };
     let time = value.source_timestamp.or(value.server_timestamp).map(|time| time.as_chrono().timestamp_millis());
     let time = time.and_then(|millis| u64::try_from(millis).ok()).filter(|millis| *millis > 0).map(Wall::from_millis);
-    Told { value: number, quality, note, time }
+    DataChange { value: number, quality, note, time }
 }
 
 /// Why a connection has ended.

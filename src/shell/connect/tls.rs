@@ -10,8 +10,8 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-use crate::http::tls::provider;
 use crate::text::chain;
+use crate::tls::provider;
 
 /// Goes on in TLS with the server that is called `host`. An authority in `ca_file` vouches for it, or one that this machine trusts.
 ///

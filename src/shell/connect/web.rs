@@ -7,11 +7,11 @@ use std::time::Duration;
 use reqwest::redirect::Policy;
 use reqwest::{Client, Method, RequestBuilder, StatusCode, Url};
 
-use crate::alarms::authorities;
 use crate::config::outputs::{OutputConfig, OutputKind};
 use crate::connect::login::Login;
-use crate::http::tls;
 use crate::text::chain;
+use crate::tls;
+use crate::tls::ca_file::authorities;
 
 /// How long a request may take.
 const TIMEOUT: Duration = Duration::from_secs(30);

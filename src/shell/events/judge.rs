@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::events::Event;
+use crate::api::events::Event;
 use sensorctl_core::time::Mono;
 
 /// What is covered has this long to end by itself once its cause is gone.

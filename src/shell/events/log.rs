@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 
 use tracing::warn;
 
-use crate::events::Event;
+use crate::api::events::Event;
 
 const FILE: &str = "events.jsonl";
 /// Events that are kept.

@@ -11,48 +11,14 @@ mod watch;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 
-use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
-
-use crate::http::rfc3339;
+use crate::api::events::Event;
+use crate::api::rfc3339;
 use sensorctl_core::time::Wall;
 
 use log::Log;
 
 pub use judge::standing;
 pub use watch::watch;
-
-/// Something that happened.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Event {
-    /// Its number: later events of the same gateway have higher ones.
-    #[serde(default)]
-    pub id: u64,
-    /// When.
-    #[serde(default)]
-    pub time: String,
-    /// `bad`, `warn`, `good` or `info`.
-    pub level: String,
-    /// For programs: `gateway_lost`, `leader`, …
-    pub kind: String,
-    /// The region that it is about.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub region: Option<String>,
-    /// The group of sensors.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub room: Option<String>,
-    /// The gateway.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub gateway: Option<String>,
-    /// The sensor, a channel of that gateway.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub channel: Option<String>,
-    /// The alarm, as commands name it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub alarm: Option<String>,
-    /// What happened, for people.
-    pub text: String,
-}
 
 /// The events that a gateway has noted. Cheap to clone.
 #[derive(Clone, Default)]

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::alarms::{Names, sentence};
-use crate::events::Event;
+use crate::api::events::Event;
 use sensorctl_core::alarm::judge::{Alarm, Alarms, State};
 use sensorctl_core::spelling::written;
 

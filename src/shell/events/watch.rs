@@ -6,13 +6,15 @@ use std::time::Duration;
 use tokio::time::MissedTickBehavior;
 
 use crate::alarms::Names;
+use crate::api::events::Event;
+use crate::events::Events;
 use crate::events::judge::{Judge, Standing};
 use crate::events::rings::Rings;
-use crate::events::{Event, Events};
-use crate::fusion::{Fuser, Shown};
-use crate::http::overview::{all_rooms, region_state};
-use crate::http::reasons::stale_after;
-use crate::program::aside;
+use crate::fusion::{EstimateView, Fuser};
+use crate::offload::offload;
+use crate::status::reasons::stale_after;
+use crate::status::regions::region_state;
+use crate::status::rooms::all;
 use sensorctl_core::fusion::estimate::{COPY, Contribution, OUTLIER, Status};
 use sensorctl_core::fusion::params::Rules;
 use sensorctl_core::id::{NodeId, RegionId};
@@ -49,7 +51,7 @@ pub async fn watch(node: NodeHandle, fuser: Fuser, events: Events) {
             return;
         };
         let fusing = fuser.clone();
-        let Ok(rooms) = aside(async move { all_rooms(&fusing).await }).await else { return };
+        let Ok(rooms) = offload(async move { all(&fusing).await }).await else { return };
         let mut standing = of_gateways(&view);
         standing.extend(of_saving(&node, &view, now));
         standing.extend(of_sensors(&view, &node.params().fusion, &rooms));
@@ -138,7 +140,7 @@ fn of_saving(node: &NodeHandle, view: &View, now: Now) -> Vec<Standing> {
     leader.into_iter().chain(saved).collect()
 }
 
-fn of_sensors(view: &View, rules: &Rules, rooms: &[Shown]) -> Vec<Standing> {
+fn of_sensors(view: &View, rules: &Rules, rooms: &[EstimateView]) -> Vec<Standing> {
     let there: BTreeSet<&NodeId> =
         view.members.iter().filter(|member| member.liveness == Liveness::Alive).map(|member| &member.node).collect();
     let mut standing = Vec::new();

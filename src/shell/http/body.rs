@@ -4,10 +4,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use axum::body::{Body, Bytes};
-use axum::extract::Request;
 use axum::http::{HeaderMap, StatusCode, header};
-use axum::middleware::Next;
-use axum::response::{IntoResponse, Response};
 use futures_util::{FutureExt, StreamExt};
 use hyper::body::Body as _;
 
@@ -19,15 +16,6 @@ const BYTES_MAX: usize = 4 * 1024 * 1024;
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// How long the rest of a refused body is thrown away.
 const DISCARD_TIMEOUT: Duration = Duration::from_secs(30);
-
-/// Reads a request's body before its handler runs. Refuses one that is too long or too slow.
-pub(super) async fn whole(request: Request, next: Next) -> Response {
-    let (head, body) = request.into_parts();
-    match bytes_of(&head.headers, body).await {
-        Ok(bytes) => next.run(Request::from_parts(head, Body::from(bytes))).await,
-        Err(failure) => failure.into_response(),
-    }
-}
 
 /// All bytes of a request's body.
 ///

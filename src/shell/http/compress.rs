@@ -73,7 +73,8 @@ mod tests {
     use tokio::net::TcpListener;
 
     use super::*;
-    use crate::http::tls;
+
+    use crate::tls::by_key;
 
     async fn long() -> impl IntoResponse {
         axum::Json("ü".repeat(2000))
@@ -95,7 +96,7 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let addr = listener.local_addr().unwrap();
         let server = tokio::spawn(async move { axum::serve(listener, routes.layer(from_fn(json))).await });
-        let request = tls::client(|_| true, None)
+        let request = by_key::client(|_| true, None)
             .build()
             .unwrap()
             .get(format!("http://{addr}{path}"))

@@ -4,7 +4,7 @@ use axum::Json;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 
-use crate::http::model::{ApiError, ApiErrorBody};
+use crate::api::model::{ApiError, ApiErrorBody};
 use sensorctl_core::event::RefusedCommand;
 use sensorctl_runtime::runner::AskError;
 use sensorctl_runtime::storage::ReadError;

@@ -4,13 +4,12 @@
 
 use std::collections::BTreeMap;
 
-use axum::Json;
 use axum::http::Method;
 use schemars::generate::{SchemaGenerator, SchemaSettings};
 use serde_json::{Map, Value, json};
 
-use crate::http::model::ApiErrorBody;
-use crate::http::signature::Told;
+use crate::api::model::ApiErrorBody;
+use crate::http::signature::Operation;
 use sensorctl_core::roster::Role;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
@@ -24,25 +23,27 @@ pub(super) struct Route {
     pub method: Method,
     pub path: &'static str,
     pub role: Option<Role>,
-    pub told: fn(&mut Told<'_>),
-}
-
-pub(super) async fn openapi() -> Json<Value> {
-    Json(describe(&super::routes().into_listed()))
+    pub describe: fn(&mut Operation<'_>),
 }
 
 /// The description of these routes.
-fn describe(routes: &[Route]) -> Value {
+pub(super) fn describe(routes: &[Route]) -> Value {
     let settings = || SchemaSettings::draft2020_12().with(|settings| settings.definitions_path = SCHEMAS.into());
-    let mut taken = SchemaGenerator::new(settings().for_deserialize());
-    let mut answered = SchemaGenerator::new(settings().for_serialize());
-    let error = answered.subschema_for::<ApiErrorBody>();
+    let mut request_schemas = SchemaGenerator::new(settings().for_deserialize());
+    let mut response_schemas = SchemaGenerator::new(settings().for_serialize());
+    let error = response_schemas.subschema_for::<ApiErrorBody>();
     let does = summaries(WIRE);
     let mut paths: BTreeMap<String, Map<String, Value>> = BTreeMap::new();
     for route in routes {
-        let mut told = Told { taken: &mut taken, answered: &mut answered, query: Vec::new(), body: None, answer: None };
-        (route.told)(&mut told);
-        let Told { query, body, answer, .. } = told;
+        let mut operation = Operation {
+            request_schemas: &mut request_schemas,
+            response_schemas: &mut response_schemas,
+            query: Vec::new(),
+            body: None,
+            answer: None,
+        };
+        (route.describe)(&mut operation);
+        let Operation { query, body, answer, .. } = operation;
         let path = route.path.replace("{*", "{");
         let names = path.split('{').skip(1).filter_map(|rest| rest.split_once('}'));
         let of_path = names
@@ -67,8 +68,8 @@ fn describe(routes: &[Route]) -> Value {
         }
         paths.entry(path).or_default().insert(route.method.as_str().to_lowercase(), operation);
     }
-    let mut schemas = taken.take_definitions(true);
-    schemas.extend(answered.take_definitions(true));
+    let mut schemas = request_schemas.take_definitions(true);
+    schemas.extend(response_schemas.take_definitions(true));
     json!({
         "openapi": "3.1.0",
         "info": { "title": "sensorctl", "version": VERSION, "description": "Every gateway answers all of this." },
@@ -114,7 +115,7 @@ mod tests {
 
     #[test]
     fn every_route_says_what_it_does_and_every_schema_is_there() {
-        let described = describe(&super::super::routes().into_listed());
+        let described = describe(&crate::http::routes::all().into_listed());
         let operations = described["paths"].as_object().unwrap().iter().flat_map(|(path, of_path)| {
             of_path.as_object().unwrap().iter().map(move |(method, operation)| (format!("{method} {path}"), operation))
         });

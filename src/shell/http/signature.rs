@@ -12,45 +12,44 @@ use schemars::generate::SchemaGenerator;
 use serde_json::{Value, json};
 
 use crate::http::error::Failure;
-use crate::http::watch::Live;
 
 /// What is known of a route so far, as OpenAPI says it.
-pub(super) struct Told<'a> {
-    pub taken: &'a mut SchemaGenerator,
-    pub answered: &'a mut SchemaGenerator,
+pub(super) struct Operation<'a> {
+    pub request_schemas: &'a mut SchemaGenerator,
+    pub response_schemas: &'a mut SchemaGenerator,
     pub query: Vec<Value>,
     pub body: Option<Value>,
     pub answer: Option<Value>,
 }
 
 /// A part of a request.
-pub(super) trait Taken {
+pub(super) trait Extractor {
     /// Tells what clients send for it; nothing if that is not theirs to say.
-    fn tell(_told: &mut Told<'_>) {}
+    fn describe(_told: &mut Operation<'_>) {}
 }
 
 /// An answer.
-pub(super) trait Answered {
-    fn tell(told: &mut Told<'_>);
+pub(super) trait Responder {
+    fn describe(operation: &mut Operation<'_>);
 }
 
 /// A handler. `T` is made of what it takes, as in axum's own trait.
 pub(super) trait Signature<T> {
-    fn tell(told: &mut Told<'_>);
+    fn describe(operation: &mut Operation<'_>);
 }
 
 macro_rules! signature {
-    ($($taken:ident),*) => {
-        impl<F, Fut, A, M, $($taken),*> Signature<(M, $($taken,)*)> for F
+    ($($request_schemas:ident),*) => {
+        impl<F, Fut, A, M, $($request_schemas),*> Signature<(M, $($request_schemas,)*)> for F
         where
-            F: FnOnce($($taken),*) -> Fut,
+            F: FnOnce($($request_schemas),*) -> Fut,
             Fut: Future<Output = A>,
-            A: Answered,
-            $($taken: Taken,)*
+            A: Responder,
+            $($request_schemas: Extractor,)*
         {
-            fn tell(told: &mut Told<'_>) {
-                $($taken::tell(told);)*
-                A::tell(told);
+            fn describe(operation: &mut Operation<'_>) {
+                $($request_schemas::describe(operation);)*
+                A::describe(operation);
             }
         }
     };
@@ -64,54 +63,54 @@ impl<F, Fut, A> Signature<((),)> for F
 where
     F: FnOnce() -> Fut,
     Fut: Future<Output = A>,
-    A: Answered,
+    A: Responder,
 {
-    fn tell(told: &mut Told<'_>) {
-        A::tell(told);
+    fn describe(operation: &mut Operation<'_>) {
+        A::describe(operation);
     }
 }
 
-impl<S> Taken for State<S> {}
-impl<S> Taken for Extension<S> {}
-impl Taken for HeaderMap {}
+impl<S> Extractor for State<S> {}
+impl<S> Extractor for Extension<S> {}
+impl Extractor for HeaderMap {}
 /// The path itself names them.
-impl<P> Taken for Path<P> {}
+impl<P> Extractor for Path<P> {}
 
-impl<Q: JsonSchema> Taken for Query<Q> {
-    fn tell(told: &mut Told<'_>) {
-        let schema = Q::json_schema(told.taken).to_value();
+impl<Q: JsonSchema> Extractor for Query<Q> {
+    fn describe(operation: &mut Operation<'_>) {
+        let schema = Q::json_schema(operation.request_schemas).to_value();
         let required = schema["required"].as_array().cloned().unwrap_or_default();
         for (name, schema) in schema["properties"].as_object().into_iter().flatten() {
             let is_required = required.iter().any(|one| one == name);
-            told.query.push(json!({ "name": name, "in": "query", "required": is_required, "schema": schema }));
+            operation.query.push(json!({ "name": name, "in": "query", "required": is_required, "schema": schema }));
         }
     }
 }
 
-impl<B: JsonSchema> Taken for Json<B> {
-    fn tell(told: &mut Told<'_>) {
-        let schema = told.taken.subschema_for::<B>();
-        told.body = Some(json!({ "required": true, "content": { "application/json": { "schema": schema } } }));
+impl<B: JsonSchema> Extractor for Json<B> {
+    fn describe(operation: &mut Operation<'_>) {
+        let schema = operation.request_schemas.subschema_for::<B>();
+        operation.body = Some(json!({ "required": true, "content": { "application/json": { "schema": schema } } }));
     }
 }
 
-impl Taken for Bytes {
-    fn tell(told: &mut Told<'_>) {
-        told.body = Some(json!({ "required": true, "content": { "application/octet-stream": { "schema": {
+impl Extractor for Bytes {
+    fn describe(operation: &mut Operation<'_>) {
+        operation.body = Some(json!({ "required": true, "content": { "application/octet-stream": { "schema": {
             "type": "string", "format": "binary",
         } } } }));
     }
 }
 
-impl Taken for Body {
-    fn tell(told: &mut Told<'_>) {
-        Bytes::tell(told);
+impl Extractor for Body {
+    fn describe(operation: &mut Operation<'_>) {
+        Bytes::describe(operation);
     }
 }
 
-impl<T: Taken, E> Taken for Result<T, E> {
-    fn tell(told: &mut Told<'_>) {
-        T::tell(told);
+impl<T: Extractor, E> Extractor for Result<T, E> {
+    fn describe(operation: &mut Operation<'_>) {
+        T::describe(operation);
     }
 }
 
@@ -135,50 +134,45 @@ impl<B, S: Send + Sync> FromRequest<S> for JsonBytes<B> {
     }
 }
 
-impl<B: JsonSchema> Taken for JsonBytes<B> {
-    fn tell(told: &mut Told<'_>) {
-        <Json<B> as Taken>::tell(told);
+impl<B: JsonSchema> Extractor for JsonBytes<B> {
+    fn describe(operation: &mut Operation<'_>) {
+        <Json<B> as Extractor>::describe(operation);
     }
 }
 
-impl<A: JsonSchema> Answered for Json<A> {
-    fn tell(told: &mut Told<'_>) {
-        let mut schema = told.answered.subschema_for::<A>();
+impl<A: JsonSchema> Responder for Json<A> {
+    fn describe(operation: &mut Operation<'_>) {
+        let mut schema = operation.response_schemas.subschema_for::<A>();
         // Anything is `{}`: not every maker of clients knows `true`.
         schema.ensure_object();
-        told.answer = Some(json!({ "description": "done", "content": { "application/json": { "schema": schema } } }));
+        operation.answer =
+            Some(json!({ "description": "done", "content": { "application/json": { "schema": schema } } }));
     }
 }
 
-impl Answered for Live {
-    fn tell(told: &mut Told<'_>) {
-        <Sse<()> as Answered>::tell(told);
+impl<S> Responder for Sse<S> {
+    fn describe(operation: &mut Operation<'_>) {
+        operation.answer = Some(json!({ "description": "events", "content": { "text/event-stream": {} } }));
     }
 }
 
-impl<S> Answered for Sse<S> {
-    fn tell(told: &mut Told<'_>) {
-        told.answer = Some(json!({ "description": "events", "content": { "text/event-stream": {} } }));
-    }
-}
-
-impl Answered for &'static str {
-    fn tell(told: &mut Told<'_>) {
-        told.answer =
+impl Responder for &'static str {
+    fn describe(operation: &mut Operation<'_>) {
+        operation.answer =
             Some(json!({ "description": "a word", "content": { "text/plain": { "schema": { "type": "string" } } } }));
     }
 }
 
-impl Answered for StatusCode {
-    fn tell(_: &mut Told<'_>) {}
+impl Responder for StatusCode {
+    fn describe(_: &mut Operation<'_>) {}
 }
 
-impl Answered for Response {
-    fn tell(_: &mut Told<'_>) {}
+impl Responder for Response {
+    fn describe(_: &mut Operation<'_>) {}
 }
 
-impl<A: Answered> Answered for Result<A, Failure> {
-    fn tell(told: &mut Told<'_>) {
-        A::tell(told);
+impl<A: Responder> Responder for Result<A, Failure> {
+    fn describe(operation: &mut Operation<'_>) {
+        A::describe(operation);
     }
 }

@@ -4,20 +4,22 @@ use axum::http::StatusCode;
 use reqwest::Method;
 
 use super::*;
+use crate::api::overview::Overview;
 use crate::http::openapi::Route;
-use crate::http::overview::model::Overview;
 use crate::testing::{Closed, closed};
+use crate::tls::by_key;
 use sensorctl_core::id::{Channel, Hash, NodeId};
 use sensorctl_core::reading::Reading;
 use sensorctl_core::roster::{Role, Roster};
 use sensorctl_core::time::Wall;
-use sensorctl_runtime::access::{Identity, Kind, Token};
+use sensorctl_runtime::access::{Identity, Keyring, Kind, Token};
+use std::sync::Arc;
 
 impl Closed {
     /// Somebody who knows the gateway by its key, and shows this one.
     fn client(&self, shows: Option<&Keyring>) -> reqwest::Client {
         let key = self.keyring.key();
-        tls::client(move |shown| *shown == key, shows).build().unwrap()
+        by_key::client(move |shown| *shown == key, shows).build().unwrap()
     }
 
     async fn ask(&self, method: &Method, path: &str, token: Option<&Token>) -> (StatusCode, String) {
@@ -31,7 +33,7 @@ impl Closed {
 #[tokio::test]
 async fn every_route_asks_for_its_role() {
     let closed = closed("local = []").await;
-    for Route { method, path, role, .. } in routes().into_listed() {
+    for Route { method, path, role, .. } in routes::all().into_listed() {
         let path = path.replace("{*what}", "gw-9").replace("{node}", "gw-9").replace("{region}", "nowhere");
         let path = path.replace("{store}", "0").replace("{number}", "0").replace("{index}", "0").replace("{hash}", "0");
         let (status, text) = closed.ask(&method, &path, None).await;
@@ -105,9 +107,9 @@ async fn after_ten_wrong_tokens_a_right_one_is_still_good() {
 #[tokio::test]
 async fn a_client_tells_nothing_to_a_server_with_another_key() {
     let closed = closed("").await;
-    let http = tls::client(|_| false, None).build().unwrap();
+    let http = by_key::client(|_| false, None).build().unwrap();
     let error = http.get(format!("https://{}/livez", closed.addr)).send().await.unwrap_err();
-    assert!(tls::UnknownKey::is_why(&error), "{error:?}");
+    assert!(by_key::UnknownKey::is_why(&error), "{error:?}");
 }
 
 #[tokio::test]

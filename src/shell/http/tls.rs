@@ -5,32 +5,27 @@ use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms, ring, verify_tls12_signature, verify_tls13_signature};
-use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::client::danger::HandshakeSignatureValid;
+use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
+use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
-use rustls::server::{ClientHello, NoServerSessionStorage, ParsedCertificate, ResolvesServerCert};
-use rustls::sign::{CertifiedKey, SingleCertAndKey};
-use rustls::{
-    CertificateError, ClientConfig, DigitallySignedStruct, DistinguishedName, Error, OtherError, ServerConfig,
-    SignatureScheme,
-};
+use rustls::server::{ClientHello, NoServerSessionStorage, ResolvesServerCert};
+use rustls::sign::CertifiedKey;
+use rustls::{DigitallySignedStruct, DistinguishedName, Error, ServerConfig, SignatureScheme};
 use tokio::io;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 use tokio_util::either::Either;
 
-use crate::http::access::Secured;
-use crate::http::certificate;
-use crate::http::certificate::Renewed;
-use sensorctl_core::id::Hash;
+use crate::http::auth::access::Secured;
+use crate::tls::by_key::{BY_KEY, key_of};
+use crate::tls::certificate::CertificateFile;
+use crate::tls::{certificate, provider};
 use sensorctl_runtime::access::Keyring;
 
 /// How a TLS connection begins: the type of a record with a handshake (RFC 8446, section 5.1).
 const HANDSHAKE: u8 = 0x16;
-/// Who offers this protocol knows gateways by their keys, and is shown this gateway's own, whatever browsers see.
-const BY_KEY: &[u8] = b"sensorctl";
 /// Addresses of this machine that its certificate names at most.
 const ADDRS_MAX: usize = 64;
 /// The name of an authority that has signed nothing: a DER name with the common name `sensorctl`. Browsers that have
@@ -45,14 +40,14 @@ pub(super) struct Tls {
     keyring: Arc<Keyring>,
     node: String,
     names: Vec<String>,
-    certificate: Option<Arc<Renewed>>,
+    certificate: Option<Arc<CertificateFile>>,
     /// The addresses that clients have called, with a certificate for all of them.
     shown: Mutex<(BTreeSet<IpAddr>, Arc<ServerConfig>)>,
 }
 
 impl Tls {
     /// TLS for a gateway with these names. It shows browsers `certificate` instead of its own if there is one.
-    pub fn new(keyring: Arc<Keyring>, node: &str, names: &[String], certificate: Option<Renewed>) -> Self {
+    pub fn new(keyring: Arc<Keyring>, node: &str, names: &[String], certificate: Option<CertificateFile>) -> Self {
         let names: Vec<String> = names.iter().map(String::as_str).chain(["localhost"]).map(str::to_owned).collect();
         let names: Vec<String> = BTreeSet::from_iter(names).into_iter().collect();
         let certificate = certificate.map(Arc::new);
@@ -99,7 +94,7 @@ fn config(
     node: &str,
     names: &[String],
     addrs: &BTreeSet<IpAddr>,
-    certificate: Option<Arc<Renewed>>,
+    certificate: Option<Arc<CertificateFile>>,
 ) -> Arc<ServerConfig> {
     let addrs: Vec<IpAddr> = addrs.iter().copied().collect();
     let own = certificate::own(keyring.identity(), node, names, &addrs);
@@ -108,69 +103,11 @@ fn config(
     let config = ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
     let config = config.expect("the provider has suites for each version");
     let config = config.with_client_cert_verifier(Arc::new(clients));
-    let mut config = config.with_cert_resolver(Arc::new(Shown { own, certificate }));
+    let mut config = config.with_cert_resolver(Arc::new(CertificateResolver { own, certificate }));
     // A session that goes on later would outlive the removal of its key.
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;
     Arc::new(config)
-}
-
-/// An HTTP client for gateways. Over TLS it talks to those whose keys `accepts` knows, as the gateway that `keyring` belongs
-/// to or as nobody.
-pub fn client(
-    accepts: impl Fn(&Hash) -> bool + Send + Sync + 'static,
-    keyring: Option<&Keyring>,
-) -> reqwest::ClientBuilder {
-    let provider = provider();
-    let verifier = ByKey { schemes: provider.signature_verification_algorithms, accepts: Box::new(accepts) };
-    let config = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
-    let config = config.expect("the provider has suites for each version");
-    let config = config.dangerous().with_custom_certificate_verifier(Arc::new(verifier));
-    let mut config = match keyring {
-        Some(keyring) => {
-            let own = certificate::own(keyring.identity(), "gateway", &[], &[]);
-            config.with_client_cert_resolver(Arc::new(SingleCertAndKey::from((*own).clone())))
-        }
-        None => config.with_no_client_auth(),
-    };
-    config.alpn_protocols = vec![BY_KEY.to_vec()];
-    config.resumption = rustls::client::Resumption::disabled();
-    reqwest::Client::builder().tls_backend_preconfigured(config).no_proxy()
-}
-
-/// Why a server was not told anything: its key is none of those that are known.
-#[derive(Clone, Copy, Debug, thiserror::Error)]
-#[error("another machine answers there, or a gateway with a new key; it was told nothing")]
-pub struct UnknownKey;
-
-impl UnknownKey {
-    /// Whether a request came to nothing because of this.
-    pub fn is_why(error: &reqwest::Error) -> bool {
-        let mut next: Option<&(dyn std::error::Error + 'static)> = Some(error);
-        while let Some(error) = next {
-            if let Some(Error::InvalidCertificate(CertificateError::Other(OtherError(why)))) = error.downcast_ref() {
-                return why.is::<Self>();
-            }
-            // An input error passes over what it was made of when it is asked for its source.
-            next = match error.downcast_ref::<io::Error>().and_then(io::Error::get_ref) {
-                Some(inner) => Some(inner),
-                None => error.source(),
-            };
-        }
-        false
-    }
-}
-
-/// The key that a certificate is about: the SHA-256 of its SubjectPublicKeyInfo.
-fn key_of(certificate: &CertificateDer<'_>) -> Result<Hash, Error> {
-    Ok(Hash::of(&ParsedCertificate::try_from(certificate)?.subject_public_key_info()))
-}
-
-/// The key exchange that costs least stands first.
-#[allow(deprecated, reason = "nothing else gives the parts of `ring`")]
-pub fn provider() -> Arc<CryptoProvider> {
-    let kx_groups = vec![ring::kx_group::X25519, ring::kx_group::SECP256R1, ring::kx_group::SECP384R1];
-    Arc::new(CryptoProvider { kx_groups, ..ring::default_provider() })
 }
 
 fn hints() -> Vec<DistinguishedName> {
@@ -179,12 +116,12 @@ fn hints() -> Vec<DistinguishedName> {
 
 /// Chooses what a client is shown.
 #[derive(Debug)]
-struct Shown {
+struct CertificateResolver {
     own: Arc<CertifiedKey>,
-    certificate: Option<Arc<Renewed>>,
+    certificate: Option<Arc<CertificateFile>>,
 }
 
-impl ResolvesServerCert for Shown {
+impl ResolvesServerCert for CertificateResolver {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         let by_key = hello.alpn().is_some_and(|mut offered| offered.any(|protocol| protocol == BY_KEY));
         let certificate = self.certificate.as_ref().filter(|_| !by_key);
@@ -197,18 +134,6 @@ impl ResolvesServerCert for Shown {
 struct AnyClient {
     schemes: WebPkiSupportedAlgorithms,
     hints: Vec<DistinguishedName>,
-}
-
-/// Accepts servers by their keys.
-struct ByKey {
-    schemes: WebPkiSupportedAlgorithms,
-    accepts: Box<dyn Fn(&Hash) -> bool + Send + Sync>,
-}
-
-impl fmt::Debug for ByKey {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("ByKey")
-    }
 }
 
 impl ClientCertVerifier for AnyClient {
@@ -227,44 +152,6 @@ impl ClientCertVerifier for AnyClient {
         _: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
         Ok(ClientCertVerified::assertion())
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls12_signature(message, certificate, signed, &self.schemes)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls13_signature(message, certificate, signed, &self.schemes)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.schemes.supported_schemes()
-    }
-}
-
-impl ServerCertVerifier for ByKey {
-    fn verify_server_cert(
-        &self,
-        certificate: &CertificateDer<'_>,
-        _: &[CertificateDer<'_>],
-        _: &ServerName<'_>,
-        _: &[u8],
-        _: UnixTime,
-    ) -> Result<ServerCertVerified, Error> {
-        match (self.accepts)(&key_of(certificate)?) {
-            true => Ok(ServerCertVerified::assertion()),
-            false => Err(CertificateError::Other(OtherError(Arc::new(UnknownKey))).into()),
-        }
     }
 
     fn verify_tls12_signature(

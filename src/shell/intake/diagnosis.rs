@@ -10,9 +10,10 @@ use std::time::Duration;
 
 use tokio::time::MissedTickBehavior;
 
-use crate::fusion::{Fuser, FusionConfig};
-use crate::program::aside;
-use sensorctl_core::fusion::diagnosis::{Diagnosis, Heard, Limits, Peers, Verdict};
+use crate::config::fusion::FusionConfig;
+use crate::fusion::Fuser;
+use crate::offload::offload;
+use sensorctl_core::fusion::diagnosis::{Diagnosis, Limits, Observation, Peers, Verdict};
 use sensorctl_core::fusion::groups::quantity;
 use sensorctl_core::fusion::kind::Kind;
 use sensorctl_core::id::Channel;
@@ -125,7 +126,7 @@ async fn ask_peers(shared: Weak<Shared>) {
         }
         let Some(heard) = shared.heard() else { return };
         let fuser = shared.fuser.clone();
-        let (Ok(peers), heard) = aside(async move { (fuser.peers_of(&heard).await, heard) }).await else { return };
+        let (Ok(peers), heard) = offload(async move { (fuser.peers_of(&heard).await, heard) }).await else { return };
         let mut sensors = shared.sensors();
         for ((channel, _), peers) in heard.iter().zip(peers) {
             if let Some(sensor) = sensors.by_channel.get_mut(channel) {
@@ -181,7 +182,7 @@ impl Shared {
         }
         let limits =
             Limits { sigma: reading.sigma.filter(|sigma| *sigma > 0.0).or(setup.limits.sigma), ..setup.limits };
-        let heard = Heard {
+        let heard = Observation {
             channel: channel.as_str(),
             kind: setup.kind,
             unit: reading.unit.as_deref(),

@@ -12,31 +12,17 @@
 //! 8. [`diagnosis`] marks readings of faulty sensors.
 //! 9. [`Intake`] gives them to the node.
 
-pub mod announced;
-pub mod columns;
 pub mod diagnosis;
-pub mod exposition;
-pub mod format;
-mod gunzip;
-pub mod lines;
-pub mod logger;
-pub mod names;
 pub mod recording;
-pub mod registers;
-pub mod table;
-pub mod times;
-pub mod topics;
-pub mod value;
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use tokio::sync::{mpsc, oneshot};
 
+use crate::formats::Readings;
 use crate::intake::diagnosis::Diagnoser;
 use sensorctl_core::event::{Ack, Command, Reply};
-use sensorctl_core::id::Channel;
-use sensorctl_core::reading::Reading;
 use sensorctl_core::time::Mono;
 use sensorctl_runtime::runner::{AskError, NodeHandle};
 use sensorctl_runtime::telemetry::fusion::StandingFault;
@@ -47,9 +33,6 @@ const DELAY_SHOWN: Duration = Duration::from_secs(60);
 /// How long the disk may take.
 const DISK_TIMEOUT: Duration = Duration::from_secs(180);
 
-/// Readings with their channels.
-pub type Readings = Vec<(Channel, Reading)>;
-
 /// Readings of a source on their way to the node.
 pub struct Sensed {
     /// When the source gave them.
@@ -57,11 +40,11 @@ pub struct Sensed {
     /// What it gave.
     pub readings: Readings,
     /// What it wants to know.
-    pub question: Option<Question>,
+    pub question: Option<SourceQuery>,
 }
 
 /// What a source may ask.
-pub enum Question {
+pub enum SourceQuery {
     /// The readings are of the past, and the source waits until the node has taken them.
     Past(oneshot::Sender<()>),
     /// Whether everything that was sent before is on disk.
@@ -99,7 +82,7 @@ impl Intake {
     pub async fn run(&self, mut sensed: mpsc::Receiver<Sensed>) {
         while let Some(Sensed { at, mut readings, question }) = sensed.recv().await {
             self.diagnoser.mark(&mut readings);
-            if matches!(question, Some(Question::Past(_))) {
+            if matches!(question, Some(SourceQuery::Past(_))) {
                 // The newest first: then the node tells others of that one alone, and keeps them all.
                 readings.reverse();
             }
@@ -134,15 +117,15 @@ impl Intake {
 }
 
 /// Answers a source after all that the node was given before.
-async fn reply(node: NodeHandle, question: Question) {
+async fn reply(node: NodeHandle, question: SourceQuery) {
     // Whoever does not wait any more has stopped, as a node has that does not answer.
     match question {
-        Question::Past(answer) => {
+        SourceQuery::Past(answer) => {
             if node.inspect(|_, _| ()).await.is_ok() {
                 let _ = answer.send(());
             }
         }
-        Question::Kept(answer) => {
+        SourceQuery::Kept(answer) => {
             let _ = answer.send(is_kept(&node).await.unwrap_or(false));
         }
     }

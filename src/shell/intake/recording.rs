@@ -10,9 +10,9 @@ use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
 
 use crate::config::sources::ReplaySource;
-use crate::intake::names::{Names, composed, part};
-use crate::intake::value::Said;
-use crate::intake::{table, value};
+use crate::formats::names::{Names, composed, part};
+use crate::formats::value::ParsedValue;
+use crate::formats::{table, value};
 use sensorctl_core::id::Channel;
 use sensorctl_core::reading::{Quality, Reading};
 use sensorctl_core::time::Wall;
@@ -115,8 +115,8 @@ fn parse(row: &table::Row<'_, 4>, config: &ReplaySource, names: &mut Names) -> R
     let unit = said_of(&config.units, &sensor).cloned();
     let at = Wall::from_millis(0);
     let reading = match value::read(&said).map_err(|why| format!("value {said:?}: {why}"))? {
-        Said::Value(value, printed) => Reading { unit: unit.or(printed), ..Reading::new(value, at) },
-        Said::Nothing(word) => Reading {
+        ParsedValue::Value(value, printed) => Reading { unit: unit.or(printed), ..Reading::new(value, at) },
+        ParsedValue::Nothing(word) => Reading {
             value: None,
             quality: Quality::Bad,
             note: Some(format!("the recording says {word:?} in place of a value")),

@@ -7,7 +7,7 @@ use tracing::warn;
 
 use crate::config::outputs::OutputConfig;
 use crate::connect::web::{Answer, Target, ask};
-use crate::outputs::points::{Point, What};
+use crate::outputs::points::{Point, PointKind};
 use crate::outputs::run::{Output, Sent};
 
 /// What estimates are called there, and readings.
@@ -93,8 +93,8 @@ fn lines(points: &[Point]) -> String {
             continue;
         }
         text.push_str(match point.what {
-            What::Estimate => ESTIMATE,
-            What::Reading => READING,
+            PointKind::Estimate => ESTIMATE,
+            PointKind::Reading => READING,
         });
         for (name, value) in &*point.labels {
             let _ = write!(text, ",{name}={}", escaped(value));
@@ -132,7 +132,7 @@ mod tests {
         let labels = [("group", "Cold Store, 2=b\\".to_owned()), ("unit", "°C".to_owned())].into();
         let at = Wall::from_millis(1_700_000_000_123);
         let point = Point {
-            what: What::Estimate,
+            what: PointKind::Estimate,
             labels,
             at,
             value: Field::Is(21.0),
@@ -141,7 +141,7 @@ mod tests {
             word: Quality::Good,
         };
         let ended = Point { value: Field::Ended, quality: Field::Ended, ..point.clone() };
-        let read = Point { what: What::Reading, labels: [].into(), ..point.clone() };
+        let read = Point { what: PointKind::Reading, labels: [].into(), ..point.clone() };
         assert_eq!(
             lines(&[point, ended, read]),
             "sensorctl_estimate,group=Cold\\ Store\\,\\ 2\\=b,unit=°C value=21.0,quality=1.0 1700000000123\n\

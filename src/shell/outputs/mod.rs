@@ -17,8 +17,7 @@ mod readings;
 mod run;
 mod sender;
 mod serving;
-mod told;
-mod trouble;
+mod published;
 
 use std::net::IpAddr;
 
@@ -38,7 +37,7 @@ use prometheus::Prometheus;
 use readings::Readings;
 use run::Output;
 
-pub use trouble::Troubles;
+pub use crate::status::troubles::Troubles;
 
 /// The running outputs of one gateway. Dropping it stops them.
 pub struct Outputs {

@@ -11,14 +11,14 @@ use tokio::time::{MissedTickBehavior, interval, sleep};
 use tracing::{debug, info, warn};
 
 use crate::config::mqtt::{MqttConfig, topic_part};
-use crate::connect::mqtt::{Ended, Heard, Link};
-use crate::fusion::{Fuser, Shown, Wanted};
-use crate::http::overview::{rounded, worthy};
-use crate::outputs::Troubles;
+use crate::connect::mqtt::{Ended, IncomingMessage, Link};
+use crate::fusion::{EstimateFilter, EstimateView, Fuser};
 use crate::outputs::home_assistant::{Device, Entity};
+use crate::outputs::published::{LastPublished, Publication};
 use crate::outputs::sender::{Claim, Table};
-use crate::outputs::told::{Saying, Told};
 use crate::regions::Regions;
+use crate::status::rooms::{rounded, worthy};
+use crate::status::troubles::Troubles;
 use sensorctl_core::fusion::estimate::Status;
 use sensorctl_core::fusion::kind::Kind;
 use sensorctl_core::fusion::params::Rules;
@@ -78,14 +78,14 @@ struct Session<'a> {
     fuser: &'a Fuser,
     link: Link,
     table: Table,
-    told: Told,
+    told: LastPublished,
     /// What Home Assistant was told, by topic, and since when there is nothing to send for it.
     announced: BTreeMap<String, (String, Option<Mono>)>,
 }
 
 /// Why a connection cannot go on.
 #[derive(Debug, thiserror::Error)]
-enum Broken {
+enum SessionError {
     #[error(transparent)]
     Link(#[from] Ended),
     #[error(transparent)]
@@ -114,7 +114,7 @@ impl<'a> Session<'a> {
             return Err(link.why().await);
         }
         let table = Table::new(me, node.clock().now().mono);
-        Ok(Self { config, node, fuser, link, table, told: Told::default(), announced: BTreeMap::new() })
+        Ok(Self { config, node, fuser, link, table, told: LastPublished::default(), announced: BTreeMap::new() })
     }
 
     /// Sends what is new until the connection breaks, and says why it did.
@@ -131,13 +131,13 @@ impl<'a> Session<'a> {
             };
             match done {
                 Ok(()) => {}
-                Err(Broken::Link(_)) => return self.link.why().await,
-                Err(Broken::Node(error)) => return error.to_string(),
+                Err(SessionError::Link(_)) => return self.link.why().await,
+                Err(SessionError::Node(error)) => return error.to_string(),
             }
         }
     }
 
-    async fn on_heard(&mut self, heard: &Heard) -> Result<(), Broken> {
+    async fn on_heard(&mut self, heard: &IncomingMessage) -> Result<(), SessionError> {
         let now = self.node.clock().now().mono;
         let text = String::from_utf8_lossy(&heard.payload);
         let below = heard.topic.strip_prefix(&self.config.prefix).and_then(|rest| rest.strip_prefix('/'));
@@ -147,8 +147,8 @@ impl<'a> Session<'a> {
                 self.table.on_claim(serde_json::from_str::<Claim>(&text).ok(), now);
                 if self.table.is_mine() && !was_mine {
                     info!("this gateway tells the MQTT broker what the cluster knows");
-                    self.told = Told::default();
-                    return self.tell().await;
+                    self.told = LastPublished::default();
+                    return self.publish_changes().await;
                 }
             }
             Some(("status", gateway)) if !gateway.is_empty() => {
@@ -164,7 +164,7 @@ impl<'a> Session<'a> {
             // Home Assistant has started, and asks for everything.
             None if heard.topic.ends_with("/status") => {
                 if text == "online" && !heard.is_retained {
-                    self.told = Told::default();
+                    self.told = LastPublished::default();
                     self.announced.clear();
                 }
             }
@@ -178,12 +178,12 @@ impl<'a> Session<'a> {
         Ok(())
     }
 
-    async fn look(&mut self) -> Result<(), Broken> {
+    async fn look(&mut self) -> Result<(), SessionError> {
         self.claim().await?;
-        if self.table.is_mine() { self.tell().await } else { Ok(()) }
+        if self.table.is_mine() { self.publish_changes().await } else { Ok(()) }
     }
 
-    async fn claim(&mut self) -> Result<(), Broken> {
+    async fn claim(&mut self) -> Result<(), SessionError> {
         let view = self.node.view().await?;
         let hears = view.members.iter().filter(|member| member.liveness == Liveness::Alive).count();
         if let Some(claim) = self.table.claims(hears, self.node.clock().now().mono) {
@@ -194,8 +194,8 @@ impl<'a> Session<'a> {
     }
 
     /// Sends all that is new.
-    async fn tell(&mut self) -> Result<(), Broken> {
-        let shown = self.fuser.estimates(&Wanted::default(), true).await?;
+    async fn publish_changes(&mut self) -> Result<(), SessionError> {
+        let shown = self.fuser.estimates(&EstimateFilter::default(), true).await?;
         let mut all = fused(shown, &self.config.prefix, &self.node.params().fusion);
         all.extend(self.single().await?);
         let now = self.node.clock().now().mono;
@@ -206,8 +206,8 @@ impl<'a> Session<'a> {
             let configs: BTreeMap<String, String> = entities.map(config).collect();
             self.announce(configs, now).await?;
         }
-        for saying in self.told.news(all.into_iter().map(|(_, saying)| saying).collect(), now) {
-            self.link.keep(&saying.topic, saying.payload).await?;
+        for publication in self.told.news(all.into_iter().map(|(_, publication)| publication).collect(), now) {
+            self.link.keep(&publication.topic, publication.payload).await?;
         }
         Ok(())
     }
@@ -263,7 +263,7 @@ impl<'a> Session<'a> {
                     let entity =
                         Entity { topic: topic.clone(), name, unit: reading.unit, kind: Kind::Amount, is_doubt: false };
                     let state = reading.quality.as_str().to_owned();
-                    Some((vec![entity], Saying { topic, payload: payload.to_string(), state }))
+                    Some((vec![entity], Publication { topic, payload: payload.to_string(), state }))
                 })
                 .collect()
         };
@@ -272,15 +272,15 @@ impl<'a> Session<'a> {
 }
 
 /// What Home Assistant shows of one topic, and the topic's message.
-type Topic = (Vec<Entity>, Saying);
+type Topic = (Vec<Entity>, Publication);
 
 fn device<'a>(config: &'a MqttConfig, node: &'a NodeHandle, discovery: &'a str) -> Device<'a> {
     Device { prefix: &config.prefix, cluster: &node.params().cluster, discovery }
 }
 
 /// Every estimate that has a value of its own.
-fn fused(shown: Vec<Shown>, prefix: &str, rules: &Rules) -> Vec<Topic> {
-    let shown: Vec<Shown> =
+fn fused(shown: Vec<EstimateView>, prefix: &str, rules: &Rules) -> Vec<Topic> {
+    let shown: Vec<EstimateView> =
         worthy(shown, true).into_iter().filter(|shown| shown.estimate.kind != Kind::Counter).collect();
     let regions: BTreeSet<_> = shown.iter().filter_map(|shown| shown.estimate.subject.region.as_ref()).collect();
     let has_several = regions.len() > 1;
@@ -307,7 +307,7 @@ fn fused(shown: Vec<Shown>, prefix: &str, rules: &Rules) -> Vec<Topic> {
         };
         let doubt = (size > 1).then(|| entity(format!("{name} doubted"), true));
         let entities = [entity(name, false)].into_iter().chain(doubt).collect();
-        let told = (size, (entities, saying(one, topic.clone())));
+        let told = (size, (entities, publication(one, topic.clone())));
         // Sensors without a unit, or with one of their own, are a group beside the others: the larger one is shown.
         if all.get(&topic).is_none_or(|(other, _)| *other < size) {
             all.insert(topic, told);
@@ -316,7 +316,7 @@ fn fused(shown: Vec<Shown>, prefix: &str, rules: &Rules) -> Vec<Topic> {
     all.into_values().map(|(_, told)| told).collect()
 }
 
-fn saying(shown: &Shown, topic: String) -> Saying {
+fn publication(shown: &EstimateView, topic: String) -> Publication {
     let estimate = &shown.estimate;
     let is_sure = estimate.status == Status::Ok;
     let round = |value| rounded(value, estimate.sigma);
@@ -335,5 +335,5 @@ fn saying(shown: &Shown, topic: String) -> Saying {
         "used": estimate.used,
         "not_believed": not_believed,
     });
-    Saying { topic, payload: payload.to_string(), state }
+    Publication { topic, payload: payload.to_string(), state }
 }

@@ -4,11 +4,11 @@ use reqwest::Url;
 use serde_json::{Map, Value, json};
 use tokio::sync::Mutex;
 
+use crate::api::rfc3339;
 use crate::config::outputs::OutputConfig;
 use crate::connect::login::Login;
-use crate::connect::nats::{Link, Message, Server, Untaken};
-use crate::http::rfc3339;
-use crate::outputs::points::{Point, What};
+use crate::connect::nats::{Link, Message, PublishError, Server};
+use crate::outputs::points::{Point, PointKind};
 use crate::outputs::run::{Output, Sent};
 use sensorctl_core::id::Hash;
 
@@ -69,8 +69,8 @@ impl Output for Nats {
         };
         let sent = match link.publish(&messages).await {
             Ok(()) => Sent::Taken,
-            Err(Untaken::Refused(why)) => Sent::Refused(why),
-            Err(Untaken::Later(why, place)) => {
+            Err(PublishError::Refused(why)) => Sent::Refused(why),
+            Err(PublishError::Later(why, place)) => {
                 state.untaken = messages.into_iter().nth(place);
                 return Sent::Later(why);
             }
@@ -111,8 +111,8 @@ fn message(point: &Point) -> Option<Message> {
 fn subject(point: &Point) -> String {
     let label = |name| point.labels.iter().find(|(label, _)| *label == name).map_or("", |(_, value)| value.as_str());
     let (what, of, last) = match point.what {
-        What::Estimate => ("estimate", "group", "quantity"),
-        What::Reading => ("reading", "node", "channel"),
+        PointKind::Estimate => ("estimate", "group", "quantity"),
+        PointKind::Reading => ("reading", "node", "channel"),
     };
     let [cluster, region, of] = ["cluster", "region", of].map(|name| token(label(name)));
     let last: Vec<String> = label(last).split('/').map(token).collect();
@@ -139,7 +139,7 @@ mod tests {
     fn point(labels: &[(&'static str, &str)]) -> Point {
         let labels = labels.iter().map(|(name, value)| (*name, (*value).to_owned())).collect();
         let at = Wall::from_millis(1_700_000_000_123);
-        let (what, value, quality) = (What::Estimate, Field::Is(21.5), Field::Is(1.0));
+        let (what, value, quality) = (PointKind::Estimate, Field::Is(21.5), Field::Is(1.0));
         Point { what, labels, at, value, sigma: Field::Absent, quality, word: Quality::Good }
     }
 
@@ -169,7 +169,7 @@ mod tests {
         let names = [("cluster", "my lab"), ("group", "a.b/c*"), ("quantity", "attic/t.1/>"), ("region", "")];
         assert_eq!(subject(&point(&names)), "sensorctl.my%20lab.estimate._.a%2Eb/c%2A.attic.t%2E1.%3E");
         let names = [("channel", "attic/temp"), ("cluster", "lab"), ("node", "gw.1"), ("region", "main")];
-        let reading = Point { what: What::Reading, ..point(&names) };
+        let reading = Point { what: PointKind::Reading, ..point(&names) };
         assert_eq!(subject(&reading), "sensorctl.lab.reading.main.gw%2E1.attic.temp");
     }
 }

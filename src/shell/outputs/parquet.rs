@@ -4,7 +4,7 @@
 
 use tokio::sync::Mutex;
 
-use crate::config::files::Place;
+use crate::config::files::Destination;
 use crate::config::outputs::OutputConfig;
 use crate::connect::folder::Folder;
 use crate::connect::parquet;
@@ -47,9 +47,9 @@ impl Parquet {
     /// # Errors
     /// What is wrong with the address.
     pub fn new(config: &OutputConfig, me: &Params, clock: Clock) -> Result<Self, String> {
-        let target = match Place::parse(&config.url)? {
-            Place::Folder(dir) => Target::Folder(Folder::new(dir, me.node.as_str())),
-            Place::S3 { bucket, path } => {
+        let target = match Destination::parse(&config.url)? {
+            Destination::Folder(dir) => Target::Folder(Folder::new(dir, me.node.as_str())),
+            Destination::S3 { bucket, path } => {
                 let path = if path.is_empty() { path } else { path + "/" };
                 Target::Bucket(Box::new(Bucket::new(config, &bucket)?), path)
             }

@@ -22,7 +22,7 @@ pub type Labels = Arc<[(&'static str, String)]>;
 /// An estimate or a reading at a time.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Point {
-    pub what: What,
+    pub what: PointKind,
     pub labels: Labels,
     /// When the checkpoint was taken that holds the estimate, or the sensor was read.
     pub at: Wall,
@@ -39,7 +39,7 @@ pub struct Point {
 
 /// What a point is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum What {
+pub enum PointKind {
     Estimate,
     Reading,
 }
@@ -80,7 +80,7 @@ pub fn points(cluster: &str, document: &Document, before: Option<&Document>) -> 
     let point = |subject: &Subject, now: Numbers, before: Numbers| {
         let [value, sigma, quality] = std::array::from_fn(|place| Field::of(now[place], before[place]));
         let word = if quality == Field::Is(1.0) { Quality::Good } else { Quality::Bad };
-        Point { what: What::Estimate, labels: labels(cluster, subject), at, value, sigma, quality, word }
+        Point { what: PointKind::Estimate, labels: labels(cluster, subject), at, value, sigma, quality, word }
     };
     let mut points: Vec<Point> =
         now.iter().map(|(subject, now)| point(subject, *now, before.remove(*subject).unwrap_or_default())).collect();
@@ -121,7 +121,7 @@ pub fn of_samples(cluster: &str, region: &str, source: &Source, samples: Vec<Sam
         let (quality, word) = (Field::Is(f64::from(u8::from(quality.is_good()))), quality);
         let sigma = sigma.map_or(Field::Absent, Field::Is);
         let value = value.map_or(Field::Ended, Field::Is);
-        points.push(Point { what: What::Reading, labels, at: time, value, sigma, quality, word });
+        points.push(Point { what: PointKind::Reading, labels, at: time, value, sigma, quality, word });
     }
     points
 }

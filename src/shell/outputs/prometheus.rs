@@ -7,7 +7,7 @@ use reqwest::Url;
 use crate::config::outputs::OutputConfig;
 use crate::connect::remote_write::{STALE, Series, request};
 use crate::connect::web::{Answer, Target, ask};
-use crate::outputs::points::{Field, Point, What};
+use crate::outputs::points::{Field, Point, PointKind};
 use crate::outputs::run::{Output, Sent};
 
 /// Where it takes samples, unless the address has a path.
@@ -59,8 +59,8 @@ fn series(points: &[Point]) -> Vec<Series> {
     let mut all: BTreeMap<Name<'_>, Vec<(f64, i64)>> = BTreeMap::new();
     for point in points {
         let names = match point.what {
-            What::Estimate => ["sensorctl_estimate", "sensorctl_estimate_ok", "sensorctl_estimate_sigma"],
-            What::Reading => ["sensorctl_reading", "sensorctl_reading_good", "sensorctl_reading_sigma"],
+            PointKind::Estimate => ["sensorctl_estimate", "sensorctl_estimate_ok", "sensorctl_estimate_sigma"],
+            PointKind::Reading => ["sensorctl_reading", "sensorctl_reading_good", "sensorctl_reading_sigma"],
         };
         for (name, field) in names.into_iter().zip([point.value, point.quality, point.sigma]) {
             let value = match field {
@@ -91,7 +91,7 @@ mod tests {
         let labels = [("group", "main".to_owned())].into();
         let at = Wall::from_millis(1000);
         let first = Point {
-            what: What::Estimate,
+            what: PointKind::Estimate,
             labels,
             at,
             value: Field::Is(21.0),

@@ -13,13 +13,13 @@ use crate::outputs::points::{Point, of_samples};
 use crate::outputs::serving::Table;
 use sensorctl_core::history::History as Keeping;
 use sensorctl_core::id::{Channel, NodeId, Voter};
-use sensorctl_core::keeping::{Piece, Place};
+use sensorctl_core::keeping::{Piece, TailPosition};
 use sensorctl_core::node::Node;
 use sensorctl_core::pattern::Pattern;
 use sensorctl_core::series;
 use sensorctl_core::series::{Kind, Sample, Series, Source};
 use sensorctl_core::state::entry::KeyRef;
-use sensorctl_core::system::Passed;
+use sensorctl_core::system::ChainProgress;
 use sensorctl_runtime::history::History;
 
 /// Readings that make a request.
@@ -28,7 +28,7 @@ const READINGS: usize = 5_000;
 /// A chain that this gateway sends, and what of it is still to be sent.
 pub struct Task {
     /// Everything up to here is with the target.
-    pub passed: Passed,
+    pub passed: ChainProgress,
     /// The newest block.
     head: u64,
     pieces: Vec<Arc<Piece>>,
@@ -44,11 +44,11 @@ pub struct Readings {
 }
 
 /// The piece of a chain's tail up to which readings were sent.
-fn place_of(passed: &Passed) -> Place {
-    Place { life: passed.life, number: passed.piece }
+fn place_of(passed: &ChainProgress) -> TailPosition {
+    TailPosition { life: passed.life, number: passed.piece }
 }
 
-fn advance(passed: &mut Passed, block: u64, place: Place) {
+fn advance(passed: &mut ChainProgress, block: u64, place: TailPosition) {
     (passed.block, passed.life, passed.piece) = (block, place.life, place.number);
 }
 
@@ -85,22 +85,22 @@ pub fn unsent(node: &Node, table: &Table, wanted: &Pattern) -> Vec<NodeId> {
 }
 
 /// Where a chain begins of which the target has nothing: with what its gateway measures from now on.
-fn begin(node: &Node, history: &Keeping, chain: &Voter) -> Passed {
+fn begin(node: &Node, history: &Keeping, chain: &Voter) -> ChainProgress {
     let newest = || {
         let covered = history.heads().get(chain).map(|head| head.covers).unwrap_or_default();
         history.pieces_after(chain, covered).last().map_or(covered, |piece| piece.place)
     };
     // Of its own it has everything since its start.
-    let own = node.start().filter(|_| chain == node.identity()).map(|life| Place { life, number: 0 });
+    let own = node.start().filter(|_| chain == node.identity()).map(|life| TailPosition { life, number: 0 });
     let place = own.unwrap_or_else(newest);
-    Passed { node: chain.node.clone(), store: chain.store, block: 0, life: place.life, piece: place.number }
+    ChainProgress { node: chain.node.clone(), store: chain.store, block: 0, life: place.life, piece: place.number }
 }
 
 /// Blocks that were sealed together, or none.
 struct Group {
     blocks: Vec<u64>,
     /// The last piece that is in them.
-    covers: Place,
+    covers: TailPosition,
     last: u64,
 }
 
@@ -132,7 +132,7 @@ impl Readings {
         &self,
         output: &O,
         task: Task,
-        mut on_passed: impl FnMut(&Passed, Delivered),
+        mut on_passed: impl FnMut(&ChainProgress, Delivered),
     ) -> Result<(), String> {
         let Task { mut passed, head, pieces } = task;
         let chain = passed.chain();
@@ -233,7 +233,7 @@ mod tests {
     fn blocks_of_one_tail_stay_together_and_rows_are_passed_over() {
         let chain = Voter { node: NodeId::new("gw-1").unwrap(), store: StoreId(1) };
         let (history, _) = History::open(None, &chain, 1 << 20, Depth::System);
-        let place = |number| Place { life: Hlc::from_bits(1), number };
+        let place = |number| TailPosition { life: Hlc::from_bits(1), number };
         let keep = |number, kind, covers| {
             let payload = series::pack(&Series::new());
             let header = Header {

@@ -9,17 +9,17 @@ use std::time::Duration;
 use tokio::time::{MissedTickBehavior, interval};
 use tracing::{info, warn};
 
-use crate::outputs::Troubles;
 use crate::outputs::deliver::{Delivered, deliver};
 pub use crate::outputs::deliver::{Output, Sent};
 use crate::outputs::estimates::{Batch, taken_at};
-use crate::outputs::points::What;
+use crate::outputs::points::PointKind;
 use crate::outputs::readings::{Readings, tasks, unsent};
 use crate::outputs::serving::{Table, channel, is_due};
+use crate::status::troubles::Troubles;
 use crate::text::duration;
 use sensorctl_core::id::{Channel, ClusterId, GroupId, Index, Voter};
 use sensorctl_core::node::Node;
-use sensorctl_core::system::{Passed, Serving};
+use sensorctl_core::system::{ChainProgress, Serving};
 use sensorctl_core::time::{Mono, Now};
 use sensorctl_runtime::runner::{AskError, NodeHandle};
 use sensorctl_runtime::storage::ReadError;
@@ -30,7 +30,7 @@ const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 const AGAIN_MIN: Duration = Duration::from_secs(1);
 const AGAIN_MAX: Duration = Duration::from_secs(60);
 /// Whoever is to send begins after this time: the one before may still be sending.
-const PATIENCE: Duration = Duration::from_secs(2);
+const HANDOVER_DELAY: Duration = Duration::from_secs(2);
 /// A gateway that starts hears within this time what the others have sent, or is alone.
 const ALONE_AFTER: Duration = Duration::from_secs(10);
 /// Time between two looks for gateways whose readings nobody sends, and how many of them are named.
@@ -76,15 +76,15 @@ pub async fn run<O: Output>(
         looks.tick().await;
         match sending.look().await {
             Ok(()) => {}
-            Err(Broken::Node(_)) => return,
-            Err(Broken::Store(error)) => warn!(target = sending.name, err = %error, "estimates cannot be read"),
+            Err(OutputError::Node(_)) => return,
+            Err(OutputError::Store(error)) => warn!(target = sending.name, err = %error, "estimates cannot be read"),
         }
     }
 }
 
 /// Why nothing can be sent.
 #[derive(Debug, thiserror::Error)]
-enum Broken {
+enum OutputError {
     #[error(transparent)]
     Node(#[from] AskError),
     #[error(transparent)]
@@ -120,7 +120,7 @@ struct Sending<O> {
     /// What the target has taken from this gateway.
     taken: Option<Index>,
     /// How far the target has the chains that this gateway has sent.
-    passed: BTreeMap<Voter, Passed>,
+    passed: BTreeMap<Voter, ChainProgress>,
     /// Since when this gateway is to send.
     chosen: Option<Mono>,
     /// Since when checkpoints are missing that should be here.
@@ -128,7 +128,7 @@ struct Sending<O> {
 }
 
 impl<O: Output> Sending<O> {
-    async fn look(&mut self) -> Result<(), Broken> {
+    async fn look(&mut self) -> Result<(), OutputError> {
         let (channel, is_heard) = (self.channel.clone(), self.is_heard);
         let look = move |node: &Node, now: Now| {
             let is_heard = is_heard || node.view(now).converged.is_some();
@@ -146,14 +146,14 @@ impl<O: Output> Sending<O> {
         if self.reach != Reach::Yes {
             self.try_target(&table, now).await?;
         }
-        self.tell(&table, cluster, now).await?;
+        self.publish_progress(&table, cluster, now).await?;
         self.send_estimates(&table, now).await?;
         self.look_for_unsent(&table, now).await?;
         self.send_readings(table).await
     }
 
     /// Names the gateways whose readings nobody sends, now and then.
-    async fn look_for_unsent(&mut self, table: &Table, now: Mono) -> Result<(), Broken> {
+    async fn look_for_unsent(&mut self, table: &Table, now: Mono) -> Result<(), OutputError> {
         let Some(readings) = &self.readings else { return Ok(()) };
         if now.since(self.counted) < COUNTED_EVERY {
             return Ok(());
@@ -175,7 +175,7 @@ impl<O: Output> Sending<O> {
         Ok(())
     }
 
-    async fn send_estimates(&mut self, table: &Table, now: Mono) -> Result<(), Broken> {
+    async fn send_estimates(&mut self, table: &Table, now: Mono) -> Result<(), OutputError> {
         let is_mine =
             !O::HAS_BLOCKS && self.reach == Reach::Yes && table.sender.as_ref() == Some(&self.node.params().node);
         if !is_mine {
@@ -188,14 +188,14 @@ impl<O: Output> Sending<O> {
                 info!(target = self.name, "this gateway tells the database what the cluster knows");
                 self.chosen = Some(now);
             }
-            (Some(since), Some(position)) if now.since(since) >= PATIENCE => self.send_after(position).await?,
+            (Some(since), Some(position)) if now.since(since) >= HANDOVER_DELAY => self.send_after(position).await?,
             _ => {}
         }
         Ok(())
     }
 
     /// Asks a target that did not answer whether it does now.
-    async fn try_target(&mut self, table: &Table, now: Mono) -> Result<(), Broken> {
+    async fn try_target(&mut self, table: &Table, now: Mono) -> Result<(), OutputError> {
         if matches!(self.reach, Reach::No(again, _) if now < again) {
             return Ok(());
         }
@@ -210,7 +210,7 @@ impl<O: Output> Sending<O> {
     }
 
     /// The target does not answer. The next gateway may reach it.
-    fn fail(&mut self, position: Option<Index>, why: &str) -> Result<(), Broken> {
+    fn fail(&mut self, position: Option<Index>, why: &str) -> Result<(), OutputError> {
         let now = self.node.clock().now();
         let wait = if let Reach::No(_, wait) = self.reach { (wait * 2).min(AGAIN_MAX) } else { AGAIN_MIN };
         if !matches!(self.reach, Reach::No(..)) {
@@ -228,7 +228,12 @@ impl<O: Output> Sending<O> {
     }
 
     /// Tells the other gateways what has changed, and now and then all again, since entries expire.
-    async fn tell(&mut self, table: &Table, cluster: Option<ClusterId>, now: Mono) -> Result<(), Broken> {
+    async fn publish_progress(
+        &mut self,
+        table: &Table,
+        cluster: Option<ClusterId>,
+        now: Mono,
+    ) -> Result<(), OutputError> {
         let newest = || self.node.storage().newest(&self.group);
         let began = match table.began {
             Some(began) => began,
@@ -247,7 +252,7 @@ impl<O: Output> Sending<O> {
     }
 
     /// Sends all that was committed after a checkpoint.
-    async fn send_after(&mut self, mut position: Index) -> Result<(), Broken> {
+    async fn send_after(&mut self, mut position: Index) -> Result<(), OutputError> {
         loop {
             let (storage, group) = (self.node.storage().clone(), self.group.clone());
             let cluster = self.node.params().cluster.clone();
@@ -261,14 +266,14 @@ impl<O: Output> Sending<O> {
                 Ok(delivered) => delivered,
                 Err(why) => return self.fail(Some(position), &why),
             };
-            count(&self.node, &self.name, What::Estimate, delivered);
+            count(&self.node, &self.name, PointKind::Estimate, delivered);
             position = last;
             self.taken = Some(last);
         }
     }
 
     /// Sends the readings that are this gateway's to send.
-    async fn send_readings(&mut self, mut table: Table) -> Result<(), Broken> {
+    async fn send_readings(&mut self, mut table: Table) -> Result<(), OutputError> {
         if self.reach != Reach::Yes || self.readings.is_none() {
             return Ok(());
         }
@@ -280,9 +285,9 @@ impl<O: Output> Sending<O> {
         for task in tasks {
             // Where a chain began is where the next look goes on.
             passed.insert(task.passed.chain(), task.passed.clone());
-            let on_passed = |now: &Passed, delivered| {
+            let on_passed = |now: &ChainProgress, delivered| {
                 passed.insert(now.chain(), now.clone());
-                count(&self.node, &self.name, What::Reading, delivered);
+                count(&self.node, &self.name, PointKind::Reading, delivered);
             };
             outcome = readings.send(&self.output, task, on_passed).await;
             if outcome.is_err() {
@@ -294,12 +299,12 @@ impl<O: Output> Sending<O> {
 }
 
 /// Counts what became of points, and says what the target will lack.
-fn count(node: &NodeHandle, name: &str, what: What, delivered: Delivered) {
+fn count(node: &NodeHandle, name: &str, what: PointKind, delivered: Delivered) {
     let metrics = node.metrics();
     for (outcome, count) in [("taken", delivered.taken), ("refused", delivered.refused)] {
         match what {
-            What::Estimate => metrics.count_told_estimates(outcome, count),
-            What::Reading => metrics.count_told_readings(outcome, count),
+            PointKind::Estimate => metrics.count_told_estimates(outcome, count),
+            PointKind::Reading => metrics.count_told_readings(outcome, count),
         }
     }
     if let Some(why) = delivered.why {

@@ -18,7 +18,7 @@ pub const REPEATED: Duration = Duration::from_secs(10);
 /// A sender that has said nothing for this long is gone: a broker that was off cannot tell.
 const SILENT: Duration = Duration::from_secs(30);
 /// A gateway that hears more of the cluster than the sender takes its place after this time.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TAKEOVER_DELAY: Duration = Duration::from_secs(10);
 
 /// The message that names the sender.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -77,7 +77,7 @@ impl Table {
         }
         let is_gone = self.online.get(&claim.gateway) == Some(&false) || now.since(*said) >= SILENT;
         self.better_since = (hears > claim.hears).then(|| self.better_since.unwrap_or(now));
-        let is_better = self.better_since.is_some_and(|since| now.since(since) >= PATIENCE);
+        let is_better = self.better_since.is_some_and(|since| now.since(since) >= TAKEOVER_DELAY);
         ((is_gone && now.since(self.connected) >= SETTLED) || is_better).then_some(own)
     }
 }

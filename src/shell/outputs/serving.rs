@@ -9,7 +9,7 @@ use sensorctl_core::id::{Channel, ClusterId, Hash, Index, NodeId, RegionId, Vote
 use sensorctl_core::node::Node;
 use sensorctl_core::state::entry::{Key, KeyRef};
 use sensorctl_core::system;
-use sensorctl_core::system::{NodeInfo, Passed, Serving};
+use sensorctl_core::system::{ChainProgress, NodeInfo, Serving};
 use sensorctl_core::view::Liveness;
 
 /// Hexadecimal digits of a target's digest.
@@ -35,9 +35,9 @@ pub struct Table {
     /// Those that can.
     pub reaching: BTreeSet<NodeId>,
     /// How far the target has the readings of each chain.
-    pub readings: BTreeMap<Voter, Passed>,
+    pub readings: BTreeMap<Voter, ChainProgress>,
     /// The chains that this gateway has sent, and how far.
-    pub own: Vec<Passed>,
+    pub own: Vec<ChainProgress>,
 }
 
 /// The channel in which a region's gateways speak of a target.
@@ -100,7 +100,7 @@ impl Table {
     }
 
     /// Adds how far the target has some chains.
-    pub fn join(&mut self, readings: impl IntoIterator<Item = Passed>) {
+    pub fn join(&mut self, readings: impl IntoIterator<Item = ChainProgress>) {
         for passed in readings {
             self.readings.entry(passed.chain()).and_modify(|known| known.join(&passed)).or_insert(passed);
         }
@@ -164,7 +164,7 @@ mod tests {
     }
     #[test]
     fn the_others_hear_at_once_where_a_chain_begins_and_later_how_far_it_is() {
-        let passed = |piece| Passed {
+        let passed = |piece| ChainProgress {
             node: NodeId::new("gw-1").unwrap(),
             store: StoreId(1),
             block: 7,
@@ -182,7 +182,7 @@ mod tests {
     #[test]
     fn a_recovered_cluster_begins_anew_and_has_its_history() {
         let [old, new] = ["old", "new"].map(|text| Hash::of(text.as_bytes()));
-        let passed = Passed {
+        let passed = ChainProgress {
             node: NodeId::new("gw-1").unwrap(),
             store: StoreId(1),
             block: 7,

@@ -8,9 +8,9 @@ use tokio::process::{Child, Command};
 use tokio::time::{MissedTickBehavior, timeout};
 
 use crate::config::sources::ExecSource;
-use crate::intake::format::{read_line, split};
-use crate::intake::value::Said;
-use crate::intake::{Readings, value};
+use crate::formats::json::{read_line, split};
+use crate::formats::value::ParsedValue;
+use crate::formats::{Readings, value};
 use crate::sensors::feed::Feed;
 use sensorctl_core::fusion::units::Conversion;
 use sensorctl_core::id::Channel;
@@ -140,12 +140,12 @@ fn plain(text: &str, config: &ExecSource, now: Wall) -> Result<(Channel, Reading
         ));
     }
     let (value, unit) = match value::read(said).map_err(refuse)? {
-        Said::Value(value, unit) => (value, unit),
-        Said::Nothing(word) if word.is_empty() => return Err("it printed nothing".to_owned()),
-        Said::Nothing(word) if word.trim_start_matches('-').eq_ignore_ascii_case("nan") => {
+        ParsedValue::Value(value, unit) => (value, unit),
+        ParsedValue::Nothing(word) if word.is_empty() => return Err("it printed nothing".to_owned()),
+        ParsedValue::Nothing(word) if word.trim_start_matches('-').eq_ignore_ascii_case("nan") => {
             return Err(format!("it printed {word:?}, which means no number (NaN)"));
         }
-        Said::Nothing(word) => return Err(format!("it printed {word:?}, and no value")),
+        ParsedValue::Nothing(word) => return Err(format!("it printed {word:?}, and no value")),
     };
     let reading = match (unit, &config.unit) {
         (Some(printed), Some(wanted)) => {

@@ -6,10 +6,11 @@ use std::sync::Mutex;
 use tokio::sync::{mpsc, oneshot};
 use tracing::{info, warn};
 
-use crate::http::model::SourceStatus;
-use crate::intake::format::read_line;
-use crate::intake::lines::Line;
-use crate::intake::{Question, Readings, Sensed};
+use crate::api::model::SourceStatus;
+use crate::formats::Readings;
+use crate::formats::json::read_line;
+use crate::formats::lines::Line;
+use crate::intake::{Sensed, SourceQuery};
 use sensorctl_core::id::Channel;
 use sensorctl_core::reading::{NOTE_BYTES_MAX, Quality, Reading};
 use sensorctl_core::time::{Mono, Wall};
@@ -71,7 +72,7 @@ impl Feed {
     /// Does the same with readings of the past, and waits until the node has taken them.
     pub async fn send_past(&self, readings: Readings, refused: Vec<String>) {
         let (answer, taken) = oneshot::channel();
-        self.send_asking(readings, refused, Some(Question::Past(answer))).await;
+        self.send_asking(readings, refused, Some(SourceQuery::Past(answer))).await;
         // It is not asked if there are no readings.
         let _ = taken.await;
     }
@@ -79,12 +80,12 @@ impl Feed {
     /// Asks whether all that was sent before is on disk.
     pub async fn ask_disk(&self) -> oneshot::Receiver<bool> {
         let (answer, kept) = oneshot::channel();
-        let question = Some(Question::Kept(answer));
+        let question = Some(SourceQuery::Kept(answer));
         let _ = self.out.send(Sensed { at: self.clock.now().mono, readings: Readings::new(), question }).await;
         kept
     }
 
-    async fn send_asking(&self, readings: Readings, refused: Vec<String>, question: Option<Question>) {
+    async fn send_asking(&self, readings: Readings, refused: Vec<String>, question: Option<SourceQuery>) {
         let is_whole = refused.is_empty();
         refused.into_iter().for_each(|why| self.complain(why));
         if readings.is_empty() {

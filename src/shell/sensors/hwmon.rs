@@ -14,8 +14,8 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout_at};
 
 use crate::config::sources::HwmonSource;
-use crate::intake::Readings;
-use crate::intake::names::{Names, part};
+use crate::formats::Readings;
+use crate::formats::names::{Names, part};
 use crate::sensors::feed::Feed;
 use sensorctl_core::id::Channel;
 use sensorctl_core::reading::{Quality, Reading};

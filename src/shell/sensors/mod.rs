@@ -22,14 +22,14 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tracing::Instrument;
 
+use crate::api::model::SourceStatus;
 use crate::config::SourceConfig;
-use crate::http::model::SourceStatus;
 use crate::intake::Sensed;
 use sensorctl_core::id::NodeId;
 use sensorctl_runtime::clock::Clock;
 
 use feed::Feed;
-pub use file::places::Places;
+pub use file::positions::Positions;
 pub use simulated::Simulated;
 
 /// The running sources of one node.
@@ -40,12 +40,12 @@ pub struct Sources {
 
 /// Starts every source. What they read is sent to `out`; dropping the result stops them.
 pub fn start(configs: &[SourceConfig], node: &NodeId, clock: Clock, out: &mpsc::Sender<Sensed>) -> Sources {
-    start_from(&Places::default(), configs, node, clock, out)
+    start_from(&Positions::default(), configs, node, clock, out)
 }
 
 /// Does the same, and goes on reading files at their places.
 pub fn start_from(
-    places: &Places,
+    places: &Positions,
     configs: &[SourceConfig],
     node: &NodeId,
     clock: Clock,
@@ -63,7 +63,7 @@ pub fn start_from(
     sources
 }
 
-async fn run(config: SourceConfig, node: NodeId, feed: Arc<Feed>, places: Places) {
+async fn run(config: SourceConfig, node: NodeId, feed: Arc<Feed>, places: Positions) {
     match config {
         SourceConfig::System(config) => system::run(config, &feed).await,
         SourceConfig::Simulated(config) => simulated::run(config, &node, &feed).await,

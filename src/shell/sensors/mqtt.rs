@@ -7,13 +7,13 @@ use tokio::time::sleep;
 
 use crate::config::mqtt::Broker;
 use crate::config::sources::MqttSource;
-use crate::connect::mqtt::{Heard, Link, MESSAGE_BYTES_MAX};
-use crate::intake::announced::Announced;
-use crate::intake::topics::Message;
-use crate::intake::{announced, topics};
+use crate::connect::mqtt::{IncomingMessage, Link, MESSAGE_BYTES_MAX};
+use crate::formats::announced::Announced;
+use crate::formats::topics::Message;
+use crate::formats::{announced, topics};
 use crate::sensors::feed::Feed;
 use sensorctl_core::id::{Channel, NodeId};
-use sensorctl_runtime::chance;
+use sensorctl_runtime::entropy;
 
 /// First wait before the next connection, and the longest.
 const AGAIN_MIN: Duration = Duration::from_millis(500);
@@ -50,7 +50,7 @@ pub async fn run(config: MqttSource, node: &NodeId, feed: &Feed) {
 
 async fn open(config: &MqttSource, broker: &Broker, node: &NodeId) -> Result<Link, String> {
     // Gateways of other clusters may have the same name, and a broker keeps only one connection of each name.
-    let id = format!("sensorctl-{node}-{:016x}", chance::seed());
+    let id = format!("sensorctl-{node}-{:016x}", entropy::seed());
     let link = Link::open(broker, &id, None, INBOX).await?;
     // What is announced comes first, so that the first readings have their units.
     let announced = announced::TOPICS.into_iter().filter(|_| config.pick.is_empty());
@@ -71,7 +71,7 @@ struct Devices {
 }
 
 impl Devices {
-    async fn take(&mut self, config: &MqttSource, heard: &Heard, feed: &Feed) {
+    async fn take(&mut self, config: &MqttSource, heard: &IncomingMessage, feed: &Feed) {
         if config.pick.is_empty() && self.announced.hear(&heard.topic, &heard.payload) {
             return;
         }

@@ -1,21 +1,18 @@
 //! Exporters that are made for Prometheus.
 
 use std::collections::BTreeSet;
-use std::path::Path;
 use std::time::Duration;
 
 use glob::Pattern;
 use reqwest::Client;
-use serde::{Deserialize, Serialize};
 use tokio::time::MissedTickBehavior;
 
-use crate::alarms::{authorities, client};
-use crate::config::mqtt::Broker;
-use crate::config::sources::{Finding, Source, interval};
-use crate::config::{SendConfig, Span, paths};
-use crate::intake::exposition::Sample;
-use crate::intake::names::{Names, part};
-use crate::intake::{Readings, exposition};
+use crate::alarms::client;
+use crate::config::SendConfig;
+use crate::config::sources::scrape::ScrapeSource;
+use crate::formats::exposition::Sample;
+use crate::formats::names::{Names, part};
+use crate::formats::{Readings, exposition};
 use crate::sensors::feed::Feed;
 use crate::text::chain;
 use sensorctl_core::id::Channel;
@@ -31,82 +28,8 @@ const CHANNELS_MAX: usize = 1000;
 /// What an exporter is asked for: the format that all of them know.
 const FORMAT: &str = "text/plain;version=0.0.4";
 
-/// An exporter, and what is taken of it.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-pub struct ScrapeSource {
-    /// Shown in status.
-    pub name: String,
-    /// Where the exporter answers.
-    pub url: String,
-    /// The authority that has signed its certificate.
-    pub ca_file: String,
-    /// The metrics that are taken; `*` stands for anything.
-    pub metrics: Vec<String>,
-    /// With what all channels begin.
-    pub prefix: String,
-    /// Time between readings.
-    pub interval: Span,
-}
-
-impl Default for ScrapeSource {
-    fn default() -> Self {
-        Self {
-            name: "scrape".into(),
-            url: String::new(),
-            ca_file: String::new(),
-            metrics: Vec::new(),
-            prefix: String::new(),
-            interval: Span::secs(10),
-        }
-    }
-}
-
-impl Source for ScrapeSource {
-    fn name(&self) -> &str {
-        &self.name
-    }
-
-    fn findings(&self) -> Vec<Finding> {
-        let url = match self.url.parse::<reqwest::Url>() {
-            _ if self.url.is_empty() => Some("is missing; write http://HOST:PORT/metrics".to_owned()),
-            Ok(url) if !url.username().is_empty() || url.password().is_some() => {
-                // The text may hold a password: it is not repeated.
-                Some("holds a user or a password, which would be shown to others; leave them out".to_owned())
-            }
-            Ok(url) if matches!(url.scheme(), "http" | "https") && url.has_host() => None,
-            _ => Some("is no address; write http://HOST:PORT/metrics".to_owned()),
-        };
-        let missing = || "is missing; write [\"node_hwmon_temp_celsius\"], or [\"*\"] for everything".to_owned();
-        let wrong =
-            self.metrics.iter().find_map(|text| Some(format!("has {text:?}: {}", Pattern::new(text).err()?.msg)));
-        let prefix = (!self.prefix.is_empty()).then(|| Channel::new(&self.prefix));
-        let prefix = prefix.and_then(Result::err).map(|why| format!("is refused: {why}"));
-        vec![
-            interval(self.interval),
-            url.map(|why| ("url", why)),
-            self.metrics.is_empty().then(missing).or(wrong).map(|why| ("metrics", why)),
-            prefix.map(|why| ("prefix", why)),
-        ]
-    }
-
-    fn meet(&mut self, _usual: Option<&Broker>, folder: &Path, add: &mut dyn FnMut(&'static str, String)) {
-        if self.ca_file.is_empty() {
-            return;
-        }
-        if !self.url.parse().is_ok_and(|url: reqwest::Url| url.scheme() == "https") {
-            return add("ca_file", "belongs to a url that begins with https://".to_owned());
-        }
-        let found = paths::of_source(&self.ca_file, folder);
-        match found.and_then(|path| authorities(&path).map(|_| path)) {
-            Ok(path) => self.ca_file = path.display().to_string(),
-            Err(why) => add("ca_file", why),
-        }
-    }
-}
-
 pub async fn run(config: ScrapeSource, feed: &Feed) {
-    let mut taken = Taken::new(&config);
+    let mut taken = Selection::new(&config);
     let mut ticks = tokio::time::interval(config.interval.0);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let way = SendConfig { webhook: config.url.clone(), ca_file: config.ca_file.clone(), ..SendConfig::default() };
@@ -156,14 +79,14 @@ async fn fetch(client: &Client, url: &str) -> Result<String, String> {
 }
 
 /// What is taken of an exporter, and how it is called here.
-struct Taken {
+struct Selection {
     metrics: Vec<Pattern>,
     prefix: String,
     names: Names,
     channels: BTreeSet<Channel>,
 }
 
-impl Taken {
+impl Selection {
     fn new(config: &ScrapeSource) -> Self {
         // The configuration was checked: each one can be read.
         let metrics = config.metrics.iter().filter_map(|text| Pattern::new(text).ok()).collect();
@@ -229,15 +152,17 @@ mod tests {
     use tokio::net::TcpListener;
 
     use super::*;
+    use crate::config::sources::Source as _;
+    use std::path::Path;
 
     const TEXT: &str = "# TYPE node_hwmon_temp_celsius gauge\n\
         node_hwmon_temp_celsius{sensor=\"temp1\",chip=\"cpu 0\"} 45\n\
         node_hwmon_temp_celsius{sensor=\"temp2\",chip=\"\"} NaN\n\
         node_load1 0.5\n";
 
-    fn taken(metrics: &[&str]) -> Taken {
+    fn taken(metrics: &[&str]) -> Selection {
         let metrics = metrics.iter().map(|text| (*text).to_owned()).collect();
-        Taken::new(&ScrapeSource { metrics, prefix: "hall".into(), ..ScrapeSource::default() })
+        Selection::new(&ScrapeSource { metrics, prefix: "hall".into(), ..ScrapeSource::default() })
     }
 
     #[test]

@@ -3,7 +3,7 @@
 use tokio::io::{AsyncRead, AsyncReadExt};
 
 use crate::config::sources::StdinSource;
-use crate::intake::lines::Lines;
+use crate::formats::lines::Lines;
 use crate::sensors::feed::Feed;
 
 /// Bytes that are read at a time.

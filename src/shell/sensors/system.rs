@@ -3,8 +3,8 @@
 use sysinfo::{Component, Components, CpuRefreshKind, MemoryRefreshKind, RefreshKind, System};
 
 use crate::config::sources::SystemSource;
-use crate::intake::Readings;
-use crate::intake::names::part;
+use crate::formats::Readings;
+use crate::formats::names::part;
 use crate::sensors::feed::Feed;
 use sensorctl_core::id::Channel;
 use sensorctl_core::reading::Reading;

@@ -8,7 +8,7 @@ use std::time::Duration;
 use super::*;
 use crate::config::Span;
 use crate::config::sources::{ExecSource, FileSource, HwmonSource, ReplaySource, SimulatedSource, SystemSource};
-use crate::intake::Readings;
+use crate::formats::Readings;
 use crate::intake::recording::{Row, read_rows};
 use sensorctl_core::id::Channel;
 use sensorctl_core::reading::{Quality, Reading};

@@ -4,7 +4,7 @@ use crate::cluster::state::{Cluster, Phase, exponential};
 use crate::fault::Fault;
 use crate::queue::SimEvent;
 use sensorctl_core::alarm::judge::State;
-use sensorctl_core::alarm::post::Letter;
+use sensorctl_core::alarm::post::Notification;
 use sensorctl_core::alarm::rule::Rule;
 use sensorctl_core::event::Event;
 use sensorctl_core::id::{Channel, NodeId};
@@ -53,13 +53,13 @@ impl Cluster {
     }
 
     /// A gateway is to tell somebody.
-    pub(super) fn send_letter(&mut self, m: usize, letter: Box<Letter>) {
+    pub(super) fn send_letter(&mut self, m: usize, letter: Box<Notification>) {
         let wait = exponential(&mut self.rng, SENDING_US);
         self.queue.after(wait, SimEvent::Tell { member: m, life: self.members[m].life, letter });
     }
 
     /// The message is sent. Its gateway hears of that a little later.
-    pub(super) fn on_tell(&mut self, m: usize, life: u32, letter: Box<Letter>) {
+    pub(super) fn on_tell(&mut self, m: usize, life: u32, letter: Box<Notification>) {
         if self.members[m].life != life || self.members[m].node.is_none() {
             return;
         }
@@ -83,7 +83,7 @@ impl Cluster {
         self.queue.after(wait, SimEvent::Told { member: m, life, letter });
     }
 
-    pub(super) fn on_told(&mut self, m: usize, life: u32, letter: Box<Letter>) {
+    pub(super) fn on_told(&mut self, m: usize, life: u32, letter: Box<Notification>) {
         if self.members[m].life == life {
             self.step(m, Event::Told { letter, outcome: Ok(()) });
         }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use crate::cluster::state::{Cluster, Gateway, Phase};
 use crate::oracles::Actor;
-use crate::oracles::arrivals::Place;
+use crate::oracles::arrivals::Origin;
 use crate::scenario::Expect;
 use sensorctl_core::id::NodeId;
 use sensorctl_core::node::Node;
@@ -105,8 +105,8 @@ impl Cluster {
     pub(super) fn settle_arrivals(&mut self) {
         let place = |member: &'_ Gateway| (member.params.region.clone(), member.node.is_some().then_some(member.born));
         let places: Vec<_> = self.members.iter().map(place).collect();
-        let places: Vec<Place<'_>> =
-            places.iter().map(|(region, born)| Place { region: region.as_str(), born: *born }).collect();
+        let places: Vec<Origin<'_>> =
+            places.iter().map(|(region, born)| Origin { region: region.as_str(), born: *born }).collect();
         self.oracles.arrivals.settle(self.queue.now(), &places);
     }
 

@@ -11,7 +11,7 @@ use sensorctl_core::message::access::Roster as RosterMessage;
 use sensorctl_core::message::session::Hello;
 use sensorctl_core::message::{AccessMessage, SessionMessage};
 use sensorctl_core::rng::Rng;
-use sensorctl_core::roster::{Change, Closed, Grant, Line, Newcomer, Place, Roster, Welcome};
+use sensorctl_core::roster::{Assignment, Change, Closed, Grant, Line, Newcomer, Roster, Welcome};
 use sensorctl_core::time::Wall;
 
 /// An operator tries again with another gateway after this time.
@@ -26,7 +26,7 @@ impl Cluster {
             return;
         }
         let line = |m: &super::state::Gateway| {
-            let place = Place { node: m.id.clone(), region: None };
+            let place = Assignment { node: m.id.clone(), region: None };
             (m.key, Line::new(Grant::Gateway(place), &m.id, Wall::default()))
         };
         let roster: Vec<Change> = self.members.iter().map(line).collect();
@@ -199,7 +199,7 @@ impl Cluster {
         let (by, now) = (&self.members[m].id, self.members[m].clock.now(self.queue.now()).wall);
         let victim = self.members[rng.below(self.members.len())].key;
         let mut lines = node.roster().removing([victim], by, now);
-        lines.push((thief(), Line::new(Grant::Gateway(Place { node: by.clone(), region: None }), by, now)));
+        lines.push((thief(), Line::new(Grant::Gateway(Assignment { node: by.clone(), region: None }), by, now)));
         let message = AccessMessage::Roster(RosterMessage { fingerprint: None, lines });
         for link in self.net.links_of(m) {
             self.send(m, link, message.clone().into(), false);

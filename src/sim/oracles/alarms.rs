@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::oracles::OracleResult;
 use sensorctl_core::alarm::about::About;
-use sensorctl_core::alarm::post::Letter;
+use sensorctl_core::alarm::post::Notification;
 use sensorctl_core::id::{GroupId, Index, RegionId};
 use sensorctl_core::ledger::document::Document;
 
@@ -66,7 +66,7 @@ impl Alarms {
     /// If another has sent it, and nothing excuses that.
     pub fn sent(
         &mut self,
-        letter: &Letter,
+        letter: &Notification,
         region: &RegionId,
         by: Process,
         is_excused: impl Fn(Process) -> bool,
@@ -98,7 +98,7 @@ mod tests {
     use crate::oracles::samples::document;
     use sensorctl_core::alarm::about::Sight;
     use sensorctl_core::alarm::judge;
-    use sensorctl_core::alarm::judge::{Alarm, State, Told};
+    use sensorctl_core::alarm::judge::{Alarm, Delivery, State};
     use sensorctl_core::id::NodeId;
     use sensorctl_core::ledger::document::Header;
     use sensorctl_core::time::Wall;
@@ -116,7 +116,7 @@ mod tests {
             seen: None,
             news: 1,
             news_at: None,
-            told: BTreeMap::from([("duty".into(), Told { news: told, ..Told::default() })]),
+            told: BTreeMap::from([("duty".into(), Delivery { news: told, ..Delivery::default() })]),
         }
     }
 
@@ -141,8 +141,14 @@ mod tests {
         assert!(alarms.untold().is_some());
         let [main, other] = ["main", "other"].map(|region| RegionId::new(region).unwrap());
         let by = NodeId::new("a").unwrap();
-        let letter =
-            Letter { by, region: None, id: "7".into(), to: "duty".into(), unconfirmed: false, alarm: alarm("warm", 0) };
+        let letter = Notification {
+            by,
+            region: None,
+            id: "7".into(),
+            to: "duty".into(),
+            unconfirmed: false,
+            alarm: alarm("warm", 0),
+        };
         assert_eq!(alarms.sent(&letter, &other, (0, 1), |_| false), Ok(()));
         assert!(alarms.untold().is_some(), "that was another alarm 7");
         assert_eq!(alarms.sent(&letter, &main, (0, 1), |_| false), Ok(()));

@@ -39,7 +39,7 @@ impl Times {
 
 /// What matters here of a gateway.
 #[derive(Clone, Copy, Debug)]
-pub struct Place<'a> {
+pub struct Origin<'a> {
     pub region: &'a str,
     /// When its process started; `None` if it does not run.
     pub born: Option<u64>,
@@ -93,7 +93,7 @@ impl Arrivals {
     }
 
     /// Takes the times of all updates that have been followed for long enough.
-    pub fn settle(&mut self, now: u64, places: &[Place<'_>]) {
+    pub fn settle(&mut self, now: u64, places: &[Origin<'_>]) {
         let due: Vec<Key> =
             self.followed.iter().filter(|(_, f)| f.at + FOLLOW_US <= now).map(|(k, _)| k.clone()).collect();
         for followed in due.iter().filter_map(|key| self.followed.remove(key)) {
@@ -137,7 +137,7 @@ mod tests {
         arrivals.held(4_000, 1, &key("near"), &entry(6, Scope::Region));
         arrivals.held(5_000, 1, &key("near"), &entry(7, Scope::Region));
         arrivals.held(9_000, 2, &key("far"), &entry(5, Scope::Global));
-        let place = |region, born| Place { region, born };
+        let place = |region, born| Origin { region, born };
         let places = [place("a", Some(0)), place("a", Some(0)), place("b", Some(0)), place("b", None)];
         arrivals.settle(2_000_000, &places);
         assert_eq!(arrivals.near, Times::default(), "too early to count");

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::oracles::OracleResult;
 use sensorctl_core::event::{Command, Event};
 use sensorctl_core::id::{Hash, NodeId, Voter};
-use sensorctl_core::keeping::{Keep, Past};
+use sensorctl_core::keeping::{Keep, MemoryHistory};
 use sensorctl_core::ledger::document::{Chain, Document};
 use sensorctl_core::series;
 use sensorctl_core::series::{Header, Kind, Row, Series, Source, Span, Table};
@@ -25,7 +25,7 @@ const DISTURBED_US: u64 = 16_000_000;
 
 /// A reading as its sensor gave it. If there were several at one time, each of their values.
 #[derive(Debug, Default)]
-struct Said {
+struct SensorReading {
     values: Vec<Option<f64>>,
     /// When the last of them was given, in virtual microseconds.
     at: u64,
@@ -34,7 +34,7 @@ struct Said {
 /// What sensors have said, and what has become of it.
 #[derive(Debug, Default)]
 pub struct History {
-    said: BTreeMap<(Source, Wall), Said>,
+    said: BTreeMap<(Source, Wall), SensorReading>,
     /// Readings of clients, by request.
     asked: BTreeMap<u64, Vec<(Source, Wall)>>,
     /// Readings that were refused, or could be lost and were.
@@ -78,7 +78,7 @@ impl History {
     ///
     /// # Errors
     /// If no sensor has said it, or a block does not fit into its chain.
-    pub fn kept(&mut self, past: &Past, items: &[Keep]) -> OracleResult {
+    pub fn kept(&mut self, past: &MemoryHistory, items: &[Keep]) -> OracleResult {
         for item in items {
             match item {
                 Keep::Tail(pieces) => pieces.iter().try_for_each(|piece| self.invented(&piece.samples))?,
@@ -96,7 +96,7 @@ impl History {
         Ok(())
     }
 
-    fn fits(&mut self, past: &Past, header: &Header) -> OracleResult {
+    fn fits(&mut self, past: &MemoryHistory, header: &Header) -> OracleResult {
         let (chain, number) = (Voter { node: header.node.clone(), store: header.store }, header.number);
         let id = header.id();
         if *self.sealed.entry((chain.clone(), number)).or_insert(id) != id {
@@ -170,7 +170,7 @@ impl History {
 }
 
 /// Judges rows by the samples of their chain.
-fn adds_up(past: &Past, header: &Header, kind: Kind, rows: &[u8]) -> OracleResult {
+fn adds_up(past: &MemoryHistory, header: &Header, kind: Kind, rows: &[u8]) -> OracleResult {
     let chain = Voter { node: header.node.clone(), store: header.store };
     let before = past.blocks.range((chain.clone(), 0)..(chain, header.number)).map(|(_, block)| block);
     let mut samples = Series::new();
@@ -210,7 +210,7 @@ mod tests {
     use super::*;
     use crate::oracles::samples::voter;
     use sensorctl_core::id::{Channel, RequestId};
-    use sensorctl_core::keeping::{Block, Place};
+    use sensorctl_core::keeping::{Block, TailPosition};
     use sensorctl_core::reading::Reading;
     use sensorctl_core::series::{Sample, pack};
 
@@ -236,12 +236,12 @@ mod tests {
         let (len, payload) = (samples.len() as u64, Hash::of(&samples));
         let header =
             Header { node, store, number, parent, kind: Kind::Raw, from: time, to: time, count: 1, len, payload };
-        Keep::Block(Arc::new(Block { header, covers: Place::default(), payload: Some(samples) }))
+        Keep::Block(Arc::new(Block { header, covers: TailPosition::default(), payload: Some(samples) }))
     }
 
     #[test]
     fn an_invented_value_and_a_second_chain_are_seen() {
-        let (mut history, mut past) = (told(0), Past::default());
+        let (mut history, mut past) = (told(0), MemoryHistory::default());
         assert!(history.kept(&past, &[block(1, Header::no_parent(), 2.0)]).unwrap_err().contains("no sensor"));
         let mut history = told(0);
         let put = Command::Put { readings: vec![(source().1, reading(2.0))], ack: sensorctl_core::event::Ack::Memory };
@@ -259,7 +259,7 @@ mod tests {
     fn a_document_that_names_another_block_than_was_sealed_is_seen() {
         let mut history = told(0);
         let first = block(1, Header::no_parent(), 1.0);
-        assert_eq!(history.kept(&Past::default(), std::slice::from_ref(&first)), Ok(()));
+        assert_eq!(history.kept(&MemoryHistory::default(), std::slice::from_ref(&first)), Ok(()));
         let Keep::Block(first) = first else { unreachable!("it is a block") };
         let (Voter { node, store }, id) = (first.chain(), first.header.id());
         let named = |number, id| {

@@ -116,16 +116,16 @@ fn it_is_told_again_until_somebody_has_seen_it() {
 fn an_end_is_kept_until_it_is_told_and_a_new_alarm_has_a_number_of_its_own() {
     let (rules, mut alarms) = (checked(Rule { for_ms: 0, ..warm() }), Alarms::default());
     alarms.judge(&rules, found(Verdict::Wrong, Some(6.0)), at(0));
-    alarms.alarms[0].told.insert("duty".into(), Told::default());
+    alarms.alarms[0].told.insert("duty".into(), Delivery::default());
     alarms.judge(&rules, found(Verdict::Right, Some(3.0)), at(1));
     alarms.judge(&rules, found(Verdict::Wrong, Some(6.0)), at(2));
     let states = |alarms: &Alarms| alarms.alarms.iter().map(|alarm| (alarm.state, alarm.number)).collect::<Vec<_>>();
     assert_eq!(states(&alarms), [(State::Over, Some(1)), (State::Ringing, Some(2))]);
-    alarms.alarms[0].told.insert("duty".into(), Told { news: 2, ..Told::default() });
+    alarms.alarms[0].told.insert("duty".into(), Delivery { news: 2, ..Delivery::default() });
     alarms.judge(&rules, found(Verdict::Wrong, Some(6.0)), at(3));
     assert_eq!(states(&alarms), [(State::Ringing, Some(2))]);
     // Nobody can be told for ever.
-    alarms.alarms[0].told.insert("nobody".into(), Told::default());
+    alarms.alarms[0].told.insert("nobody".into(), Delivery::default());
     alarms.judge(&rules, found(Verdict::Right, Some(3.0)), at(4));
     alarms.judge(&rules, found(Verdict::Right, Some(3.0)), at(123));
     assert_eq!(states(&alarms), [(State::Over, Some(2))]);

@@ -68,7 +68,7 @@ fn voters_come_in_twos_go_when_they_are_lost_and_stay_odd() {
         ("a", all("a"), "a", None, "the last one stays"),
     ];
     for (names, members, unwanted, step, why) in table {
-        let desk = Desk::new('a', names);
+        let desk = Fixture::new('a', names);
         let unwanted = unwanted.chars().map(|name| voter(name).node).collect();
         assert_eq!(desk.group.next_step(&voters(names), members, &unwanted, |_| true), *step, "{why}");
     }
@@ -76,7 +76,7 @@ fn voters_come_in_twos_go_when_they_are_lost_and_stay_odd() {
 
 #[test]
 fn voters_are_counted_as_nodes_come_and_go() {
-    let mut desk = Desk::new('a', "abc");
+    let mut desk = Fixture::new('a', "abc");
     desk.lead('b');
     let there: Vec<Member> = "abcde".chars().map(alive).collect();
     desk.plan(&there);
@@ -114,10 +114,10 @@ fn voters_are_counted_as_nodes_come_and_go() {
 
 #[test]
 fn whoever_does_not_vote_in_its_region_neither_campaigns_nor_leads_on() {
-    let mut observer = Desk::new('z', "abc");
+    let mut observer = Fixture::new('z', "abc");
     observer.time_out();
     assert!(observer.sent().is_empty() && observer.group.role() == Role::Observer);
-    let mut desk = Desk::new('a', "abc");
+    let mut desk = Fixture::new('a', "abc");
     desk.lead('b');
     desk.accepted_by("b");
     let unwanted = BTreeSet::from([voter('a').node]);
@@ -132,7 +132,7 @@ fn whoever_does_not_vote_in_its_region_neither_campaigns_nor_leads_on() {
 
 #[test]
 fn nobody_is_added_until_a_quorum_with_the_newcomer_answers() {
-    let mut desk = Desk::new('a', "abc");
+    let mut desk = Fixture::new('a', "abc");
     desk.lead('b');
     desk.accepted_by("b");
     let there: Vec<Member> = "abcde".chars().map(alive).collect();
@@ -148,7 +148,7 @@ fn nobody_is_added_until_a_quorum_with_the_newcomer_answers() {
 #[test]
 fn nobody_is_taken_out_while_the_others_could_decide_nothing_without_it() {
     let unwanted = BTreeSet::from([voter('a').node]);
-    let mut desk = Desk::new('a', "abc");
+    let mut desk = Fixture::new('a', "abc");
     desk.lead('b');
     desk.accepted_by("b");
     let committed = desk.group.hard().committed;
@@ -168,7 +168,7 @@ fn who_answered_a_moment_ago_and_is_known_to_be_gone_does_not_count_when_another
     let unwanted = BTreeSet::from([voter('a').node]);
     for (of_c, may_go) in [(alive('c'), true), (dead('c', Duration::ZERO), false), (reborn('c', Duration::ZERO), false)]
     {
-        let mut desk = Desk::new('a', "abc");
+        let mut desk = Fixture::new('a', "abc");
         desk.lead('b');
         desk.accepted_by("b");
         let committed = desk.group.hard().committed;
@@ -181,7 +181,7 @@ fn who_answered_a_moment_ago_and_is_known_to_be_gone_does_not_count_when_another
 
 #[test]
 fn who_was_taken_out_by_what_it_has_never_accepted_votes_no_more() {
-    let (mut leader, mut gone) = (Desk::new('a', "abc"), Desk::new('c', "abc"));
+    let (mut leader, mut gone) = (Fixture::new('a', "abc"), Fixture::new('c', "abc"));
     leader.lead('b');
     leader.accepted_by("b");
     let unwanted = BTreeSet::from([voter('c').node]);

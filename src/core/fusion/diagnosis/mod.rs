@@ -53,7 +53,7 @@ pub struct Limits {
 
 /// A reading, as it is judged.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Heard<'a> {
+pub struct Observation<'a> {
     /// Name of its channel. The last part says what is measured where the unit does not.
     pub channel: &'a str,
     /// What kind of quantity it is.
@@ -68,7 +68,7 @@ pub struct Heard<'a> {
     pub arrived: Wall,
 }
 
-impl<'a> Heard<'a> {
+impl<'a> Observation<'a> {
     /// An amount without a unit, heard when it was measured.
     pub fn live(channel: &'a str, value: f64, at: Wall) -> Self {
         Self { channel, kind: Kind::Amount, unit: None, value, time: at, arrived: at }
@@ -148,8 +148,8 @@ pub struct Diagnosis {
 
 impl Diagnosis {
     /// Of a sensor that is about to say its first word; [`Diagnosis::observe`] judges it.
-    pub fn new(heard: &Heard<'_>) -> Self {
-        let Heard { value, time, arrived, .. } = *heard;
+    pub fn new(heard: &Observation<'_>) -> Self {
+        let Observation { value, time, arrived, .. } = *heard;
         Self {
             unit: heard.unit.map(Box::from),
             nature: Nature::of(heard.kind, heard.channel, heard.unit),
@@ -173,7 +173,7 @@ impl Diagnosis {
 
     /// Judges a reading: its own fault if it has one, or else the fault of the sensor that stands. A sensor that speaks
     /// in another unit than before begins anew.
-    pub fn observe(&mut self, heard: &Heard<'_>, limits: &Limits, peers: Option<Peers>) -> Option<Verdict> {
+    pub fn observe(&mut self, heard: &Observation<'_>, limits: &Limits, peers: Option<Peers>) -> Option<Verdict> {
         if heard.unit != self.unit.as_deref() {
             match is_same_unit(heard.unit, self.unit.as_deref()) {
                 true => self.unit = heard.unit.map(Box::from),
@@ -238,7 +238,7 @@ impl Diagnosis {
 
     /// Learns from a reading that is possible; why it is doubted, if it is. Nothing is learned from one that is older than
     /// the last, or sent once more.
-    fn learn(&mut self, heard: &Heard<'_>, limits: &Limits, peers: Option<Peers>) -> Option<Reason> {
+    fn learn(&mut self, heard: &Observation<'_>, limits: &Limits, peers: Option<Peers>) -> Option<Reason> {
         if self.seen == 0 {
             // What came before were no values.
             *self = Self { seen: 1, scores: self.scores, unit: self.unit.take(), ..Self::new(heard) };

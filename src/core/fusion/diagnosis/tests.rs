@@ -14,7 +14,7 @@ fn at(second: u64) -> Wall {
 }
 
 /// A sensor that speaks once a second.
-struct Told {
+struct TestSensor {
     channel: &'static str,
     kind: Kind,
     unit: Option<&'static str>,
@@ -23,7 +23,7 @@ struct Told {
     diagnosis: Option<Diagnosis>,
 }
 
-impl Told {
+impl TestSensor {
     fn new(channel: &'static str, unit: &'static str) -> Self {
         let unit = Some(unit).filter(|unit| !unit.is_empty());
         Self { channel, kind: Kind::Amount, unit, limits: LIMITS, second: 0, diagnosis: None }
@@ -48,7 +48,7 @@ impl Told {
 
     fn judged_at(&mut self, value: f64, time: Wall, peers: Option<Peers>) -> Option<Verdict> {
         let Self { channel, kind, unit, .. } = *self;
-        let heard = Heard { channel, kind, unit, value, time, arrived: at(self.second) };
+        let heard = Observation { channel, kind, unit, value, time, arrived: at(self.second) };
         let diagnosis = self.diagnosis.get_or_insert_with(|| Diagnosis::new(&heard));
         diagnosis.observe(&heard, &self.limits, peers)
     }
@@ -73,7 +73,7 @@ fn what_no_sensor_measures_is_refused_with_the_first_reading_and_with_a_later_on
         ("W", "x", &[-2147483648.0, 4294967295.0]),
     ] {
         for value in values {
-            let mut told = Told::new(channel, unit);
+            let mut told = TestSensor::new(channel, unit);
             assert_eq!(told.says(*value), Some(Fault::Range), "{value} {unit} as the first reading");
             let usual = if unit == "K" { 294.0 } else { 21.0 };
             assert_eq!(told.says(usual), None, "{value} {unit} was no value");
@@ -81,7 +81,7 @@ fn what_no_sensor_measures_is_refused_with_the_first_reading_and_with_a_later_on
             assert_eq!(told.says(*value), Some(Fault::Range), "{value} {unit} later");
         }
     }
-    let mut angle = Told { kind: Kind::Direction, ..Told::new("wind", "°") };
+    let mut angle = TestSensor { kind: Kind::Direction, ..TestSensor::new("wind", "°") };
     assert_eq!([360.0, 0.0, -180.0, 999.0].map(|value| angle.says(value).is_some()), [false, false, false, true]);
 }
 
@@ -99,26 +99,26 @@ fn the_same_numbers_are_values_where_they_can_be() {
         ("", "x", &[85.0, 999.0, -127.0]),
     ] {
         for value in values {
-            assert_eq!(Told::new(channel, unit).says(*value), None, "{value} {unit}");
+            assert_eq!(TestSensor::new(channel, unit).says(*value), None, "{value} {unit}");
         }
     }
-    let mut meter = Told { kind: Kind::Counter, ..Told::new("pulses", "") };
+    let mut meter = TestSensor { kind: Kind::Counter, ..TestSensor::new("pulses", "") };
     assert_eq!([65534.0, 65535.0, 65536.0, 0.0].map(|value| meter.says(value)), [None; 4]);
 }
 
 #[test]
 fn a_boiler_that_was_near_85_degrees_reaches_them() {
-    let mut boiler = Told::new("boiler/temp", "°C");
+    let mut boiler = TestSensor::new("boiler/temp", "°C");
     for value in [80.0, 83.0, 85.0, 86.5, 85.0] {
         assert_eq!(boiler.says(value), None, "{value}");
     }
-    let verdict = Told::new("boiler/temp", "°C").judged(85.0, None).unwrap();
+    let verdict = TestSensor::new("boiler/temp", "°C").judged(85.0, None).unwrap();
     assert_eq!(verdict.why, "85 °C means that nothing was measured: a DS18B20 that was just switched on");
 }
 
 #[test]
 fn configured_limits_are_within_what_can_be() {
-    let mut told = Told::warm(Limits { min: Some(19.5), max: Some(20.5), ..LIMITS });
+    let mut told = TestSensor::warm(Limits { min: Some(19.5), max: Some(20.5), ..LIMITS });
     assert_eq!([19.5, 20.5, 19.49, 20.51].map(|value| told.says(value).is_some()), [false, false, true, true]);
     let why = [19.25, 60.0].map(|value| told.judged(value, None).unwrap().why);
     assert_eq!(why[0], "19.25 °C is below this sensor's minimum of 19.5 °C");
@@ -127,7 +127,7 @@ fn configured_limits_are_within_what_can_be() {
 
 #[test]
 fn a_leap_is_doubted_once_and_is_a_new_level_if_it_stays() {
-    let mut told = Told::warm(LIMITS);
+    let mut told = TestSensor::warm(LIMITS);
     assert_eq!(told.judged(45.0, None).unwrap().why, "leapt from 20.1 °C to 45 °C");
     assert_eq!([45.1, 45.0, 45.1].map(|value| told.says(value)), [None; 3], "it stays");
     assert_eq!(
@@ -141,7 +141,7 @@ fn a_leap_is_doubted_once_and_is_a_new_level_if_it_stays() {
 
 #[test]
 fn a_steady_rise_is_doubted_once_at_most_and_its_end_too() {
-    let mut told = Told::warm(LIMITS);
+    let mut told = TestSensor::warm(LIMITS);
     let rise: Vec<f64> = (1..60).map(|i| 20.0 + 6.0 * f64::from(i)).collect();
     let doubted = rise.iter().filter(|value| told.says(**value).is_some()).count();
     assert!(doubted <= 1, "{doubted}");
@@ -151,7 +151,7 @@ fn a_steady_rise_is_doubted_once_at_most_and_its_end_too() {
 
 #[test]
 fn spikes_are_a_fault_and_trust_is_earned_back() {
-    let mut told = Told::warm(LIMITS);
+    let mut told = TestSensor::warm(LIMITS);
     (0..40).for_each(|i| {
         told.says(if i % 4 == 3 { 35.0 } else { 20.0 });
     });
@@ -164,17 +164,17 @@ fn spikes_are_a_fault_and_trust_is_earned_back() {
 
 #[test]
 fn after_a_long_silence_any_value_may_follow() {
-    let mut told = Told::warm(LIMITS);
+    let mut told = TestSensor::warm(LIMITS);
     told.second += 600;
     assert_eq!(told.says(35.0), None);
 }
 
 #[test]
 fn another_unit_is_another_beginning_and_another_spelling_is_not() {
-    let mut told = Told::warm(LIMITS);
+    let mut told = TestSensor::warm(LIMITS);
     told.unit = Some("°F");
     assert_eq!([68.0, 69.8, 68.0].map(|value| told.says(value)), [None; 3]);
-    let mut told = Told::warm(LIMITS);
+    let mut told = TestSensor::warm(LIMITS);
     told.unit = Some("C");
     assert_eq!(told.says(45.0), Some(Fault::Spike), "it is known that 20 is usual");
 }
@@ -182,12 +182,12 @@ fn another_unit_is_another_beginning_and_another_spelling_is_not() {
 #[test]
 fn a_time_that_cannot_be_does_not_blind() {
     for wrong in [Wall::from_millis(2_085_978_496_000), Wall::from_millis(12_345)] {
-        let mut told = Told::warm(Limits { max: Some(60.0), ..LIMITS });
+        let mut told = TestSensor::warm(Limits { max: Some(60.0), ..LIMITS });
         told.second += 1;
         assert_eq!(told.judged_at(20.0, wrong, None), None);
         assert_eq!([999.0, 45.0].map(|value| told.says(value)), [Some(Fault::Range), Some(Fault::Spike)]);
         // A clock that was never set: everything is judged by when it arrives.
-        let mut told = Told::new("room/temp", "°C");
+        let mut told = TestSensor::new("room/temp", "°C");
         let mut says = |value: f64, peers: f64| {
             told.second += 60;
             let peers = Some(Peers { value: peers, sigma: 0.1 });
@@ -203,7 +203,7 @@ fn a_time_that_cannot_be_does_not_blind() {
 
 #[test]
 fn a_clock_that_is_set_back_blinds_for_three_readings() {
-    let mut told = Told::warm(LIMITS);
+    let mut told = TestSensor::warm(LIMITS);
     let said: Vec<bool> = (0..5)
         .map(|i| {
             told.second += 1;
@@ -216,7 +216,7 @@ fn a_clock_that_is_set_back_blinds_for_three_readings() {
 
 #[test]
 fn a_reading_that_comes_late_or_twice_teaches_nothing() {
-    let mut told = Told::warm(LIMITS);
+    let mut told = TestSensor::warm(LIMITS);
     assert_eq!(told.judged_at(45.0, at(3), None), None, "it is older than the last");
     assert_eq!(told.judged_at(-127.0, at(3), None).map(|verdict| verdict.fault), Some(Fault::Range));
     let peers = |value: f64| Some(Peers { value, sigma: 0.1 });
@@ -232,7 +232,7 @@ fn a_reading_that_comes_late_or_twice_teaches_nothing() {
 #[test]
 fn the_step_is_the_smallest_difference_that_is_seen_again() {
     let step = |values: &[f64]| {
-        let mut told = Told::new("x", "");
+        let mut told = TestSensor::new("x", "");
         values.iter().for_each(|value| {
             told.says(*value);
         });
@@ -247,7 +247,7 @@ fn the_step_is_the_smallest_difference_that_is_seen_again() {
 
 #[test]
 fn silence_and_a_low_battery_stand_until_they_are_over() {
-    let mut told = Told::warm(LIMITS);
+    let mut told = TestSensor::warm(LIMITS);
     let diagnosis = told.diagnosis.as_mut().unwrap();
     diagnosis.look(at(60 + 300), &LIMITS);
     assert_eq!(diagnosis.standing(), None);

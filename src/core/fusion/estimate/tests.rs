@@ -229,7 +229,7 @@ fn gauss(rng: &mut Rng) -> f64 {
 
 /// What came of many groups of sensors around a truth of 20.
 #[derive(Debug, Default)]
-struct Seen {
+struct Tally {
     groups: u32,
     ok: u32,
     /// Of those that are ok: the truth is within two sigma, and in the interval; and somebody was rejected.
@@ -238,16 +238,16 @@ struct Seen {
     rejected: u32,
 }
 
-impl Seen {
+impl Tally {
     fn share(&self, of: u32) -> f64 {
         f64::from(of) / f64::from(self.ok)
     }
 }
 
 /// `offset` of each of `n` sensors is added to its noise of 0.2.
-fn draw(groups: u32, n: usize, stated: bool, offset: impl Fn(usize) -> f64) -> Seen {
+fn draw(groups: u32, n: usize, stated: bool, offset: impl Fn(usize) -> f64) -> Tally {
     let mut rng = Rng::new(7);
-    let mut seen = Seen { groups, ..Seen::default() };
+    let mut seen = Tally { groups, ..Tally::default() };
     for _ in 0..groups {
         let member = |i: usize| {
             let value = 20.0 + 0.2 * gauss(&mut rng) + offset(i);

@@ -139,11 +139,11 @@ fn step_of_last_digit(values: impl Iterator<Item = f64>) -> f64 {
 }
 
 /// Beyond this many inflated uncertainties a value is not part of the estimate.
-const GATE: f64 = 3.0;
+pub const GATE: f64 = 3.0;
 
 /// What [`location`] found.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(super) struct Location {
+pub struct Location {
     /// The middle.
     pub value: f64,
     /// Its standard uncertainty, inflated where the sensors disagree more than they claim.
@@ -166,7 +166,7 @@ fn robust_inflation(data: &[Datum], center: f64) -> f64 {
 /// Begins at the median, inflates by the median absolute deviation, leaves out what lies beyond [`GATE`] inflated
 /// uncertainties, and begins again until nothing more is left out; then Huber's location of the rest, whose standard
 /// uncertainty is inflated by the rest's Birge ratio. `None` without data.
-pub(super) fn location(data: &[Datum], budget: u64) -> Option<(Location, Vec<bool>)> {
+pub fn location(data: &[Datum], budget: u64) -> Option<(Location, Vec<bool>)> {
     let mut part = vec![true; data.len()];
     let mut rest = data.to_vec();
     let mut center;

@@ -3,7 +3,7 @@
 //! Kept so that `checkpoint verify` confirms them for ever. What both editions share lives in the modules beside this
 //! one, and must go on giving the same bits; the tests here hold ledgers to compare with.
 
-pub(super) mod estimate;
+pub(crate) mod estimate;
 pub(super) mod units;
 
 #[cfg(test)]

@@ -19,7 +19,7 @@ const DRAWS: usize = 16;
 /// All members but ourselves.
 #[derive(Debug, Default)]
 pub(super) struct Members {
-    all: Lookup<NodeId, Known>,
+    all: Lookup<NodeId, Candidate>,
     near: Pool,
     far: Pool,
     /// The dead, in the order of their deaths.
@@ -29,17 +29,17 @@ pub(super) struct Members {
 
 /// A member that could be linked.
 #[derive(Debug)]
-pub(super) struct Known {
+pub(super) struct Candidate {
     pub addr: Addr,
     pub foreign: bool,
-    pub place: Place,
+    pub place: Membership,
     /// Its index in its pool, or the number of its death.
     at: u32,
 }
 
 /// The pool of a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Place {
+pub(super) enum Membership {
     /// In no pool, since it is suspected or has left.
     Nowhere,
     /// Alive, in our region.
@@ -56,7 +56,7 @@ struct Pool(Vec<NodeId>);
 
 impl Members {
     /// A member, if it is known.
-    pub fn get(&self, node: &NodeId) -> Option<&Known> {
+    pub fn get(&self, node: &NodeId) -> Option<&Candidate> {
         self.all.get(node)
     }
 
@@ -91,8 +91,8 @@ impl Members {
                 moved
             }
             _ => {
-                self.place(node, Place::Nowhere);
-                let known = Known { addr: addr.clone(), foreign, place: Place::Nowhere, at: 0 };
+                self.place(node, Membership::Nowhere);
+                let known = Candidate { addr: addr.clone(), foreign, place: Membership::Nowhere, at: 0 };
                 self.all.insert(node.clone(), known);
                 false
             }
@@ -101,18 +101,18 @@ impl Members {
 
     /// Removes a member.
     pub fn forget(&mut self, node: &NodeId) {
-        self.place(node, Place::Nowhere);
+        self.place(node, Membership::Nowhere);
         self.all.remove(node);
     }
 
     /// Moves a member to another pool.
-    pub fn place(&mut self, node: &NodeId, place: Place) {
+    pub fn place(&mut self, node: &NodeId, place: Membership) {
         let Some((old, at)) = self.all.get(node).map(|known| (known.place, known.at)) else { return };
         let moved = match old {
-            Place::Nowhere => None,
-            Place::Near => self.near.remove(at),
-            Place::Far => self.far.remove(at),
-            Place::Dead => {
+            Membership::Nowhere => None,
+            Membership::Near => self.near.remove(at),
+            Membership::Far => self.far.remove(at),
+            Membership::Dead => {
                 self.dead.remove(&at);
                 None
             }
@@ -121,10 +121,10 @@ impl Members {
             moved.at = at;
         }
         let at = match place {
-            Place::Nowhere => 0,
-            Place::Near => self.near.push(node),
-            Place::Far => self.far.push(node),
-            Place::Dead => {
+            Membership::Nowhere => 0,
+            Membership::Near => self.near.push(node),
+            Membership::Far => self.far.push(node),
+            Membership::Dead => {
                 self.deaths = self.deaths.wrapping_add(1);
                 self.dead.insert(self.deaths, node.clone());
                 self.deaths
@@ -180,17 +180,17 @@ mod tests {
 
     use super::*;
 
-    fn put(members: &mut Members, node: &str, place: Place) {
+    fn put(members: &mut Members, node: &str, place: Membership) {
         let node = NodeId::new(node).unwrap();
-        members.know(&node, &"a:1".into(), place == Place::Far);
+        members.know(&node, &"a:1".into(), place == Membership::Far);
         members.place(&node, place);
     }
 
     /// How many of 200 draws gave somebody near, and somebody far.
     fn drawn(near: usize, far: usize) -> (usize, usize) {
         let (mut members, mut rng) = (Members::default(), Rng::new(1));
-        (0..near).for_each(|n| put(&mut members, &format!("near-{n}"), Place::Near));
-        (0..far).for_each(|n| put(&mut members, &format!("far-{n}"), Place::Far));
+        (0..near).for_each(|n| put(&mut members, &format!("near-{n}"), Membership::Near));
+        (0..far).for_each(|n| put(&mut members, &format!("far-{n}"), Membership::Far));
         let all: Vec<NodeId> = (0..200).filter_map(|_| members.draw_any(&mut rng, |_| false)).collect();
         let abroad = all.iter().filter(|node| node.as_str().starts_with("far")).count();
         (all.len() - abroad, abroad)
@@ -209,10 +209,10 @@ mod tests {
     fn each_of_the_dead_is_tried_whoever_came_back_or_died_before() {
         let (mut members, mut rng) = (Members::default(), Rng::new(1));
         for _ in 0..2_000 {
-            put(&mut members, "often", Place::Dead);
-            put(&mut members, "often", Place::Near);
+            put(&mut members, "often", Membership::Dead);
+            put(&mut members, "often", Membership::Near);
         }
-        (0..40).for_each(|n| put(&mut members, &format!("n{n}"), Place::Dead));
+        (0..40).for_each(|n| put(&mut members, &format!("n{n}"), Membership::Dead));
         let tried: BTreeSet<NodeId> = (0..2_000).filter_map(|_| members.draw_dead(&mut rng)).collect();
         assert_eq!(tried.len(), 40);
     }
@@ -221,12 +221,12 @@ mod tests {
     fn who_moves_to_another_region_is_drawn_there_and_no_more_where_it_was() {
         let (mut members, mut rng) = (Members::default(), Rng::new(1));
         let a = NodeId::new("a").unwrap();
-        put(&mut members, "a", Place::Near);
+        put(&mut members, "a", Membership::Near);
         assert!(members.know(&a, &"b:1".into(), false), "only its address is another");
         assert_eq!(members.near(), std::slice::from_ref(&a));
         members.know(&a, &"c:1".into(), true);
         assert!(members.near().is_empty());
-        members.place(&a, Place::Far);
+        members.place(&a, Membership::Far);
         let mut drawn = |far: bool| members.draw(&mut rng, far, |_| false);
         assert_eq!((drawn(false), drawn(true)), (None, Some(a)));
     }

@@ -31,7 +31,7 @@ use crate::gossip::overlay::dials::{Dials, Retry};
 use crate::gossip::overlay::founders::Founders;
 use crate::gossip::overlay::last_seen::LastSeen;
 use crate::gossip::overlay::links::{Links, Neighbour};
-use crate::gossip::overlay::members::{Members, Place};
+use crate::gossip::overlay::members::{Members, Membership};
 use crate::gossip::overlay::untold::Untold;
 use crate::id::{LinkId, NodeId, RegionId};
 use crate::params::Params;
@@ -273,13 +273,13 @@ impl Overlay {
     pub fn on_life(&mut self, node: &NodeId, life: Life) {
         let Some(known) = self.members.get(node) else { return };
         let place = match life {
-            Life::Alive if known.foreign => Place::Far,
-            Life::Alive => Place::Near,
-            Life::Dead => Place::Dead,
-            Life::Suspect | Life::Left => Place::Nowhere,
+            Life::Alive if known.foreign => Membership::Far,
+            Life::Alive => Membership::Near,
+            Life::Dead => Membership::Dead,
+            Life::Suspect | Life::Left => Membership::Nowhere,
         };
         if place != known.place {
-            self.deaths += usize::from(place == Place::Dead && !known.foreign);
+            self.deaths += usize::from(place == Membership::Dead && !known.foreign);
             self.members.place(node, place);
             self.due = Mono::ZERO;
         }
@@ -292,10 +292,10 @@ impl Overlay {
         let Some(known) = self.members.get(node) else { return };
         let foreign = |node: &NodeId| self.members.get(node).is_some_and(|known| known.foreign);
         let dead = |node: &NodeId| {
-            self.members.has_dead() && self.members.get(node).is_some_and(|known| known.place == Place::Dead)
+            self.members.has_dead() && self.members.get(node).is_some_and(|known| known.place == Membership::Dead)
         };
         let linked = self.links.has(node);
-        if !linked && known.place != Place::Near {
+        if !linked && known.place != Membership::Near {
             return;
         }
         self.last_seen.note(node, &known.addr, |kept| {

@@ -2,7 +2,7 @@
 //! lost neighbours, and now and then a dead member.
 
 use crate::cx::Cx;
-use crate::gossip::overlay::members::Place;
+use crate::gossip::overlay::members::Membership;
 use crate::gossip::overlay::{Contact, Overlay, SETTLE, WANTED_FOR};
 use crate::id::NodeId;
 use crate::system::Addr;
@@ -43,7 +43,7 @@ impl Overlay {
         let wanted = |contact: &Contact| {
             !self.met
                 || self.links.is_empty()
-                || there(contact).is_none_or(|known| matches!(known.place, Place::Dead | Place::Nowhere))
+                || there(contact).is_none_or(|known| matches!(known.place, Membership::Dead | Membership::Nowhere))
         };
         let mut next = Mono::NEVER;
         let mut due: Vec<(Addr, Option<NodeId>)> = Vec::new();

@@ -111,7 +111,8 @@ fn an_open_cluster_takes_no_tokens_and_is_not_closed_by_whoever_reaches_it() {
     let grant = Grant::Client { name: "grafana".to_owned(), role: crate::roster::Role::Read, until: None };
     let asked = world.ask("gw-1", Command::Grant { token: Hash::of(b"x"), grant });
     assert_eq!(world.reply(asked), Some(&Reply::Refused { why: RefusedCommand::IsOpen }));
-    let line = Line::new(Grant::Gateway(Place { node: name("gw-9"), region: None }), &name("gw-9"), Wall::default());
+    let line =
+        Line::new(Grant::Gateway(Assignment { node: name("gw-9"), region: None }), &name("gw-9"), Wall::default());
     let lines = crate::message::access::Roster { fingerprint: None, lines: vec![(key_of("gw-9"), line)] };
     let link = world.nodes["gw-1"].sessions.link_of(&name("gw-2")).unwrap();
     let message = Box::new(crate::message::AccessMessage::Roster(lines).into());

@@ -139,7 +139,7 @@ fn a_node_with_an_empty_disk_fetches_what_it_had_sealed() {
     world.run_until(SECONDS(30), |w| chains(w, "gw-2") == [("gw-1".to_owned(), 1)]);
     world.kill("gw-1");
     world.disks.remove("gw-1");
-    world.pasts.insert("gw-1".into(), Past::default());
+    world.pasts.insert("gw-1".into(), MemoryHistory::default());
     world.start("gw-1", &THREE, 9);
     world.run_until(SECONDS(60), |w| times(w, "gw-1", "gw-1", "much").len() == 6_000);
 }

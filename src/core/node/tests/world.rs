@@ -1,7 +1,7 @@
 //! Nodes and what is between them.
 
 use super::*;
-use crate::alarm::post::Letter;
+use crate::alarm::post::Notification;
 
 /// Nodes on a perfect network and perfect disks: every effect happens at once, in order.
 pub(super) struct World {
@@ -11,7 +11,7 @@ pub(super) struct World {
     pub nodes: BTreeMap<String, Node>,
     pub disks: BTreeMap<String, Vec<Record>>,
     /// What is kept of the past, of those nodes that keep a history.
-    pub pasts: BTreeMap<String, Past>,
+    pub pasts: BTreeMap<String, MemoryHistory>,
     /// The node whose disk takes nothing of a history, if there is one.
     pub full: Option<String>,
     /// Who belongs to the cluster, as nodes are told at their start.
@@ -26,7 +26,7 @@ pub(super) struct World {
     pub replies: Vec<(String, RequestId, Reply)>,
     pub notices: Vec<(String, Notice)>,
     /// Messages about alarms, and who sent them.
-    pub told: Vec<(String, Letter)>,
+    pub told: Vec<(String, Notification)>,
     pub said: Vec<(String, Message)>,
     /// Who dialed whom.
     pub dialed: Vec<(String, String)>,
@@ -60,7 +60,7 @@ impl World {
     /// Nodes that keep a history.
     pub fn with_history(names: &[&str]) -> Self {
         let mut world = Self::empty();
-        world.pasts = names.iter().map(|node| ((*node).to_owned(), Past::default())).collect();
+        world.pasts = names.iter().map(|node| ((*node).to_owned(), MemoryHistory::default())).collect();
         world.start_all(names);
         world
     }
@@ -105,7 +105,7 @@ impl World {
     /// Nodes of a closed cluster, each with the key of its name.
     pub fn closed(names: &[&str]) -> Self {
         let mut world = Self::empty();
-        let place = |node: &str| Place { node: name(node), region: None };
+        let place = |node: &str| Assignment { node: name(node), region: None };
         let line = |node: &str| Line::new(Grant::Gateway(place(node)), &name(node), Wall::default());
         world.roster = names.iter().map(|node| (key_of(node), line(node))).collect();
         world.start_all(names);
@@ -162,7 +162,7 @@ impl World {
 
     pub fn start_with(&mut self, node: &str, params: Params, store: u128) {
         let identity = StoreIdentity { id: StoreId(store), fresh: true };
-        let history = self.pasts.get(node).map(Past::found);
+        let history = self.pasts.get(node).map(MemoryHistory::found);
         let recovered = Recovered { history, roster: self.roster.clone(), ..Recovered::default() };
         let started = Node::recover(params, identity, recovered, store as u64, self.now);
         self.nodes.insert(node.to_owned(), started);
@@ -326,7 +326,7 @@ impl World {
         let needed: BTreeSet<Hash> = hard.values().flat_map(stands_on).flatten().chain(recovered.cluster).collect();
         recovered.documents.retain(|document| needed.contains(&document.hash()));
         recovered.hard = hard.into_iter().collect();
-        recovered.history = self.pasts.get(node).map(Past::found);
+        recovered.history = self.pasts.get(node).map(MemoryHistory::found);
         let mut params = params_of(node, home);
         params.bootstrap = voters.values().flatten().map(|n| n.as_str().into()).collect();
         params.initial_voters = voters.clone();

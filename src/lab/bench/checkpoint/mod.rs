@@ -9,7 +9,7 @@ use indicatif::ProgressBar;
 use serde::Serialize;
 
 use crate::bench::crew::Crew;
-use crate::bench::crew::orders::Told;
+use crate::bench::crew::orders::WorkerMessage;
 use crate::bench::failover::{Times, round_trip, us, virtual_time};
 use crate::bench::host::Host;
 use crate::bench::mark::Mark;
@@ -18,9 +18,10 @@ use crate::bench::{bar, world};
 use crate::figure;
 use crate::figure::{Figure, Measured, time};
 use crate::threshold::Threshold;
+use sensorctl_cli::context::Context;
 use sensorctl_cli::error::CliError;
-use sensorctl_cli::output::{Column, duration_us, number, text, wide};
-use sensorctl_cli::{Context, output};
+use sensorctl_cli::print::output;
+use sensorctl_cli::print::output::{Column, duration_us, number, text, wide};
 use sensorctl_sim::crowd::{Crowd, Plan};
 
 use stages::{Stages, Watched, watch};
@@ -194,7 +195,7 @@ async fn real(args: &CheckpointArgs, progress: &ProgressBar) -> Result<Watched, 
     let mut counted = 0;
     // The first ones found the groups.
     while counted < args.checkpoints {
-        if let (_, Told::Marked { place, at_us, mark }) = crew.next(TIMEOUT).await? {
+        if let (_, WorkerMessage::Marked { place, at_us, mark }) = crew.next(TIMEOUT).await? {
             let proposed = matches!(mark, Mark::Proposed { .. });
             notes.push((at_us, place, mark));
             counted += u32::from(proposed);

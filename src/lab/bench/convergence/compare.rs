@@ -5,8 +5,8 @@ use std::path::Path;
 use crate::bench::convergence::result::{FIGURES, Report, Run};
 use crate::figure;
 use sensorctl_cli::error::CliError;
-use sensorctl_cli::output;
-use sensorctl_cli::output::{Column, NONE, number, text};
+use sensorctl_cli::print::output;
+use sensorctl_cli::print::output::{Column, NONE, number, text};
 
 /// The run of the baseline with the same settings, if there is one, and the new run.
 type Pair<'a> = (Option<&'a Run>, &'a Run);

@@ -18,9 +18,10 @@ use crate::bench::host::Host;
 use crate::figure;
 use crate::figure::Measured;
 use crate::threshold::Threshold;
+use sensorctl_cli::context::Context;
 use sensorctl_cli::error::CliError;
-use sensorctl_cli::output::{Column, NONE, duration_us, number, text, wide};
-use sensorctl_cli::{Context, output};
+use sensorctl_cli::print::output;
+use sensorctl_cli::print::output::{Column, NONE, duration_us, number, text, wide};
 
 use real::Effort;
 use result::{FIGURES, Report, Run};

@@ -7,9 +7,9 @@ use indicatif::ProgressBar;
 use crate::bench::convergence::held::Times;
 use crate::bench::convergence::result::{Repetition, Run};
 use crate::bench::convergence::setting::{Setting, Transport};
-use crate::bench::crew::orders::{Order, Share, Told};
+use crate::bench::crew::orders::{Order, Share, WorkerMessage};
 use crate::bench::crew::plan::{Schedule, Traffic};
-use crate::bench::crew::{Crew, CrewPlan, Place};
+use crate::bench::crew::{Crew, CrewPlan, Hosting};
 use sensorctl_cli::error::CliError;
 use sensorctl_cli::open_files;
 use sensorctl_core::params::crowd_factor;
@@ -73,10 +73,10 @@ pub fn warm_up_rate(setting: &Setting) -> f64 {
 /// If the gateways do not become one cluster, or an update does not reach all of them.
 pub async fn measure(setting: Setting, effort: Effort, progress: &ProgressBar) -> Result<Run, CliError> {
     let place = match (setting.transport, setting.processes) {
-        (Transport::Memory, _) => Place::Memory,
+        (Transport::Memory, _) => Hosting::Memory,
         (Transport::Sim | Transport::Model, _) => unreachable!("virtual time is not measured on real nodes"),
-        (Transport::Tcp, 0) => Place::Here,
-        (Transport::Tcp, processes) => Place::Processes(processes),
+        (Transport::Tcp, 0) => Hosting::Here,
+        (Transport::Tcp, processes) => Hosting::Processes(processes),
     };
     let voters = if setting.nodes / setting.regions < 3 { 1 } else { 3 };
     let plan = CrewPlan {
@@ -199,7 +199,7 @@ impl Bench {
     async fn push_on(&mut self, schedule: Schedule) -> Result<Vec<Share>, CliError> {
         self.crew.order_all(&Order::Write { schedule }).await?;
         let takes = Duration::from_micros(schedule.takes_us());
-        self.crew.answers(takes, |told| if let Told::Wrote(share) = told { Some(share) } else { None }).await
+        self.crew.answers(takes, |told| if let WorkerMessage::Wrote(share) = told { Some(share) } else { None }).await
     }
 
     async fn plain(&mut self, count: u64) -> Result<(Vec<u64>, u64), CliError> {
@@ -207,7 +207,7 @@ impl Bench {
         let schedule = self.schedule(count);
         self.crew.order_all(&Order::WriteRaw { schedule, receivers, bytes: self.frame_bytes }).await?;
         let wrote = |told| match told {
-            Told::WroteRaw { latencies_us, missed } => Some((latencies_us, missed)),
+            WorkerMessage::WroteRaw { latencies_us, missed } => Some((latencies_us, missed)),
             _ => None,
         };
         let answers = self.crew.answers(Duration::from_micros(schedule.takes_us()), wrote).await?;

@@ -7,7 +7,7 @@ use crate::bench::convergence::setting::Transport;
 use crate::bench::convergence::{MEASURED, compare};
 use crate::bench::svg::{Axis, Line, STYLE, escape, percent, trim, us};
 use crate::bench::{Percentiles, svg};
-use sensorctl_cli::output::duration_us;
+use sensorctl_cli::print::output::duration_us;
 
 /// The whole page. With a baseline, it shows both results.
 pub fn page(report: &Report, baseline: Option<&Report>) -> String {

@@ -11,7 +11,7 @@ use crate::bench::crew::plan::Traffic;
 use crate::bench::host::Host;
 use crate::figure;
 use crate::figure::{Figure, memory, number, time};
-use sensorctl_cli::output::NONE;
+use sensorctl_cli::print::output::NONE;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Report {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::bench::crew::nodes;
 use crate::bench::crew::nodes::{Flooded, HOT, Nodes, flooded};
-use crate::bench::crew::orders::{FLOOD_TIMEOUT, Flood, FloodShare, Heard, Heat, Kept, Stream, Streamed};
+use crate::bench::crew::orders::{FLOOD_TIMEOUT, Flood, FloodShare, Heat, HotKeyState, Kept, Stream, Streamed};
 use crate::bench::crew::plan::name;
 use crate::pace;
 use sensorctl_cli::error::CliError;
@@ -124,7 +124,7 @@ impl Nodes {
     }
 
     /// Waits until all gateways of this worker hold this value of the hot key, or a newer one.
-    pub async fn cool(&self, value: u64) -> Result<Vec<(usize, Heard)>, CliError> {
+    pub async fn cool(&self, value: u64) -> Result<Vec<(usize, HotKeyState)>, CliError> {
         self.all_held(|held| (held.hot.newest >= value).then_some(held.hot)).await
     }
 

@@ -27,7 +27,7 @@ use sensorctl_core::roster::{Change, Grant, Line};
 use sensorctl_core::time::Wall;
 use sensorctl_runtime::transport::MemoryNet;
 
-use orders::{Order, Told};
+use orders::{Order, WorkerMessage};
 use plan::{ClusterPlan, NodePlan, name};
 use worker::Worker;
 
@@ -52,7 +52,7 @@ enum Orders {
 
 /// Where the gateways run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Place {
+pub enum Hosting {
     /// In this many processes, over TCP.
     Processes(usize),
     /// All in this process, over TCP.
@@ -67,7 +67,7 @@ pub struct CrewPlan {
     pub nodes: usize,
     /// Number of regions, among which the gateways are distributed evenly.
     pub regions: usize,
-    pub place: Place,
+    pub place: Hosting,
     /// Number of voters of each region.
     pub voters: usize,
     /// Time between checkpoints.
@@ -122,14 +122,14 @@ impl CrewPlan {
 
     fn node(&self, place: usize, dir: &std::path::Path) -> NodePlan {
         // Many nodes in one process are about the network, not about the disk.
-        let dir = (self.place == Place::Processes(self.nodes)).then(|| dir.join(name(place)));
+        let dir = (self.place == Hosting::Processes(self.nodes)).then(|| dir.join(name(place)));
         NodePlan { place, region: self.region_name(place), listen: "127.0.0.1:0".to_owned(), dir }
     }
 
     fn workers(&self) -> usize {
         match self.place {
-            Place::Processes(processes) => processes,
-            Place::Here | Place::Memory => 1,
+            Hosting::Processes(processes) => processes,
+            Hosting::Here | Hosting::Memory => 1,
         }
     }
 }
@@ -138,8 +138,8 @@ impl CrewPlan {
 pub struct Crew {
     plan: CrewPlan,
     workers: Vec<WorkerLink>,
-    told: mpsc::UnboundedReceiver<(usize, Told)>,
-    tell: mpsc::UnboundedSender<(usize, Told)>,
+    told: mpsc::UnboundedReceiver<(usize, WorkerMessage)>,
+    tell: mpsc::UnboundedSender<(usize, WorkerMessage)>,
     dir: PathBuf,
 }
 
@@ -168,7 +168,7 @@ impl Crew {
             crew.order(i, &join).await?;
         }
         let takes = JOIN_TIMEOUT_PER_NODE * crew.plan.nodes as u32;
-        crew.answers(takes, |told| matches!(told, Told::Ready).then_some(())).await?;
+        crew.answers(takes, |told| matches!(told, WorkerMessage::Ready).then_some(())).await?;
         Ok(crew)
     }
 
@@ -178,9 +178,9 @@ impl Crew {
 
     fn start_worker(&self, i: usize, nodes: Vec<NodePlan>) -> Result<WorkerLink, CliError> {
         let orders = match self.plan.place {
-            Place::Processes(_) => self.spawn(i)?,
-            Place::Here => self.run_here(i, None),
-            Place::Memory => self.run_here(i, Some(MemoryNet::default())),
+            Hosting::Processes(_) => self.spawn(i)?,
+            Hosting::Here => self.run_here(i, None),
+            Hosting::Memory => self.run_here(i, Some(MemoryNet::default())),
         };
         Ok(WorkerLink { orders, nodes, keys: Vec::new(), raw: String::new() })
     }
@@ -211,7 +211,7 @@ impl Crew {
             let mut lines = BufReader::new(out).lines();
             while let Ok(Some(line)) = lines.next_line().await {
                 let told = serde_json::from_str(&line);
-                let told = told.unwrap_or_else(|error| Told::Failed { why: format!("{error}: {line}") });
+                let told = told.unwrap_or_else(|error| WorkerMessage::Failed { why: format!("{error}: {line}") });
                 if tell.send((i, told)).is_err() {
                     return;
                 }
@@ -221,12 +221,12 @@ impl Crew {
     }
 
     /// Lets a worker open its ports, and remembers their addresses.
-    async fn bind(&mut self, i: usize, heard: &mut impl FnMut(Told)) -> Result<(), CliError> {
+    async fn bind(&mut self, i: usize, heard: &mut impl FnMut(WorkerMessage)) -> Result<(), CliError> {
         let (nodes, cluster) = (self.workers[i].nodes.clone(), self.plan.cluster());
         self.order(i, &Order::Bind { nodes, cluster }).await?;
         let (peers, keys, raw) = loop {
             match self.next(TIMEOUT).await? {
-                (from, Told::Bound { peers, keys, raw }) if from == i => break (peers, keys, raw),
+                (from, WorkerMessage::Bound { peers, keys, raw }) if from == i => break (peers, keys, raw),
                 (_, told) => heard(told),
             }
         };
@@ -257,7 +257,7 @@ impl Crew {
         let keys = self.workers.iter().flat_map(|worker| worker.nodes.iter().zip(&worker.keys));
         let line = |(node, key): (&NodePlan, &Hash)| {
             let node = NodeId::new(&node.id()).expect("a good name");
-            let grant = Grant::Gateway(roster::Place { node: node.clone(), region: None });
+            let grant = Grant::Gateway(roster::Assignment { node: node.clone(), region: None });
             (*key, Line::new(grant, &node, Wall::from_millis(0)))
         };
         keys.map(line).collect()
@@ -316,7 +316,7 @@ impl Crew {
     pub async fn answers<T>(
         &mut self,
         takes: Duration,
-        mut pick: impl FnMut(Told) -> Option<T>,
+        mut pick: impl FnMut(WorkerMessage) -> Option<T>,
     ) -> Result<Vec<T>, CliError> {
         let mut answers = Vec::new();
         while answers.len() < self.workers.len() {
@@ -330,9 +330,9 @@ impl Crew {
     ///
     /// # Errors
     /// If a worker failed, or none sent anything for `timeout`.
-    pub async fn next(&mut self, timeout: Duration) -> Result<(usize, Told), CliError> {
+    pub async fn next(&mut self, timeout: Duration) -> Result<(usize, WorkerMessage), CliError> {
         match tokio::time::timeout(timeout, self.told.recv()).await {
-            Ok(Some((_, Told::Failed { why }))) => Err(CliError::failed(why)),
+            Ok(Some((_, WorkerMessage::Failed { why }))) => Err(CliError::failed(why)),
             Ok(Some(told)) => Ok(told),
             Ok(None) => unreachable!("the crew holds a sender itself"),
             Err(_) => Err(CliError::unreachable(format!("no worker has said anything for {} s", timeout.as_secs()))),
@@ -419,7 +419,11 @@ impl Crew {
     ///
     /// # Errors
     /// If a worker fails, or the time is over.
-    pub async fn restart(&mut self, restarted: &[usize], heard: &mut impl FnMut(Told)) -> Result<(), CliError> {
+    pub async fn restart(
+        &mut self,
+        restarted: &[usize],
+        heard: &mut impl FnMut(WorkerMessage),
+    ) -> Result<(), CliError> {
         for i in restarted {
             self.workers[*i] = self.start_worker(*i, self.workers[*i].nodes.clone())?;
             self.bind(*i, heard).await?;
@@ -431,7 +435,7 @@ impl Crew {
         let mut waiting = restarted.to_vec();
         while !waiting.is_empty() {
             match self.next(TIMEOUT).await? {
-                (from, Told::Ready) => waiting.retain(|i| *i != from),
+                (from, WorkerMessage::Ready) => waiting.retain(|i| *i != from),
                 (_, told) => heard(told),
             }
         }

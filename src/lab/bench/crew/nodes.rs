@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 
-use crate::bench::crew::orders::Heard;
+use crate::bench::crew::orders::HotKeyState;
 use crate::bench::crew::plan::{CHANNEL, Traffic, place};
 use sensorctl_core::id::{Channel, NodeId};
 use sensorctl_core::message::Message;
@@ -11,7 +11,7 @@ use sensorctl_core::reading::{NOTE_BYTES_MAX, Reading};
 use sensorctl_core::state::entry::{Entry, Key};
 use sensorctl_core::system;
 use sensorctl_core::time::Wall;
-use sensorctl_core::view::Seen;
+use sensorctl_core::view::Activity;
 use sensorctl_runtime::clock::machine_micros;
 use sensorctl_runtime::runner::NodeHandle;
 
@@ -48,7 +48,7 @@ impl Nodes {
 
 /// What a gateway has received. Recorded on the task of the gateway.
 #[derive(Default)]
-pub struct Held {
+pub struct Received {
     /// What it has received of floods.
     pub flooded: Flooded,
     /// For each update: its number, the number of the gateway that wrote it, and the time of arrival.
@@ -57,7 +57,7 @@ pub struct Held {
     newest: Vec<u64>,
 }
 
-impl Held {
+impl Received {
     fn note(&mut self, update: u64, writer: usize, at_us: u64) {
         self.notes.push((update, writer, at_us));
         if self.newest.len() <= writer {
@@ -73,7 +73,7 @@ impl Held {
 }
 
 /// The record, shared with the observer of the gateway.
-pub type SharedHeld = Arc<Mutex<Held>>;
+pub type SharedHeld = Arc<Mutex<Received>>;
 
 /// What a gateway has received of floods and of the hot key. Recorded on the task of the gateway.
 #[derive(Default)]
@@ -84,7 +84,7 @@ pub struct Flooded {
     /// Gateways that had introduced themselves before the first of these changes.
     pub members: BTreeSet<NodeId>,
     /// Changes of the hot key.
-    pub hot: Heard,
+    pub hot: HotKeyState,
 }
 
 impl Flooded {
@@ -103,14 +103,14 @@ impl Flooded {
         } else if channel == HOT
             && let Some(newest) = entry.value.reading().and_then(|reading| reading.value)
         {
-            self.hot = Heard { changes: self.hot.changes + 1, newest: newest as u64, at_us };
+            self.hot = HotKeyState { changes: self.hot.changes + 1, newest: newest as u64, at_us };
         }
     }
 }
 
 /// Records what a gateway receives.
-pub fn note(seen: Seen<'_>, held: &SharedHeld) {
-    let Seen::Changed(key, entry) = seen else { return };
+pub fn note(seen: Activity<'_>, held: &SharedHeld) {
+    let Activity::Changed(key, entry) = seen else { return };
     let at_us = machine_micros();
     let held = || held.lock().expect("no holder panics");
     match key.channel.as_str() {
@@ -173,7 +173,7 @@ mod tests {
 
     #[test]
     fn a_newer_update_of_the_same_writer_is_as_good() {
-        let mut held = Held::default();
+        let mut held = Received::default();
         held.note(8, 1, 100);
         assert!(held.has(&BTreeMap::from([(1, 7)])) && held.has(&BTreeMap::from([(1, 8)])));
         assert!(!held.has(&BTreeMap::from([(1, 9)])) && !held.has(&BTreeMap::from([(0, 7)])));

@@ -16,36 +16,36 @@ pub const FLOOD_TIMEOUT: Duration = Duration::from_secs(60);
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(tag = "order", rename_all = "snake_case")]
 pub enum Order {
-    /// Open the ports. Answered by [`Told::Bound`].
+    /// Open the ports. Answered by [`WorkerMessage::Bound`].
     Bind { nodes: Vec<NodePlan>, cluster: ClusterPlan },
-    /// Start the gateways, each with the addresses that it contacts first. Answered by [`Told::Ready`] when every
+    /// Start the gateways, each with the addresses that it contacts first. Answered by [`WorkerMessage::Ready`] when every
     /// gateway sees `members` gateways alive and a checkpoint. With `marks`, the worker reports elections, commits and
-    /// deaths from then on, by [`Told::Marked`]. The roster names all gateways of a closed cluster.
+    /// deaths from then on, by [`WorkerMessage::Marked`]. The roster names all gateways of a closed cluster.
     Join { bootstrap: Vec<Vec<String>>, members: usize, background_ms: Option<u64>, marks: bool, roster: Vec<Change> },
     /// Write the updates of the schedule that are for the worker's gateways, and wait until these gateways hold all
-    /// updates. Answered by [`Told::Wrote`].
+    /// updates. Answered by [`WorkerMessage::Wrote`].
     Write { schedule: Schedule },
-    /// Send frames to all receivers over plain TCP, and wait for the answer to each. Answered by [`Told::WroteRaw`].
+    /// Send frames to all receivers over plain TCP, and wait for the answer to each. Answered by [`WorkerMessage::WroteRaw`].
     WriteRaw { schedule: Schedule, receivers: Vec<String>, bytes: usize },
     /// Write many keys as fast as possible, if the gateway to write to is one of the worker. Wait until all gateways of
-    /// the worker hold them. Answered by [`Told::Flooded`].
+    /// the worker hold them. Answered by [`WorkerMessage::Flooded`].
     Flood { flood: Flood },
     /// Write one key as fast as possible for `millis`, with values from `first` on, if the gateway to write to is one
-    /// of the worker. Answered by [`Told::Heated`].
+    /// of the worker. Answered by [`WorkerMessage::Heated`].
     Heat { writer: usize, millis: u64, first: u64 },
-    /// Wait until all gateways of the worker hold this value of that key, or a newer one. Answered by [`Told::Cooled`].
+    /// Wait until all gateways of the worker hold this value of that key, or a newer one. Answered by [`WorkerMessage::Cooled`].
     Cool { value: u64 },
-    /// Write a stream on a gateway of the worker. Answered by [`Told::Streamed`].
+    /// Write a stream on a gateway of the worker. Answered by [`WorkerMessage::Streamed`].
     Stream { stream: Stream },
     /// Wait until the worker's gateway holds this value, or a newer one, of `keys` keys that the first gateway has
-    /// written. Answered by [`Told::Kept`].
+    /// written. Answered by [`WorkerMessage::Kept`].
     Kept { keys: u64, value: u64 },
 }
 
 /// A message from a worker.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(tag = "told", rename_all = "snake_case")]
-pub enum Told {
+pub enum WorkerMessage {
     /// The ports are open: addresses of the gateways in the order of the plan, their keys if the cluster is closed, and the address
     /// for plain TCP frames.
     Bound { peers: Vec<String>, keys: Vec<Hash>, raw: String },
@@ -60,7 +60,7 @@ pub enum Told {
     /// The hot key was written; `None` if another worker writes it.
     Heated { heat: Option<Heat> },
     /// For each gateway of the worker, its number and what it has received of the hot key.
-    Cooled { heard: Vec<(usize, Heard)> },
+    Cooled { heard: Vec<(usize, HotKeyState)> },
     /// A stream was written.
     Streamed { streamed: Streamed },
     /// What the worker's gateway holds.
@@ -99,7 +99,7 @@ pub struct Notes {
 
 /// What a gateway has received of the hot key.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Heard {
+pub struct HotKeyState {
     /// How often the key changed on this gateway.
     pub changes: u64,
     /// The newest value.
@@ -194,6 +194,6 @@ pub struct Kept {
 }
 
 /// The result of a flood, if `told` is one.
-pub fn flood_share(told: Told) -> Option<FloodShare> {
-    if let Told::Flooded { share } = told { Some(share) } else { None }
+pub fn flood_share(told: WorkerMessage) -> Option<FloodShare> {
+    if let WorkerMessage::Flooded { share } = told { Some(share) } else { None }
 }

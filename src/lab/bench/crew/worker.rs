@@ -11,7 +11,7 @@ use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 
 use crate::bench::crew::nodes::{Nodes, SharedHeld, cpu_us, note, resident_kib, update_of};
-use crate::bench::crew::orders::{Notes, Order, Share, Told};
+use crate::bench::crew::orders::{Notes, Order, Share, WorkerMessage};
 use crate::bench::crew::plan::{CHANNEL, ClusterPlan, NodePlan, Schedule};
 use crate::bench::crew::raw;
 use crate::bench::mark::Mark;
@@ -21,15 +21,15 @@ use sensorctl_core::id::{Channel, NodeId, RegionId, Voter};
 use sensorctl_core::params::{CROWD, LivenessParams, Params};
 use sensorctl_core::reading::Reading;
 use sensorctl_core::roster::Roster;
-use sensorctl_core::view::{Liveness, Seen};
+use sensorctl_core::view::{Activity, Liveness};
 use sensorctl_runtime::access::{Identity, Keyring};
 use sensorctl_runtime::clock::{Clock, machine_micros};
 use sensorctl_runtime::history::History;
 use sensorctl_runtime::runner::{NodeHandle, Start};
 use sensorctl_runtime::storage::{Depth, Storage};
 use sensorctl_runtime::transport::{Listener, MemoryNet};
-use sensorctl_runtime::{chance, history, runner};
-use sensorctl_shell::program;
+use sensorctl_runtime::{entropy, history, runner};
+use sensorctl_shell::process;
 
 /// How long the last updates may take to reach all gateways.
 const HELD_TIMEOUT: Duration = Duration::from_secs(20);
@@ -41,14 +41,14 @@ const HELD_LOOK: Duration = Duration::from_millis(5);
 /// # Errors
 /// If stdin or stdout breaks.
 pub fn run() -> Result<(), CliError> {
-    let runtime = program::runtime()?;
+    let runtime = process::runtime()?;
     let done = runtime.block_on(obey_stdin());
     runtime.shutdown_background();
     done
 }
 
 async fn obey_stdin() -> Result<(), CliError> {
-    let (tell, mut told) = mpsc::unbounded_channel::<Told>();
+    let (tell, mut told) = mpsc::unbounded_channel::<WorkerMessage>();
     tokio::spawn(async move {
         let mut out = tokio::io::stdout();
         while let Some(told) = told.recv().await {
@@ -72,11 +72,15 @@ async fn obey_stdin() -> Result<(), CliError> {
 }
 
 /// Follows orders until the channel closes.
-pub async fn obey(mut worker: Worker, mut orders: mpsc::UnboundedReceiver<Order>, tell: mpsc::UnboundedSender<Told>) {
+pub async fn obey(
+    mut worker: Worker,
+    mut orders: mpsc::UnboundedReceiver<Order>,
+    tell: mpsc::UnboundedSender<WorkerMessage>,
+) {
     while let Some(order) = orders.recv().await {
         let answer = match worker.carry_out(order, &tell).await {
             Ok(answer) => answer,
-            Err(error) => Told::Failed { why: error.message },
+            Err(error) => WorkerMessage::Failed { why: error.message },
         };
         if tell.send(answer).is_err() {
             break;
@@ -104,7 +108,11 @@ impl Worker {
         Self { memory, ..Self::default() }
     }
 
-    async fn carry_out(&mut self, order: Order, tell: &mpsc::UnboundedSender<Told>) -> Result<Told, CliError> {
+    async fn carry_out(
+        &mut self,
+        order: Order,
+        tell: &mpsc::UnboundedSender<WorkerMessage>,
+    ) -> Result<WorkerMessage, CliError> {
         match order {
             Order::Bind { nodes, cluster } => self.bind(nodes, &cluster).await,
             Order::Join { bootstrap, members, background_ms, marks, roster } => {
@@ -112,26 +120,28 @@ impl Worker {
                 whole.merge(roster);
                 self.join(bootstrap, background_ms, marks.then_some(tell), &Arc::new(whole)).await?;
                 self.wait_for_all(0, members).await?;
-                Ok(Told::Ready)
+                Ok(WorkerMessage::Ready)
             }
-            Order::Write { schedule } => self.write(schedule).await.map(Told::Wrote),
+            Order::Write { schedule } => self.write(schedule).await.map(WorkerMessage::Wrote),
             Order::WriteRaw { schedule, receivers, bytes } => {
                 let places: Vec<usize> = self.own.nodes.iter().map(|(place, _)| *place).collect();
                 let writing = move || raw::write(schedule, &receivers, bytes, &places);
                 let (latencies_us, missed) = pace::on_own_thread(writing).await?;
-                Ok(Told::WroteRaw { latencies_us, missed })
+                Ok(WorkerMessage::WroteRaw { latencies_us, missed })
             }
-            Order::Flood { flood } => self.own.flood(flood).await.map(|share| Told::Flooded { share }),
+            Order::Flood { flood } => self.own.flood(flood).await.map(|share| WorkerMessage::Flooded { share }),
             Order::Heat { writer, millis, first } => {
-                self.own.heat(writer, millis, first).await.map(|heat| Told::Heated { heat })
+                self.own.heat(writer, millis, first).await.map(|heat| WorkerMessage::Heated { heat })
             }
-            Order::Stream { stream } => self.own.stream(stream).await.map(|streamed| Told::Streamed { streamed }),
-            Order::Kept { keys, value } => self.own.kept(keys, value).await.map(|kept| Told::Kept { kept }),
-            Order::Cool { value } => self.own.cool(value).await.map(|heard| Told::Cooled { heard }),
+            Order::Stream { stream } => {
+                self.own.stream(stream).await.map(|streamed| WorkerMessage::Streamed { streamed })
+            }
+            Order::Kept { keys, value } => self.own.kept(keys, value).await.map(|kept| WorkerMessage::Kept { kept }),
+            Order::Cool { value } => self.own.cool(value).await.map(|heard| WorkerMessage::Cooled { heard }),
         }
     }
 
-    async fn bind(&mut self, nodes: Vec<NodePlan>, cluster: &ClusterPlan) -> Result<Told, CliError> {
+    async fn bind(&mut self, nodes: Vec<NodePlan>, cluster: &ClusterPlan) -> Result<WorkerMessage, CliError> {
         let wrong = |error: sensorctl_core::id::NameError| CliError::usage(error.to_string());
         let mut voters = BTreeMap::new();
         for (region, names) in &cluster.voters {
@@ -162,7 +172,7 @@ impl Worker {
         let receiver = TcpListener::bind("127.0.0.1:0").await?;
         let raw = receiver.local_addr()?.to_string();
         tokio::spawn(raw::receive(receiver));
-        Ok(Told::Bound { peers, keys, raw })
+        Ok(WorkerMessage::Bound { peers, keys, raw })
     }
 
     async fn listen(&self, plan: &NodePlan) -> Result<(Listener, String), CliError> {
@@ -181,7 +191,7 @@ impl Worker {
         &mut self,
         bootstrap: Vec<Vec<String>>,
         background_ms: Option<u64>,
-        marks: Option<&mpsc::UnboundedSender<Told>>,
+        marks: Option<&mpsc::UnboundedSender<WorkerMessage>>,
         roster: &Arc<Roster>,
     ) -> Result<(), CliError> {
         let bound = std::mem::take(&mut self.bound);
@@ -218,7 +228,7 @@ impl Worker {
                     }
                 }
             });
-            let seed = chance::seed();
+            let seed = entropy::seed();
             let clock = Clock::default();
             let (handle, _) = runner::start(Start {
                 params,
@@ -324,9 +334,9 @@ impl Worker {
 }
 
 /// Reports elections, commits and deaths that a gateway observes.
-fn mark(seen: Seen<'_>, place: usize, name: &str, tell: &mpsc::UnboundedSender<Told>) {
+fn mark(seen: Activity<'_>, place: usize, name: &str, tell: &mpsc::UnboundedSender<WorkerMessage>) {
     for mark in Mark::of(seen, name) {
-        let _ = tell.send(Told::Marked { place, at_us: machine_micros(), mark });
+        let _ = tell.send(WorkerMessage::Marked { place, at_us: machine_micros(), mark });
     }
 }
 

@@ -1,6 +1,6 @@
 //! `bench failover`: how long a region, or the top, cannot commit after its leader was killed.
 
-mod hunt;
+mod trial;
 mod real;
 mod report;
 pub mod virtual_time;
@@ -16,12 +16,13 @@ use crate::bench::{Percentiles, bar, histogram, record, world};
 use crate::figure;
 use crate::figure::{Figure, Measured, time};
 use crate::threshold::Threshold;
+use sensorctl_cli::context::Context;
 use sensorctl_cli::error::CliError;
-use sensorctl_cli::output::{Column, NONE, number, text, wide};
-use sensorctl_cli::{Context, output};
+use sensorctl_cli::print::output;
+use sensorctl_cli::print::output::{Column, NONE, number, text, wide};
 use sensorctl_sim::crowd::Plan;
 
-use hunt::{Failover, Victim};
+use trial::{Failover, Victim};
 
 #[derive(Args)]
 #[command(

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use indicatif::ProgressBar;
 
-use crate::bench::crew::orders::Told;
+use crate::bench::crew::orders::WorkerMessage;
 use crate::bench::crew::{Crew, CrewPlan, plan};
-use crate::bench::failover::hunt::{Agreement, Failover, Hunt, Victim, groups};
+use crate::bench::failover::trial::{Agreement, Failover, Trial, Victim, groups};
 use sensorctl_cli::error::CliError;
 use sensorctl_core::rng::Rng;
 use sensorctl_runtime::clock::machine_micros;
@@ -40,14 +40,14 @@ impl Cluster {
         let mut cluster = Self { crew, members, agreement: Agreement::default(), rng: Rng::new(seed) };
         let groups = groups(&cluster.members.keys().cloned().collect());
         while !cluster.agreement.has_committed(&groups) {
-            cluster.hear().await?;
+            cluster.observe().await?;
         }
         Ok(cluster)
     }
 
-    async fn hear(&mut self) -> Result<(), CliError> {
-        if let (_, Told::Marked { mark, .. }) = self.crew.next(TIMEOUT).await? {
-            self.agreement.hear(&mark);
+    async fn observe(&mut self) -> Result<(), CliError> {
+        if let (_, WorkerMessage::Marked { mark, .. }) = self.crew.next(TIMEOUT).await? {
+            self.agreement.observe(&mark);
         }
         Ok(())
     }
@@ -59,10 +59,10 @@ impl Cluster {
     pub async fn failover(&mut self, victim: Victim, turn: usize) -> Result<Failover, CliError> {
         let quiet = Duration::from_millis(self.rng.below(QUIET_MS) as u64);
         let until = tokio::time::Instant::now() + quiet;
-        while let Ok(heard) = tokio::time::timeout_at(until, self.hear()).await {
+        while let Ok(heard) = tokio::time::timeout_at(until, self.observe()).await {
             heard?;
         }
-        let hunt = Hunt::choose(victim, turn, &self.agreement, &self.members);
+        let hunt = Trial::choose(victim, turn, &self.agreement, &self.members);
         let mut hunt = hunt.ok_or_else(|| CliError::failed("nobody leads what is to be killed"))?;
         let places: Vec<usize> = hunt.dead().iter().filter_map(|name| plan::place(name)).collect();
         let orphaned = self.agreement.led_by(hunt.dead());
@@ -73,24 +73,24 @@ impl Cluster {
         let over = tokio::time::timeout(TIMEOUT, self.pursue(&mut hunt)).await;
         let over = over.unwrap_or_else(|_| Err(CliError::unreachable("nobody took over in a minute")))?;
         let agreement = &mut self.agreement;
-        let mut hear = |told: Told| {
-            if let Told::Marked { mark, .. } = told {
-                agreement.hear(&mark);
+        let mut observe = |told: WorkerMessage| {
+            if let WorkerMessage::Marked { mark, .. } = told {
+                agreement.observe(&mark);
             }
         };
-        self.crew.restart(&places, &mut hear).await?;
+        self.crew.restart(&places, &mut observe).await?;
         // What lost its leader goes on, before it is counted on.
         while orphaned.iter().any(|(group, index)| self.agreement.index(group) <= *index) {
-            self.hear().await?;
+            self.observe().await?;
         }
         Ok(over)
     }
 
-    async fn pursue(&mut self, hunt: &mut Hunt) -> Result<Failover, CliError> {
+    async fn pursue(&mut self, hunt: &mut Trial) -> Result<Failover, CliError> {
         loop {
-            if let (_, Told::Marked { at_us, mark, .. }) = self.crew.next(TIMEOUT).await? {
-                self.agreement.hear(&mark);
-                if let Some(over) = hunt.hear(at_us, &mark) {
+            if let (_, WorkerMessage::Marked { at_us, mark, .. }) = self.crew.next(TIMEOUT).await? {
+                self.agreement.observe(&mark);
+                if let Some(over) = hunt.observe(at_us, &mark) {
                     return Ok(over);
                 }
             }

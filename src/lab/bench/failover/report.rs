@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use crate::bench::failover::hunt::Victim;
+use crate::bench::failover::trial::Victim;
 use crate::bench::failover::{Failovers, MEASURED, Report};
 use crate::bench::svg;
 use crate::bench::svg::{Axis, Line, STYLE, escape, percent, trim, us};

@@ -7,7 +7,7 @@ use std::rc::Rc;
 use indicatif::ProgressBar;
 
 use crate::bench::crew::plan;
-use crate::bench::failover::hunt::{Agreement, Failover, Hunt, Victim, groups};
+use crate::bench::failover::trial::{Agreement, Failover, Trial, Victim, groups};
 use crate::bench::mark::Mark;
 use sensorctl_cli::error::CliError;
 use sensorctl_core::rng::Rng;
@@ -60,7 +60,7 @@ pub fn ready(crowd: &mut Crowd, plan: &Plan, notes: &Notes) -> Result<Agreement,
             return Err(CliError::unreachable("not every group has committed something in two virtual minutes"));
         }
         crowd.run_until(crowd.now() + LOOK_US);
-        notes.take().iter().for_each(|(_, _, mark)| agreement.hear(mark));
+        notes.take().iter().for_each(|(_, _, mark)| agreement.observe(mark));
     }
     Ok(agreement)
 }
@@ -85,8 +85,8 @@ fn failover(plan: &Plan, victim: Victim, turn: usize) -> Result<Failover, CliErr
     let mut agreement = ready(&mut crowd, plan, &notes)?;
     let quiet = QUIET_US + Rng::new(plan.seed ^ 0xFA11).below(QUIET_US as usize) as u64;
     crowd.run_until(crowd.now() + quiet);
-    notes.take().iter().for_each(|(_, _, mark)| agreement.hear(mark));
-    let hunt = Hunt::choose(victim, turn, &agreement, &members(plan));
+    notes.take().iter().for_each(|(_, _, mark)| agreement.observe(mark));
+    let hunt = Trial::choose(victim, turn, &agreement, &members(plan));
     let mut hunt = hunt.ok_or_else(|| CliError::failed("nobody leads what is to be killed"))?;
     let killed_at = crowd.now();
     hunt.begin(killed_at);
@@ -95,7 +95,7 @@ fn failover(plan: &Plan, victim: Victim, turn: usize) -> Result<Failover, CliErr
     }
     while crowd.now() < killed_at + OVER_US {
         crowd.run_until(crowd.now() + LOOK_US);
-        if let Some(over) = notes.take().iter().find_map(|(at, _, mark)| hunt.hear(*at, mark)) {
+        if let Some(over) = notes.take().iter().find_map(|(at, _, mark)| hunt.observe(*at, mark)) {
             return Ok(over);
         }
     }

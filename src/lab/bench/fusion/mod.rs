@@ -18,9 +18,10 @@ use clap::Args;
 use serde::Serialize;
 
 use crate::bench::fusion::rivals::Rivals;
+use sensorctl_cli::context::Context;
 use sensorctl_cli::error::CliError;
-use sensorctl_cli::output::{Column, number, or_dash, text, wide};
-use sensorctl_cli::{Context, output};
+use sensorctl_cli::print::output;
+use sensorctl_cli::print::output::{Column, number, or_dash, text, wide};
 use sensorctl_core::fusion::estimate::{Estimate, Subject, estimate};
 use sensorctl_core::fusion::partial::{EXACT_MAX, Member, Partial, Sensor, Share, Terms};
 use sensorctl_core::id::{Channel, NodeId, RegionId};

@@ -11,18 +11,18 @@ use crate::bench::bar;
 use crate::bench::fusion::rooms::Room;
 use crate::bench::fusion::{Detection, Point, Tally, Window, fuse, member, rooms};
 use sensorctl_cli::error::CliError;
-use sensorctl_core::fusion::diagnosis::{Diagnosis, Fault, Heard, Limits, Peers};
+use sensorctl_core::fusion::diagnosis::{Diagnosis, Fault, Limits, Observation, Peers};
 use sensorctl_core::fusion::groups::quantity;
 use sensorctl_core::fusion::params::Rules;
 use sensorctl_core::fusion::partial::{Member, Terms};
 use sensorctl_core::fusion::robust;
 use sensorctl_core::rng::Rng;
 use sensorctl_core::time::Wall;
+use sensorctl_shell::api::rfc3339;
 use sensorctl_shell::config::sources::ReplaySource;
-use sensorctl_shell::http::rfc3339;
+use sensorctl_shell::formats::value::ParsedValue;
+use sensorctl_shell::formats::{table, value};
 use sensorctl_shell::intake::recording::read_rows;
-use sensorctl_shell::intake::value::Said;
-use sensorctl_shell::intake::{table, value};
 
 /// Length of a window.
 pub(super) const WINDOW_MS: u64 = 300_000;
@@ -274,8 +274,8 @@ fn places(path: &Path) -> Result<BTreeMap<String, (f64, f64)>, CliError> {
         let metres = |column: usize| {
             let said = row.number(column)?;
             match value::read(&said).map_err(|why| format!("{said:?}: {why}"))? {
-                Said::Value(metres, None) => Ok(metres),
-                Said::Value(_, Some(_)) | Said::Nothing(_) => {
+                ParsedValue::Value(metres, None) => Ok(metres),
+                ParsedValue::Value(_, Some(_)) | ParsedValue::Nothing(_) => {
                     Err(format!("{said:?}: x_m and y_m must be metres, as plain numbers"))
                 }
             }
@@ -401,7 +401,7 @@ pub(super) fn watch(
     for (at, value) in &node.readings {
         let value = fault(*at, *value);
         let window = (at.millis_after(first) as u64 / WINDOW_MS) as usize;
-        let heard = Heard::live(&node.channel, value, *at);
+        let heard = Observation::live(&node.channel, value, *at);
         let diagnosis = diagnosis.get_or_insert_with(|| Diagnosis::new(&heard));
         diagnosis.observe(&heard, limits, peers.get(window).copied().flatten());
         if let Some(verdict) = diagnosis.standing() {

@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 
 use crate::bench::fusion::{DETECTIONS, Item, Point, Report, columns, percent};
 use crate::bench::svg::escape;
-use sensorctl_cli::output::Column;
+use sensorctl_cli::print::output::Column;
 
 const STYLE: &str = "body{font:15px/1.5 system-ui,sans-serif;max-width:1080px;margin:2em auto;padding:0 1em;color:#1b1f24}\
 h1{font-size:1.6em}h2{font-size:1.2em;margin-top:2em}table{border-collapse:collapse;font-size:13px}\

@@ -9,7 +9,7 @@ use serde::Serialize;
 use crate::bench::fusion::recorded::{BEGINS, Node, Plan, WINDOW_MS, watch};
 use crate::bench::fusion::rivals::Rivals;
 use crate::bench::fusion::{fuse, member, percent};
-use sensorctl_cli::output::{Column, number, text};
+use sensorctl_cli::print::output::{Column, number, text};
 use sensorctl_core::fusion::diagnosis::{Limits, Peers};
 use sensorctl_core::fusion::params::Rules;
 use sensorctl_core::fusion::partial::Member;
@@ -94,7 +94,7 @@ pub(super) fn run(
     let parts: Vec<&[usize]> = along.chunks(nodes.len().div_ceil((nodes.len() / NODES).max(1))).collect();
     let mut rooms = Vec::new();
     for (liars, lies) in LIARS {
-        let mut said = Said::default();
+        let mut said = Tally::default();
         for draw in 0..if lies.is_empty() { 1 } else { DRAWS } {
             let mut rng = Rng::new(plan.seed.wrapping_add(draw));
             for part in &parts {
@@ -112,7 +112,7 @@ pub(super) fn run(
 
 /// What came of all windows.
 #[derive(Default)]
-struct Said {
+struct Tally {
     windows: u64,
     fused: Errors,
     rivals: [Errors; Rivals::NAMES.len()],
@@ -120,7 +120,7 @@ struct Said {
     sigmas: Vec<f64>,
 }
 
-impl Said {
+impl Tally {
     fn rooms(mut self, liars: &'static str) -> Vec<Room> {
         let n = self.windows.max(1) as f64;
         self.sigmas.sort_unstable_by(f64::total_cmp);
@@ -156,7 +156,7 @@ struct Played<'a> {
 }
 
 impl Played<'_> {
-    fn fuse(&self, rng: &mut Rng, said: &mut Said) {
+    fn fuse(&self, rng: &mut Rng, said: &mut Tally) {
         let terms = Rules::default().terms(None);
         let windows = self.nodes[0].windows.len();
         let begins = (windows as f64 * BEGINS) as usize;

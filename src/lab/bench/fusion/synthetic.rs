@@ -2,7 +2,7 @@
 
 use crate::bench::fusion::{Detection, Point, Tally, Window, member};
 use sensorctl_cli::error::CliError;
-use sensorctl_core::fusion::diagnosis::{Diagnosis, Fault, Heard, Limits, Peers};
+use sensorctl_core::fusion::diagnosis::{Diagnosis, Fault, Limits, Observation, Peers};
 use sensorctl_core::fusion::params::Rules;
 use sensorctl_core::fusion::partial::Member;
 use sensorctl_core::id::NodeId;
@@ -177,7 +177,7 @@ fn watch(sensors: usize, kind: Kind, fault: Fault, seed: u64) -> (Option<(f64, b
         let peers = fused.value.zip(fused.sigma).map(|(value, sigma)| Peers { value, sigma });
         for (place, member) in members.iter().enumerate() {
             let Some(value) = member.value else { continue };
-            let heard = Heard::live("simulated", value, at);
+            let heard = Observation::live("simulated", value, at);
             let diagnosis = watched[place].get_or_insert_with(|| Diagnosis::new(&heard));
             diagnosis.observe(&heard, &limits, peers);
             let Some(verdict) = diagnosis.standing() else { continue };

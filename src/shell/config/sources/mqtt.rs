@@ -5,8 +5,8 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 
 use super::{Finding, Source};
-use crate::config::mqtt::{Broker, Said};
-use crate::intake::topics::Pick;
+use crate::config::mqtt::{Broker, BrokerSettings};
+use crate::formats::topics::Pick;
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
@@ -72,7 +72,7 @@ impl Source for MqttSource {
 
     fn meet(&mut self, usual: Option<&Broker>, folder: &Path, add: &mut dyn FnMut(&'static str, String)) {
         let Self { server, user, password_file, ca_file, .. } = &*self;
-        let own = Said { server, user, password_file, ca_file }.broker(folder, &mut *add);
+        let own = BrokerSettings { server, user, password_file, ca_file }.broker(folder, &mut *add);
         self.broker = own.or_else(|| usual.cloned());
         if self.broker.is_none() && self.server.is_empty() {
             add("server", "is missing; name the broker here, or in [mqtt]".to_owned());

@@ -76,16 +76,16 @@ async fn it_is_known_what_was_taken_with_a_stream_and_without() {
     assert_eq!(link.publish(&messages(&["heard.a", "kept.a", "none.a", "none.b"])).await, Ok(()));
     assert_eq!(link.plain.iter().collect::<Vec<_>>(), ["heard.a", "none.a", "none.b"]);
     let refused = link.publish(&messages(&["kept.a", "wrong.a", "kept.b"])).await;
-    assert_eq!(refused, Err(Untaken::Refused("its stream says: it is wrong".into())));
+    assert_eq!(refused, Err(PublishError::Refused("its stream says: it is wrong".into())));
     let long = Message { payload: "x".repeat(200), ..messages(&["kept.a"])[0].clone() };
-    assert!(matches!(link.publish(&[long]).await, Err(Untaken::Refused(why)) if why.contains("max_payload")));
+    assert!(matches!(link.publish(&[long]).await, Err(PublishError::Refused(why)) if why.contains("max_payload")));
     assert_eq!(link.publish(&messages(&["kept.a"])).await, Ok(()), "the connection is still good");
     let full = link.publish(&messages(&["kept.a", "full.a", "kept.a"])).await;
-    assert_eq!(full, Err(Untaken::Later("its stream says: it is full".into(), 1)));
+    assert_eq!(full, Err(PublishError::Later("its stream says: it is full".into(), 1)));
     drop(link);
     let mut link = Link::open(&server, &login, "gw-1").await.unwrap();
     let lost = link.publish(&messages(&["lost.a"])).await;
-    assert!(matches!(lost, Err(Untaken::Later(why, 0)) if why.contains("lost.a does not answer")));
+    assert!(matches!(lost, Err(PublishError::Later(why, 0)) if why.contains("lost.a does not answer")));
 }
 
 #[tokio::test]

@@ -6,7 +6,7 @@ use tokio_rustls::client::TlsStream;
 use tokio_util::either::Either;
 
 use crate::connect::nats::Server;
-use crate::connect::nats::said::{Said, cut};
+use crate::connect::nats::reply::{ServerReply, cut};
 use crate::connect::tls::secure;
 
 /// A connection to a server.
@@ -47,13 +47,13 @@ impl Wire {
     }
 
     /// The next thing that the server says, apart from asking whether the client is there.
-    pub async fn hear(&mut self) -> Result<Said, String> {
+    pub async fn hear(&mut self) -> Result<ServerReply, String> {
         loop {
             while let Some((said, length)) = cut(&self.heard[self.read..])? {
                 self.read += length;
                 match said {
-                    Said::Ping => self.write("PONG\r\n").await?,
-                    Said::Error(why) => return Err(format!("the server says: {why}")),
+                    ServerReply::Ping => self.write("PONG\r\n").await?,
+                    ServerReply::Error(why) => return Err(format!("the server says: {why}")),
                     said => return Ok(said),
                 }
             }

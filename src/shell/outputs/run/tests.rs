@@ -3,9 +3,9 @@ use std::sync::{Arc, Mutex};
 use super::*;
 use crate::config::{NodeConfig, Overrides};
 use crate::gateway::Gateway;
-use crate::outputs::points::{Field, Point, What};
+use crate::outputs::points::{Field, Point, PointKind};
 use sensorctl_core::event::{Ack, Command, Reply};
-use sensorctl_core::keeping::Place;
+use sensorctl_core::keeping::TailPosition;
 use sensorctl_core::pattern::Pattern;
 use sensorctl_core::reading::{Quality, Reading};
 use sensorctl_core::time::Wall;
@@ -42,7 +42,7 @@ impl Output for Database {
         if times.iter().any(|time| state.refuses.contains(time)) {
             return Sent::Refused("one is bad".into());
         }
-        if points.first().is_some_and(|point| point.what == What::Reading) {
+        if points.first().is_some_and(|point| point.what == PointKind::Reading) {
             state.readings.extend(times);
             return Sent::Taken;
         }
@@ -54,7 +54,7 @@ impl Output for Database {
 fn point(at: u64) -> Point {
     let value = Field::Is(at as f64);
     Point {
-        what: What::Estimate,
+        what: PointKind::Estimate,
         labels: [].into(),
         at: Wall::from_millis(at),
         value,
@@ -183,8 +183,10 @@ async fn readings_arrive_once_though_the_database_was_away_and_the_sender_ended(
         let channel = channel.clone();
         node.inspect(move |node, _| Table::of(node, &channel).own).await.unwrap()
     };
-    let place =
-        node.inspect(|node, _| node.history().unwrap().pieces_after(node.identity(), Place::default())).await.unwrap();
+    let place = node
+        .inspect(|node, _| node.history().unwrap().pieces_after(node.identity(), TailPosition::default()))
+        .await
+        .unwrap();
     let newest = place.last().unwrap().place;
     while told().await.iter().all(|passed| passed.piece < newest.number) {
         tokio::time::sleep(Duration::from_millis(20)).await;

@@ -4,7 +4,7 @@
 //! the next life of the gateway goes on there.
 
 mod piece;
-pub mod places;
+pub mod positions;
 mod reading;
 mod rotated;
 mod tail;
@@ -20,17 +20,17 @@ use tokio::net::unix::pipe::Receiver;
 use tokio::time::{Instant, MissedTickBehavior, timeout};
 
 use crate::config::sources::FileSource;
-use crate::intake::format::is_whole;
-use crate::intake::lines::{LINE_BYTES_MAX, Lines};
+use crate::formats::json::is_whole;
+use crate::formats::lines::{LINE_BYTES_MAX, Lines};
 use crate::sensors::feed::Feed;
 
-use places::Places;
+use positions::Positions;
 use tail::Tail;
 
 /// Bytes that are read at a time, so that a long file is never in memory whole.
 const PIECE_BYTES: usize = 4 * LINE_BYTES_MAX;
 
-pub async fn run(config: FileSource, feed: &Feed, places: Places) {
+pub async fn run(config: FileSource, feed: &Feed, places: Positions) {
     let path = Path::new(&config.path);
     let mut tail = Tail::new(&config, feed, places);
     let mut is_failing = false;

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::intake::Readings;
-use crate::intake::format::parse_line;
-use crate::intake::lines::Line;
+use crate::formats::Readings;
+use crate::formats::json::parse_line;
+use crate::formats::lines::Line;
 use sensorctl_core::id::Channel;
 use sensorctl_core::time::Wall;
 
@@ -40,7 +40,7 @@ impl From<Piece> for (u64, u64, u64, u64) {
 
 /// What lines say.
 #[derive(Debug, Default)]
-pub struct Said {
+pub struct ParsedLines {
     pub readings: Readings,
     /// What is wrong with those that are no readings.
     pub refused: Vec<String>,
@@ -58,8 +58,8 @@ impl Piece {
 
     /// The readings of its lines. Those of a channel that say no time are spread evenly over the piece's: a history has
     /// one reading of a channel at a time.
-    pub fn read(&self, lines: impl IntoIterator<Item = Line>) -> Said {
-        let mut said = Said::default();
+    pub fn read(&self, lines: impl IntoIterator<Item = Line>) -> ParsedLines {
+        let mut said = ParsedLines::default();
         let mut untimed: HashMap<Channel, Vec<usize>> = HashMap::new();
         for line in lines {
             let pushed = line.text.and_then(|text| parse_line(&text));
@@ -90,7 +90,7 @@ impl Piece {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::intake::lines::Lines;
+    use crate::formats::lines::Lines;
 
     #[test]
     fn lines_without_a_time_are_spread_over_the_time_in_which_they_were_written() {

@@ -3,17 +3,17 @@
 use std::collections::VecDeque;
 use std::io::{self, SeekFrom};
 use std::path::Path;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime};
 
 use tokio::fs::File;
 use tokio::io::{AsyncReadExt, AsyncSeekExt};
 use tokio::task::spawn_blocking;
 
-use crate::intake::format::is_whole;
-use crate::intake::lines::{LINE_BYTES_MAX, Line, Lines};
+use crate::formats::json::is_whole;
+use crate::formats::lines::{LINE_BYTES_MAX, Line, Lines};
 use crate::sensors::feed::Feed;
 use crate::sensors::file::piece::Piece;
-use crate::sensors::file::places::{Place, Places};
+use crate::sensors::file::positions::{FilePosition, Positions, wall};
 use crate::sensors::file::rotated;
 use crate::sensors::file::rotated::Found;
 use sensorctl_core::time::Wall;
@@ -43,7 +43,7 @@ pub struct Reading {
     pub again: VecDeque<Piece>,
     lines: Lines,
     /// What was written while nobody read it.
-    past: Option<Past>,
+    past: Option<Backlog>,
     /// The time of the last line that said none.
     pub last: Wall,
     /// When it had changed last, once all of it was read.
@@ -52,7 +52,7 @@ pub struct Reading {
 
 /// A part of a file that was written while the gateway was away.
 #[derive(Clone, Copy)]
-struct Past {
+struct Backlog {
     start: u64,
     end: u64,
     from: Wall,
@@ -73,9 +73,9 @@ impl Reading {
     }
 
     /// What is to be remembered of a file that is begun.
-    pub fn place(&self) -> Place {
+    pub fn place(&self) -> FilePosition {
         let pieces = self.again.iter().copied().collect();
-        Place { id: self.found.id, head: self.head.clone(), offset: self.position, pieces }
+        FilePosition { id: self.found.id, head: self.head.clone(), offset: self.position, pieces }
     }
 
     /// Bytes of whole lines.
@@ -107,12 +107,12 @@ impl Reading {
         let to = wall(self.found.modified).min(now);
         let from = if since < to { since } else { to - interval };
         let start = self.again.back().map_or(self.position, |piece| piece.end);
-        self.past = Some(Past { start, end: self.found.length, from, to });
+        self.past = Some(Backlog { start, end: self.found.length, from, to });
         to
     }
 
     /// Sends the readings of the next piece. Returns how many bytes it had.
-    pub async fn read(&mut self, feed: &Feed, places: &Places, name: &str, interval: Duration) -> io::Result<usize> {
+    pub async fn read(&mut self, feed: &Feed, places: &Positions, name: &str, interval: Duration) -> io::Result<usize> {
         let is_past = self.is_behind();
         let (room, again) = self.room(is_past);
         let mut file = File::open(&self.found.path).await?;
@@ -183,7 +183,7 @@ impl Reading {
     }
 }
 
-impl Past {
+impl Backlog {
     /// When this place was written, if the file grew evenly.
     fn at(&self, place: u64) -> Wall {
         let length = self.to.millis_after(self.from).max(0) as u128;
@@ -197,9 +197,4 @@ async fn head(path: &Path) -> (u64, String) {
     let path = path.to_owned();
     let head = spawn_blocking(move || rotated::head(&path, HEAD_BYTES_MAX)).await;
     head.map(Result::unwrap_or_default).unwrap_or_default()
-}
-
-/// The time of a file.
-pub fn wall(time: SystemTime) -> Wall {
-    Wall::from_millis(time.duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64))
 }

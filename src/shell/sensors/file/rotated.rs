@@ -6,7 +6,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
-use crate::sensors::file::places::Place;
+use crate::sensors::file::positions::FilePosition;
 use sensorctl_core::id::Hash;
 
 /// A file that is there.
@@ -31,7 +31,7 @@ impl Found {
     }
 
     /// Whether this is the file of a place, grown or not.
-    fn is(&self, place: &Place) -> bool {
+    fn is(&self, place: &FilePosition) -> bool {
         let is_known = place.head.0 > 0 || self.id == place.id;
         is_known && self.length >= place.offset && head(&self.path, place.head.0).is_ok_and(|head| head == place.head)
     }
@@ -49,11 +49,11 @@ pub fn head(path: &Path, length: u64) -> io::Result<(u64, String)> {
 
 /// The files that are to be read in place of these, the oldest first: each with its place if it has one. The last is the one
 /// at `path`, if there is one. With `is_other`, that one is known to be none of them.
-pub fn files_since(path: &Path, places: &[Place], is_other: bool) -> Vec<(Found, Option<Place>)> {
+pub fn files_since(path: &Path, places: &[FilePosition], is_other: bool) -> Vec<(Found, Option<FilePosition>)> {
     let look = |path: &Path| Found::new(path, &fs::metadata(path).ok()?).ok();
     let current = look(path);
     let rotated = rotated(path);
-    let mut files: Vec<(Found, Option<Place>)> = Vec::new();
+    let mut files: Vec<(Found, Option<FilePosition>)> = Vec::new();
     for place in places {
         let known = current.iter().filter(|_| !is_other).chain(&rotated);
         let mut known = known.filter(|file| files.iter().all(|(taken, _)| taken.path != file.path) && file.is(place));
@@ -95,7 +95,7 @@ mod tests {
     use super::*;
 
     /// The names of the files that are to be read, and from where.
-    fn names(path: &Path, place: &Place, is_other: bool) -> Vec<(String, u64)> {
+    fn names(path: &Path, place: &FilePosition, is_other: bool) -> Vec<(String, u64)> {
         let files = files_since(path, std::slice::from_ref(place), is_other);
         let name = |file: &Found| file.path.file_name().unwrap().to_str().unwrap().to_owned();
         files.iter().map(|(file, place)| (name(file), place.as_ref().map_or(0, |place| place.offset))).collect()
@@ -108,7 +108,7 @@ mod tests {
         let path = at("log");
         fs::write(&path, "first\nsecond\n").unwrap();
         let look = |path: &Path| Found::new(path, &fs::metadata(path).unwrap()).unwrap();
-        let place = Place { id: look(&path).id, head: head(&path, 6).unwrap(), offset: 6, pieces: Vec::new() };
+        let place = FilePosition { id: look(&path).id, head: head(&path, 6).unwrap(), offset: 6, pieces: Vec::new() };
         assert_eq!(names(&path, &place, false), [("log".into(), 6)]);
         // What has nothing to do with it, or is packed.
         fs::write(at("log.bak"), "first\nsecond\n").unwrap();

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use crate::config::sources::FileSource;
 use crate::sensors::feed::Feed;
-use crate::sensors::file::places::{Place, Places};
+use crate::sensors::file::positions::{FilePosition, Positions};
 use crate::sensors::file::reading::Reading;
 use crate::sensors::file::rotated::{Found, files_since};
 
@@ -22,20 +22,20 @@ pub struct Tail<'a> {
     name: &'a str,
     interval: Duration,
     feed: &'a Feed,
-    places: Places,
+    places: Positions,
     /// Whether the first file is read from its start. Those that take its place are.
     from_start: bool,
     /// Files to be read, the oldest first. The last is the one at `path`; there is none before the first look.
     files: VecDeque<Reading>,
     /// What the disk is asked.
-    asked: Option<Asked>,
+    asked: Option<SyncRequest>,
     asked_at: Instant,
     /// Whether there was no file at the last look.
     was_gone: bool,
 }
 
 /// A question whether everything before a place is on disk.
-struct Asked {
+struct SyncRequest {
     id: (u64, u64),
     /// Bytes that were read.
     position: u64,
@@ -45,7 +45,7 @@ struct Asked {
 }
 
 impl<'a> Tail<'a> {
-    pub fn new(config: &'a FileSource, feed: &'a Feed, places: Places) -> Self {
+    pub fn new(config: &'a FileSource, feed: &'a Feed, places: Positions) -> Self {
         Self {
             path: PathBuf::from(&config.path),
             name: &config.path,
@@ -129,7 +129,7 @@ impl<'a> Tail<'a> {
         let Some(last) = self.files.pop_front() else { return };
         let mut places = self.places.of(self.name);
         let former = places.pop();
-        let resumed = Place { offset: last.whole(), ..last.place() };
+        let resumed = FilePosition { offset: last.whole(), ..last.place() };
         let (written, mut last) = (last.last, Some(last));
         for (found, place) in self.files_since(vec![resumed], true).await {
             let id = found.id;
@@ -143,7 +143,7 @@ impl<'a> Tail<'a> {
             };
             // Of the former file, something may not be on disk yet.
             let former = former.clone().filter(|_| place.is_some());
-            places.push(former.map_or_else(|| reading.place(), |former| Place { id, ..former }));
+            places.push(former.map_or_else(|| reading.place(), |former| FilePosition { id, ..former }));
             self.files.push_back(reading);
         }
         if let Some(next) = self.files.front_mut() {
@@ -152,14 +152,14 @@ impl<'a> Tail<'a> {
         self.keep(places, false).await;
     }
 
-    async fn files_since(&self, places: Vec<Place>, is_other: bool) -> Vec<(Found, Option<Place>)> {
+    async fn files_since(&self, places: Vec<FilePosition>, is_other: bool) -> Vec<(Found, Option<FilePosition>)> {
         let path = self.path.clone();
         // Nothing comes of a thread that the end of the process has taken away.
         spawn_blocking(move || files_since(&path, &places, is_other)).await.unwrap_or_default()
     }
 
     /// Writes down which files are being read; with `at_once`, until that is on disk.
-    async fn keep(&self, files: Vec<Place>, at_once: bool) {
+    async fn keep(&self, files: Vec<FilePosition>, at_once: bool) {
         let (places, name) = (self.places.clone(), self.name.to_owned());
         let write = move || {
             places.set(&name, files);
@@ -179,7 +179,7 @@ impl<'a> Tail<'a> {
             {
                 let (id, position, offset) = (reading.found.id, reading.position, reading.whole());
                 self.asked_at = Instant::now();
-                self.asked = Some(Asked { id, position, offset, answer: self.feed.ask_disk().await });
+                self.asked = Some(SyncRequest { id, position, offset, answer: self.feed.ask_disk().await });
             }
             return;
         };
@@ -187,7 +187,7 @@ impl<'a> Tail<'a> {
             Err(TryRecvError::Empty) => return,
             answer => answer.unwrap_or(false),
         };
-        let Some(Asked { id, position, offset, .. }) = self.asked.take() else { return };
+        let Some(SyncRequest { id, position, offset, .. }) = self.asked.take() else { return };
         let mut places = self.places.of(self.name);
         let Some(reached) = places.iter().rposition(|place| place.id == id).filter(|_| is_kept) else { return };
         places.drain(..reached);
@@ -220,7 +220,7 @@ mod tests {
         let source: FileSource = toml::from_str(&format!("path = {path:?}\nfrom_start = true")).unwrap();
         let (out, mut sent) = mpsc::channel(8);
         let feed = Feed::new("log", "file", Clock::default(), out);
-        let mut tail = Tail::new(&source, &feed, Places::default());
+        let mut tail = Tail::new(&source, &feed, Positions::default());
         fs::write(&path, lines(0..5)).unwrap();
         while tail.read().await.unwrap() {}
         fs::rename(&path, dir.path().join("log.1")).unwrap();

@@ -1,30 +1,31 @@
 //! Devices that speak Modbus TCP.
 
 mod plan;
-mod settings;
 
 use std::time::Duration;
 
 use tokio::time::{MissedTickBehavior, sleep};
 
-use crate::connect::modbus::{Failure, Refusal, Server, Table};
-use crate::intake::{Readings, registers};
+use crate::config::sources::modbus;
+use crate::connect::modbus::{Failure, Refusal, Server};
+use crate::formats::registers::Table;
+use crate::formats::{Readings, registers};
 use crate::sensors::feed::Feed;
 use sensorctl_core::id::Channel;
 use sensorctl_core::reading::{Quality, Reading};
 use sensorctl_core::time::Wall;
 
-use plan::{Plan, Want};
-pub use settings::{ModbusSource, Register};
+use crate::config::sources::modbus::{ModbusSource, Register};
+use plan::{Plan, ReadRange};
 
 /// Longest wait before a silent device is asked again, if it is not read more rarely anyway.
 const AGAIN_MAX: Duration = Duration::from_secs(60);
 
 pub async fn run(config: ModbusSource, feed: &Feed) {
     // The configuration was checked: it has an address, and each register a place and a channel.
-    let Ok((host, port)) = settings::server(&config.server) else { return };
+    let Ok((host, port)) = modbus::server(&config.server) else { return };
     let server = Server::at(&host, port);
-    let wants: Vec<(Want, &Register, Channel)> = config.read.iter().filter_map(want).collect();
+    let wants: Vec<(ReadRange, &Register, Channel)> = config.read.iter().filter_map(want).collect();
     let mut plan = Plan::new(&wants.iter().map(|(want, ..)| *want).collect::<Vec<_>>());
     let every = config.interval.0;
     let mut ticks = tokio::time::interval(every);
@@ -63,7 +64,7 @@ pub async fn run(config: ModbusSource, feed: &Feed) {
 }
 
 /// What stands where a register is said to be.
-pub struct Seen {
+pub struct RegisterDump {
     /// The register.
     pub register: Register,
     /// Its table.
@@ -73,15 +74,15 @@ pub struct Seen {
 }
 
 /// Reads all registers that may be written in several ways, with those behind them.
-pub async fn look(config: &ModbusSource) -> Vec<Seen> {
-    let Ok((host, port)) = settings::server(&config.server) else { return Vec::new() };
+pub async fn look(config: &ModbusSource) -> Vec<RegisterDump> {
+    let Ok((host, port)) = modbus::server(&config.server) else { return Vec::new() };
     let server = Server::at(&host, port);
     let mut all = Vec::new();
-    for (Want { table, first, .. }, register, _) in config.read.iter().filter_map(want) {
+    for (ReadRange { table, first, .. }, register, _) in config.read.iter().filter_map(want) {
         for count in [4, 2, 1].into_iter().filter(|_| !table.has_bits()) {
             match server.read(config.unit, table, first, count).await {
                 Ok(words) => {
-                    all.push(Seen { register: register.clone(), table, words });
+                    all.push(RegisterDump { register: register.clone(), table, words });
                     break;
                 }
                 Err(Failure::Refused(_)) => {}
@@ -93,9 +94,9 @@ pub async fn look(config: &ModbusSource) -> Vec<Seen> {
     all
 }
 
-fn want(register: &Register) -> Option<(Want, &Register, Channel)> {
+fn want(register: &Register) -> Option<(ReadRange, &Register, Channel)> {
     let (table, first) = register.place()?;
-    let want = Want { table, first: u16::try_from(first).ok()?, count: register.count() };
+    let want = ReadRange { table, first: u16::try_from(first).ok()?, count: register.count() };
     Some((want, register, Channel::new(&register.channel).ok()?))
 }
 
@@ -114,9 +115,9 @@ fn reading(register: &Register, words: &[u16], now: Wall) -> Reading {
 }
 
 /// Why a register cannot be read, and what may have been meant.
-fn refusal(want: Want, why: Refusal) -> String {
-    let Want { table, first, .. } = want;
-    let meant = settings::meant(table, u32::from(first)).filter(|_| why.is_about_address());
+fn refusal(want: ReadRange, why: Refusal) -> String {
+    let ReadRange { table, first, .. } = want;
+    let meant = modbus::meant(table, u32::from(first)).filter(|_| why.is_about_address());
     let meant = meant.map(|meant| format!("; if its manual says {first}, write {meant}"));
     format!("{why}: {} {first}{}", table.as_str(), meant.unwrap_or_default())
 }

@@ -2,20 +2,21 @@
 
 use std::collections::VecDeque;
 
-use crate::connect::modbus::{Failure, Refusal, Server, Table};
+use crate::connect::modbus::{Failure, Refusal, Server};
+use crate::formats::registers::Table;
 
 /// Registers that are read though nobody asked for them, if that saves a request.
 const GAP_MAX: usize = 16;
 
 /// What somebody wants of a table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Want {
+pub struct ReadRange {
     pub table: Table,
     pub first: u16,
     pub count: usize,
 }
 
-impl Want {
+impl ReadRange {
     fn end(&self) -> usize {
         usize::from(self.first) + self.count
     }
@@ -23,7 +24,7 @@ impl Want {
 
 /// A request: what it is for, by place in the list of all wants, in the order of addresses.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Request(Vec<(usize, Want)>);
+struct Request(Vec<(usize, ReadRange)>);
 
 /// What comes of a want.
 pub type Answer = Result<Vec<u16>, Refusal>;
@@ -34,8 +35,8 @@ pub struct Plan {
 }
 
 impl Plan {
-    pub fn new(wants: &[Want]) -> Self {
-        let mut wants: Vec<(usize, Want)> = wants.iter().copied().enumerate().collect();
+    pub fn new(wants: &[ReadRange]) -> Self {
+        let mut wants: Vec<(usize, ReadRange)> = wants.iter().copied().enumerate().collect();
         wants.sort_by_key(|(_, want)| *want);
         let mut requests: Vec<Request> = Vec::new();
         for (place, want) in wants {
@@ -89,11 +90,11 @@ impl Request {
     }
 
     fn range(&self) -> (Table, u16, usize) {
-        let Want { table, first, .. } = self.0[0].1;
+        let ReadRange { table, first, .. } = self.0[0].1;
         (table, first, self.end() - usize::from(first))
     }
 
-    fn takes(&self, want: &Want) -> bool {
+    fn takes(&self, want: &ReadRange) -> bool {
         let (table, first, _) = self.range();
         let is_near = usize::from(want.first) <= self.end() + GAP_MAX;
         want.table == table && is_near && want.end() - usize::from(first) <= table.count_max()
@@ -116,8 +117,8 @@ impl Request {
 mod tests {
     use super::*;
 
-    fn input(first: u16, count: usize) -> Want {
-        Want { table: Table::Input, first, count }
+    fn input(first: u16, count: usize) -> ReadRange {
+        ReadRange { table: Table::Input, first, count }
     }
 
     fn ranges(requests: &[Request]) -> Vec<(u16, usize)> {
@@ -128,16 +129,16 @@ mod tests {
     fn registers_close_together_are_read_at_once() {
         let plan = Plan::new(&[input(8, 2), input(0, 1), input(40, 1), input(9, 1)]);
         assert_eq!(ranges(&plan.requests), [(0, 10), (40, 1)]);
-        let all: Vec<Want> = (0..200).map(|first| input(first, 1)).collect();
+        let all: Vec<ReadRange> = (0..200).map(|first| input(first, 1)).collect();
         assert_eq!(ranges(&Plan::new(&all).requests), [(0, 125), (125, 75)]);
-        let holding = Want { table: Table::Holding, ..input(1, 1) };
+        let holding = ReadRange { table: Table::Holding, ..input(1, 1) };
         assert_eq!(Plan::new(&[input(0, 1), holding]).requests.len(), 2, "tables are read one by one");
         assert_eq!(ranges(&Plan::new(&[input(65535, 1), input(65534, 2)]).requests), [(65534, 2)]);
     }
 
     #[test]
     fn a_request_is_cut_at_its_widest_gap() {
-        let cut = |wants: &[Want]| {
+        let cut = |wants: &[ReadRange]| {
             let (front, back) = Plan::new(wants).requests.remove(0).split();
             ranges(&[front, back])
         };

@@ -13,17 +13,17 @@ use sensorctl_runtime::clock::Clock;
 
 /// How many connections a device has had, and how many requests.
 #[derive(Default)]
-struct Seen {
+struct Counters {
     connections: AtomicUsize,
     requests: AtomicUsize,
 }
 
 /// A converter with device 1 behind it. That one has input registers 0 to 9 and 12, each of which holds its own address, and
 /// nothing between.
-async fn device() -> (u16, Arc<Seen>) {
+async fn device() -> (u16, Arc<Counters>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = listener.local_addr().unwrap().port();
-    let seen = Arc::new(Seen::default());
+    let seen = Arc::new(Counters::default());
     let shared = seen.clone();
     tokio::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
@@ -34,7 +34,7 @@ async fn device() -> (u16, Arc<Seen>) {
     (port, seen)
 }
 
-async fn serve(mut stream: TcpStream, seen: Arc<Seen>) {
+async fn serve(mut stream: TcpStream, seen: Arc<Counters>) {
     let mut request = [0; 12];
     while stream.read_exact(&mut request).await.is_ok() {
         seen.requests.fetch_add(1, Ordering::Relaxed);
@@ -99,7 +99,7 @@ async fn one_register_that_is_missing_spoils_no_other() {
 async fn a_device_teaches_what_can_be_read_at_once() {
     let (port, seen) = device().await;
     let config = settings(port, 1, "{ input = 9, channel = \"a\" }, { input = 12, channel = \"b\" }");
-    let wants: Vec<Want> = config.read.iter().map(|register| want(register).unwrap().0).collect();
+    let wants: Vec<ReadRange> = config.read.iter().map(|register| want(register).unwrap().0).collect();
     let (server, mut plan) = (Server::at("127.0.0.1", port), Plan::new(&wants));
     let mut requests = 0;
     for expected in [3, 2] {
@@ -147,7 +147,7 @@ fn mistakes_in_the_settings_are_named() {
     for (text, meant) in
         [("plc", ("plc", 502)), ("plc:1502", ("plc", 1502)), ("[::1]:1502", ("::1", 1502)), ("::1", ("::1", 502))]
     {
-        assert_eq!(settings::server(text), Ok((meant.0.to_owned(), meant.1)));
+        assert_eq!(modbus::server(text), Ok((meant.0.to_owned(), meant.1)));
     }
-    assert!(["", "http://plc", "plc:", "plc:0", "a b"].iter().all(|text| settings::server(text).is_err()));
+    assert!(["", "http://plc", "plc:", "plc:0", "a b"].iter().all(|text| modbus::server(text).is_err()));
 }

@@ -2,8 +2,6 @@
 
 #[cfg(feature = "opcua")]
 mod run;
-mod settings;
 
 #[cfg(feature = "opcua")]
 pub use run::run;
-pub use settings::OpcuaSource;

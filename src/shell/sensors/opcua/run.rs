@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use tokio::time::{Instant, MissedTickBehavior, sleep};
 
-use crate::connect::opcua::{Link, PUBLISHED_EVERY, Place, Told};
-use crate::intake::Readings;
+use crate::config::sources::opcua;
+use crate::config::sources::opcua::{OpcuaSource, Variable};
+use crate::connect::opcua::{DataChange, Link, MonitoredItem, PUBLISHED_EVERY};
+use crate::formats::Readings;
 use crate::sensors::feed::Feed;
-use crate::sensors::opcua::settings;
-use crate::sensors::opcua::settings::{OpcuaSource, Variable};
 use sensorctl_core::id::Channel;
 use sensorctl_core::reading::{Quality, Reading};
 use sensorctl_core::time::Wall;
@@ -41,8 +41,8 @@ pub async fn run(config: OpcuaSource, feed: &Feed) {
     }
 }
 
-async fn open(config: &OpcuaSource) -> Result<(Link, Vec<Place>), String> {
-    let (url, host, port) = settings::server(&config.server)?;
+async fn open(config: &OpcuaSource) -> Result<(Link, Vec<MonitoredItem>), String> {
+    let (url, host, port) = opcua::server(&config.server)?;
     let login = match config.user.as_str() {
         "" => None,
         user => {
@@ -61,7 +61,7 @@ async fn open(config: &OpcuaSource) -> Result<(Link, Vec<Place>), String> {
 struct Watched<'a> {
     config: &'a OpcuaSource,
     channels: &'a [Channel],
-    places: Vec<Place>,
+    places: Vec<MonitoredItem>,
     /// The last reading of each place, and when it was sent.
     last: BTreeMap<usize, (Reading, Instant)>,
 }
@@ -92,7 +92,7 @@ impl Watched<'_> {
     }
 
     /// The reading of a value that has changed, or is the first of a connection.
-    fn changed(&mut self, place: usize, told: Told, now: Wall) -> (Channel, Reading) {
+    fn changed(&mut self, place: usize, told: DataChange, now: Wall) -> (Channel, Reading) {
         let variable = &self.config.read[place];
         let unit = Some(variable.unit.clone()).filter(|unit| !unit.is_empty());
         let unit = unit.or_else(|| self.places[place].unit.clone());
@@ -100,7 +100,7 @@ impl Watched<'_> {
         let is_of_now = |time: &Wall| (0..=self.recent_ms()).contains(&now.millis_after(*time));
         let time = told.time.filter(|time| self.last.contains_key(&place) && is_of_now(time)).unwrap_or(now);
         let value = told.value.map(|value| value * variable.scale + variable.offset);
-        let Told { quality, note, .. } = told;
+        let DataChange { quality, note, .. } = told;
         let value = value.filter(|value| value.is_finite() && quality != Quality::Bad);
         let reading = Reading { value, unit, quality, note, ..Reading::new(0.0, time) };
         self.last.insert(place, (reading.clone(), Instant::now()));

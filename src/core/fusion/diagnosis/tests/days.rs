@@ -36,8 +36,14 @@ fn play(group: &mut Group, hours: std::ops::Range<u64>, seed: u64) -> Vec<Marks>
         let peers = (values.len() > 2).then(|| estimate(&values, group.sigma.unwrap_or(0.0)));
         for ((value, watched), marks) in values.iter().zip(&mut watched).zip(&mut all) {
             let at = Wall::from_millis(BEGAN_MS + minute * 60_000);
-            let heard =
-                Heard { channel: group.name, kind: group.kind, unit: group.unit, value: *value, time: at, arrived: at };
+            let heard = Observation {
+                channel: group.name,
+                kind: group.kind,
+                unit: group.unit,
+                value: *value,
+                time: at,
+                arrived: at,
+            };
             let diagnosis = watched.get_or_insert_with(|| Diagnosis::new(&heard));
             if let Some(verdict) = diagnosis.observe(&heard, &limits, peers) {
                 marks.marked += 1;

@@ -1,0 +1,181 @@
+//! The token by which a client uses a closed cluster from another machine, and the gateways that it believes: the one that
+//! made the token, and those that a gateway it believes says are on the roster.
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, PoisonError, RwLock};
+use std::time::Duration;
+
+use tokio::sync::OnceCell;
+
+use crate::client::home::{Home, SavedToken};
+use crate::client::{Client, Target};
+use crate::error::{CliError, Kind};
+use sensorctl_core::id::Hash;
+use sensorctl_runtime::access::{Kind as TokenKind, Token};
+use sensorctl_shell::api::model::GatewayKeys;
+use sensorctl_shell::tls::by_key;
+
+/// Where scripts put a token.
+const VARIABLE: &str = "SENSORCTL_TOKEN";
+/// How long a gateway may take to tell the others' keys.
+const TIMEOUT: Duration = Duration::from_secs(3);
+
+/// A token in use.
+pub(super) struct Credentials {
+    token: Token,
+    /// Keys of gateways besides the one that made it.
+    keys: Arc<RwLock<BTreeSet<Hash>>>,
+    /// Whether the gateways have been asked for each other's keys, and one has answered.
+    learned: OnceCell<bool>,
+}
+
+impl Credentials {
+    fn new(kept: &SavedToken) -> Result<Self, CliError> {
+        let token: Token = kept.token.parse().map_err(|error| CliError::usage(format!("{error}")))?;
+        if token.kind != TokenKind::Client {
+            let hint =
+                "use it there, with `sensorctl join`; `sensorctl token read` on any gateway makes one for clients";
+            return Err(CliError::usage("this token lets a new gateway in").hint(hint));
+        }
+        let keys = Arc::new(RwLock::new(kept.keys.iter().copied().collect()));
+        Ok(Self { token, keys, learned: OnceCell::new() })
+    }
+
+    /// The token of the environment, if there is one.
+    pub fn stated() -> Result<Option<Self>, CliError> {
+        let Some(token) = std::env::var(VARIABLE).ok().filter(|text| !text.trim().is_empty()) else { return Ok(None) };
+        Self::new(&SavedToken { token, keys: Vec::new() })
+            .map(Some)
+            .map_err(|error| CliError { message: format!("{VARIABLE}: {}", error.message), ..error })
+    }
+
+    /// The token that is kept for whom `node` and `context` mean. One that is kept for the default context is not for an
+    /// address that does not belong to it.
+    pub fn kept(home: &Home, node: Option<&str>, context: Option<&str>) -> Result<Option<Self>, CliError> {
+        let contexts = home.contexts()?;
+        let Some(name) = context.or(contexts.current.as_deref()) else { return Ok(None) };
+        let addrs = contexts.remote.get(name).map_or(&[][..], Vec::as_slice);
+        let is_elsewhere = |node: &str| node.contains(':') && !addrs.iter().any(|addr| addr == node);
+        if context.is_none() && node.is_some_and(is_elsewhere) {
+            return Ok(None);
+        }
+        contexts.tokens.get(name).map(Self::new).transpose()
+    }
+
+    /// Where the gateway that made the token is reached.
+    pub fn addrs(&self) -> Vec<String> {
+        self.token.addrs().iter().map(ToString::to_string).collect()
+    }
+
+    /// The text to send.
+    pub fn token(&self) -> String {
+        self.token.to_string()
+    }
+
+    /// An HTTP client that talks to nobody but gateways that it believes.
+    pub fn http(&self) -> reqwest::ClientBuilder {
+        let (token, keys) = (self.token.clone(), self.keys.clone());
+        let is_known = move |key: &Hash| keys.read().unwrap_or_else(PoisonError::into_inner).contains(key);
+        by_key::client(move |key| token.is_of(key) || is_known(key), None)
+    }
+
+    /// Asks a gateway that is believed already for the keys of the others, once. True if one has answered.
+    pub async fn learn(&self, http: &reqwest::Client) -> bool {
+        let ask = || async {
+            for addr in self.addrs() {
+                let request = http.get(format!("https://{addr}/v1/roster")).bearer_auth(self.token()).timeout(TIMEOUT);
+                let Ok(answer) = request.send().await.and_then(reqwest::Response::error_for_status) else { continue };
+                let Ok(answer) = answer.json::<GatewayKeys>().await else { continue };
+                let mut keys = self.keys.write().unwrap_or_else(PoisonError::into_inner);
+                keys.extend(answer.gateways.iter().map(|gateway| gateway.key));
+                return true;
+            }
+            false
+        };
+        *self.learned.get_or_init(ask).await
+    }
+}
+
+/// Whether a text is meant to be a token.
+pub fn is_token(text: &str) -> bool {
+    text.get(..5).is_some_and(|start| start.eq_ignore_ascii_case("sctl_"))
+}
+
+/// What a context keeps of the cluster that this token is for, and the addresses of its gateways.
+///
+/// # Errors
+/// If it is no such token, or the cluster does not take it. If nobody answers it is kept all the same.
+pub async fn keep(text: &str, mut addrs: Vec<String>) -> Result<(SavedToken, Vec<String>), CliError> {
+    let mut kept = SavedToken { token: text.to_owned(), keys: Vec::new() };
+    let pass = Credentials::new(&kept)?;
+    kept.token = pass.token();
+    let add = |addrs: &mut Vec<String>, addr: String| {
+        if !addrs.contains(&addr) {
+            addrs.push(addr);
+        }
+    };
+    pass.addrs().into_iter().for_each(|addr| add(&mut addrs, addr));
+    if addrs.is_empty() {
+        return Err(CliError::usage("this token names no address").hint("write HOST:PORT of a gateway after it"));
+    }
+    let client = Client::with_pass(Target { addrs: addrs.clone(), cluster: None }, pass);
+    match client.get::<GatewayKeys>("/v1/roster", TIMEOUT).await {
+        Ok(roster) => {
+            for gateway in roster.gateways {
+                kept.keys.push(gateway.key);
+                gateway.api.into_iter().for_each(|addr| add(&mut addrs, addr));
+            }
+        }
+        Err(error) if error.kind == Kind::Unreachable => {
+            eprintln!("the token is kept, but no gateway can be asked now:\n{}", error.message);
+        }
+        Err(error) => return Err(error),
+    }
+    Ok((kept, addrs))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use sensorctl_core::roster::Role;
+    use sensorctl_shell::api::model::NodeStatus;
+    use sensorctl_shell::testing::closed;
+
+    const SECONDS: Duration = Duration::from_secs(10);
+
+    fn target(addr: &str) -> Target {
+        Target { addrs: vec![addr.to_owned()], cluster: None }
+    }
+
+    #[tokio::test]
+    async fn a_client_believes_who_made_its_token_and_whom_that_gateway_names() {
+        let (maker, other) = (closed("local = []").await, closed("local = []").await);
+        let token = maker.token(Role::Read);
+        other.grant(token, Role::Read);
+        let client = |addr: &str| {
+            let kept = SavedToken { token: token.to_string(), keys: Vec::new() };
+            Client::with_pass(target(addr), Credentials::new(&kept).unwrap())
+        };
+        client(&maker.addr).get::<NodeStatus>("/v1/node", SECONDS).await.unwrap();
+        let stranger = client(&other.addr).get::<NodeStatus>("/v1/node", SECONDS).await.unwrap_err();
+        assert!(stranger.message.contains("it was told nothing"), "{}", stranger.message);
+        maker.admit(other.keyring.key(), "gw-2");
+        client(&other.addr).get::<NodeStatus>("/v1/node", SECONDS).await.unwrap();
+    }
+
+    #[tokio::test]
+    async fn a_context_keeps_the_keys_of_all_gateways() {
+        let maker = closed("local = []").await;
+        maker.admit(Hash::of(b"another"), "gw-2");
+        let token = maker.token(Role::Read).to_string();
+        let (kept, addrs) = keep(&token, Vec::new()).await.unwrap();
+        assert_eq!(addrs, *std::slice::from_ref(&maker.addr));
+        assert!(kept.keys.contains(&Hash::of(b"another")), "{kept:?}");
+        assert!(!format!("{kept:?}").contains("sctl_"));
+        let removed = Token::new(TokenKind::Client, &maker.keyring.key(), [maker.addr.as_str().into()]);
+        let refused = keep(&removed.to_string(), Vec::new()).await.unwrap_err();
+        assert!(refused.message.contains("not valid here"), "{}", refused.message);
+        let joins = Token::new(TokenKind::Gateway, &maker.keyring.key(), [maker.addr.as_str().into()]);
+        assert!(keep(&joins.to_string(), Vec::new()).await.unwrap_err().hint.unwrap().contains("sensorctl join"));
+    }
+}

@@ -1,0 +1,468 @@
+//! The HTTP client of all verbs: finds whom to ask, asks, and says in words what came of it.
+
+pub mod credentials;
+pub mod home;
+pub mod retry;
+pub mod tokens;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::body::Bytes;
+use futures_util::stream::{self, StreamExt};
+use reqwest::header::ACCEPT;
+use reqwest::{Method, RequestBuilder, Response, StatusCode};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use tokio::sync::OnceCell;
+
+use crate::client::credentials::Credentials;
+use crate::client::home::Home;
+use crate::error::{CliError, Kind, chain};
+use sensorctl_shell::api::model::{ApiErrorBody, Status};
+use sensorctl_shell::config::address;
+use sensorctl_shell::tls::by_key;
+use sensorctl_shell::tls::by_key::UnknownKey;
+
+/// Where `cluster start` puts the API of its first node.
+pub const DEFAULT_API: &str = "127.0.0.1:7501";
+/// How long a node may take to accept a connection.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// How long a gateway may take to tell the address of another.
+const LOOK_UP_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Addresses that are named when none of them answers.
+const FAILURES_SHOWN: usize = 5;
+
+/// Whom to ask.
+#[derive(Clone, Debug)]
+pub struct Target {
+    /// API addresses, tried in order.
+    pub addrs: Vec<String>,
+    /// The local cluster they belong to, if any.
+    pub cluster: Option<String>,
+}
+
+/// Asks nodes.
+#[derive(Clone)]
+pub struct Client {
+    http: reqwest::Client,
+    /// Whom.
+    pub target: Target,
+    /// The one gateway of a cluster elsewhere that is meant.
+    only: Option<Arc<NamedGateway>>,
+    /// Lets it into a closed cluster from elsewhere. With it, gateways are asked over TLS.
+    pass: Option<Arc<Credentials>>,
+}
+
+/// A gateway whose address the others tell.
+struct NamedGateway {
+    name: String,
+    api: OnceCell<String>,
+}
+
+impl Target {
+    /// Whom `--node` and `--context` mean: an address, a gateway of a cluster on this machine, or any gateway of a
+    /// cluster. Those of clusters elsewhere are found by their names only once one of them has been asked.
+    ///
+    /// # Errors
+    /// If a name means nothing.
+    pub fn find(home: &Home, node: Option<&str>, context: Option<&str>) -> Result<Self, CliError> {
+        if let Some(addr) = node.filter(|node| node.contains(':')) {
+            return Ok(Self { addrs: vec![address::plain(addr).map_err(CliError::usage)?], cluster: None });
+        }
+        let contexts = home.contexts()?;
+        let name = context.map(str::to_owned).or(contexts.current.clone());
+        if let Some(addrs) = name.as_ref().and_then(|name| contexts.remote.get(name)) {
+            return Ok(Self { addrs: addrs.clone(), cluster: None });
+        }
+        let Ok(name) = home.meant(name.as_deref()) else {
+            return Ok(Self { addrs: vec![DEFAULT_API.to_owned()], cluster: None });
+        };
+        let cluster = home.cluster(&name)?;
+        let addrs = match node {
+            Some(node) => vec![cluster.node(node)?.api.clone()],
+            None => cluster.nodes.iter().map(|node| node.api.clone()).collect(),
+        };
+        Ok(Self { addrs, cluster: Some(name) })
+    }
+}
+
+impl Client {
+    /// A client for these addresses.
+    pub fn new(target: Target) -> Self {
+        let http = by_key::client(|_| false, None).connect_timeout(CONNECT_TIMEOUT).build();
+        Self { http: http.expect("TLS is set up already"), target, only: None, pass: None }
+    }
+
+    /// The same, with the token that is kept for this cluster or stated in the environment.
+    ///
+    /// # Errors
+    /// If a name means nothing, or the token makes no sense.
+    pub fn find(home: &Home, node: Option<&str>, context: Option<&str>) -> Result<Self, CliError> {
+        let stated = Credentials::stated()?;
+        let named = stated.as_ref().map(Credentials::addrs).filter(|addrs| !addrs.is_empty());
+        let target = match named {
+            // A token says itself whom it is for.
+            Some(addrs) if context.is_none() && !node.is_some_and(|node| node.contains(':')) => {
+                Target { addrs, cluster: None }
+            }
+            _ => Target::find(home, node, context)?,
+        };
+        let pass = stated.map_or_else(|| Credentials::kept(home, node, context), |pass| Ok(Some(pass)))?;
+        Ok(match pass {
+            Some(pass) => Self::with_pass(target, pass),
+            None => Self::new(target),
+        })
+    }
+
+    /// A client that shows a token to gateways that it knows by their keys, and to nobody else.
+    fn with_pass(target: Target, pass: Credentials) -> Self {
+        let http = pass.http().connect_timeout(CONNECT_TIMEOUT).build().expect("TLS is set up already");
+        Self { http, target, only: None, pass: Some(Arc::new(pass)) }
+    }
+
+    /// The same, asking only the gateway of this name, whose address the target tells.
+    pub fn asking_only(self, name: Option<String>) -> Self {
+        Self { only: name.map(|name| Arc::new(NamedGateway { name, api: OnceCell::new() })), ..self }
+    }
+
+    /// The same client, asking this address alone.
+    pub fn at(&self, addr: &str) -> Self {
+        let target = Target { addrs: vec![addr.to_owned()], cluster: None };
+        Self { target, only: None, ..self.clone() }
+    }
+
+    /// The same, asking these addresses instead.
+    pub fn asking(&self, addrs: Vec<String>) -> Self {
+        let target = Target { addrs, cluster: self.target.cluster.clone() };
+        Self { target, only: None, ..self.clone() }
+    }
+
+    fn request(&self, addr: &str, method: Method, path: &str) -> RequestBuilder {
+        match &self.pass {
+            Some(pass) => self.http.request(method, format!("https://{addr}{path}")).bearer_auth(pass.token()),
+            None => self.http.request(method, format!("http://{addr}{path}")),
+        }
+    }
+
+    /// Sends a request. If a gateway is not known that others may know, they are asked for its key first.
+    async fn try_at(&self, addr: &str, build: impl Fn(&str) -> RequestBuilder) -> reqwest::Result<Response> {
+        match (build(addr).send().await, &self.pass) {
+            (Err(error), Some(pass)) if UnknownKey::is_why(&error) && pass.learn(&self.http).await => {
+                build(addr).send().await
+            }
+            (answer, _) => answer,
+        }
+    }
+
+    /// Sends to the first address that answers.
+    ///
+    /// # Errors
+    /// If none answers (exit code 4), or the answer is an error.
+    pub async fn send(&self, build: impl Fn(&str) -> RequestBuilder) -> Result<Response, CliError> {
+        checked(self.reach(build).await?).await
+    }
+
+    /// The addresses to ask: all, or that of the one gateway that is meant.
+    async fn addrs(&self) -> Result<Vec<String>, CliError> {
+        let Some(only) = &self.only else { return Ok(self.target.addrs.clone()) };
+        Ok(vec![only.api.get_or_try_init(|| self.look_up(&only.name)).await?.clone()])
+    }
+
+    /// The address of the gateway called `name`, as the others know it.
+    async fn look_up(&self, name: &str) -> Result<String, CliError> {
+        let mut failure = CliError::unreachable("no gateway is known that could be asked");
+        for addr in &self.target.addrs {
+            match self.get_from::<Status>(addr, "/v1/status", LOOK_UP_TIMEOUT).await {
+                Ok(status) => return api_of(&status, name),
+                Err(error) => failure = error,
+            }
+        }
+        Err(failure.hint(format!("the address of {name} is not known here: say --node HOST:PORT")))
+    }
+
+    /// The answer of the first address that gives one, whatever it says.
+    async fn reach(&self, build: impl Fn(&str) -> RequestBuilder) -> Result<Response, CliError> {
+        let mut failures = Vec::new();
+        for addr in &self.addrs().await? {
+            match self.try_at(addr, &build).await {
+                Ok(response) => return Ok(response),
+                Err(error) => failures.push(unreachable(addr, &error)),
+            }
+        }
+        let hint = match &self.target.cluster {
+            Some(name) => format!("`sensorctl cluster status --name {name}` shows its processes"),
+            None => "is it running? Say --node HOST:PORT to ask another, or `sensorctl cluster start`".to_owned(),
+        };
+        let more = failures.len().saturating_sub(FAILURES_SHOWN);
+        failures.truncate(FAILURES_SHOWN);
+        if more > 0 {
+            failures.push(format!("and {more} more that do not answer"));
+        }
+        Err(CliError::unreachable(failures.join("\n")).hint(hint))
+    }
+
+    /// Gets JSON; `None` from a gateway of an older version, which does not know the path.
+    ///
+    /// # Errors
+    /// Like [`Client::get`].
+    pub async fn get_if_known<T: DeserializeOwned>(&self, path: &str, time: Duration) -> Result<Option<T>, CliError> {
+        let response = self.reach(|addr| self.request(addr, Method::GET, path).timeout(time)).await?;
+        match response.status() == StatusCode::NOT_FOUND {
+            true => Ok(None),
+            false => read(checked(response).await?).await.map(Some),
+        }
+    }
+
+    /// Gets JSON.
+    ///
+    /// # Errors
+    /// See [`Client::send`].
+    pub async fn get<T: DeserializeOwned>(&self, path: &str, timeout: Duration) -> Result<T, CliError> {
+        let response = self.send(|addr| self.request(addr, Method::GET, path).timeout(timeout)).await?;
+        read(response).await
+    }
+
+    /// Gets JSON from one address.
+    ///
+    /// # Errors
+    /// See [`Client::send`].
+    pub async fn get_from<T: DeserializeOwned>(
+        &self,
+        addr: &str,
+        path: &str,
+        timeout: Duration,
+    ) -> Result<T, CliError> {
+        let response = self.try_at(addr, |addr| self.request(addr, Method::GET, path).timeout(timeout)).await;
+        read(checked(response.map_err(|error| CliError::unreachable(unreachable(addr, &error)))?).await?).await
+    }
+
+    /// Gets bytes.
+    ///
+    /// # Errors
+    /// See [`Client::send`].
+    pub async fn get_bytes(&self, path: &str, timeout: Duration) -> Result<Vec<u8>, CliError> {
+        let response = self.send(|addr| self.request(addr, Method::GET, path).timeout(timeout)).await?;
+        response.bytes().await.map(Vec::from).map_err(|error| CliError::unreachable(chain(&error)))
+    }
+
+    /// Gets bytes that the gateway throws away some day; `None` if it has.
+    ///
+    /// # Errors
+    /// See [`Client::send`].
+    pub async fn get_if_kept(&self, path: &str, timeout: Duration) -> Result<Option<Vec<u8>>, CliError> {
+        let response = self.reach(|addr| self.request(addr, Method::GET, path).timeout(timeout)).await?;
+        if response.status() == StatusCode::GONE {
+            return Ok(None);
+        }
+        let bytes = checked(response).await?.bytes().await;
+        bytes.map(|bytes| Some(bytes.into())).map_err(|error| CliError::unreachable(chain(&error)))
+    }
+
+    /// Sends a command, following the answer that somebody else leads.
+    ///
+    /// # Errors
+    /// See [`Client::send`].
+    pub async fn command<T: DeserializeOwned>(
+        &self,
+        method: Method,
+        path: &str,
+        body: Option<&(impl Serialize + Sync)>,
+        timeout: Duration,
+    ) -> Result<T, CliError> {
+        let build = |addr: &str| {
+            let request = self.request(addr, method.clone(), path).timeout(timeout);
+            match body {
+                Some(body) => request.json(body),
+                None => request,
+            }
+        };
+        match self.send(build).await {
+            Err(error) => match error.hint.as_deref().and_then(|hint| hint.strip_prefix(REDIRECT)) {
+                Some(addr) => read(self.at(addr).send(build).await?).await,
+                None => Err(error),
+            },
+            Ok(response) => read(response).await,
+        }
+    }
+
+    /// What the first gateway that answers says, also if that is an error.
+    ///
+    /// # Errors
+    /// If none answers.
+    pub async fn ask(&self, path: &str) -> Result<Response, CliError> {
+        self.reach(|addr| self.request(addr, Method::GET, path)).await
+    }
+
+    /// Where browsers find the page of the first gateway that answers; nowhere if it wants a token or has no page.
+    ///
+    /// # Errors
+    /// If none answers.
+    pub async fn page(&self) -> Result<Option<String>, CliError> {
+        let page =
+            |addr: &str| self.request(addr, Method::GET, "/").header(ACCEPT, "text/html").timeout(CONNECT_TIMEOUT);
+        let answer = self.reach(page).await?;
+        let is_free = self.pass.is_none() && answer.status().is_success();
+        Ok(is_free.then(|| answer.url().authority().to_owned()))
+    }
+
+    /// Opens the stream of changes at the first address that answers.
+    ///
+    /// # Errors
+    /// See [`Client::send`].
+    pub async fn stream(&self, path: &str) -> Result<Response, CliError> {
+        self.send(|addr| self.request(addr, Method::GET, path)).await
+    }
+
+    /// The same client, asking only the first address that answers now, and that answer.
+    ///
+    /// # Errors
+    /// See [`Client::send`].
+    pub async fn settled(&self) -> Result<(Self, Response), CliError> {
+        let answer = self.send(|addr| self.request(addr, Method::GET, "/livez").timeout(CONNECT_TIMEOUT)).await?;
+        Ok((self.at(answer.url().authority()), answer))
+    }
+
+    /// Sends bytes.
+    ///
+    /// # Errors
+    /// See [`Client::send`].
+    pub async fn post(&self, path: &str, body: Vec<u8>, timeout: Duration) -> Result<Response, CliError> {
+        let body = Bytes::from(body);
+        self.send(|addr| self.request(addr, Method::POST, path).timeout(timeout).body(body.clone())).await
+    }
+
+    /// Asks many addresses at once; those that do not answer in time are left out.
+    pub async fn ask_all<T: DeserializeOwned>(&self, addrs: Vec<String>, path: &str, timeout: Duration) -> Vec<T> {
+        let asked = addrs.into_iter().map(|addr| async move { self.get_from(&addr, path, timeout).await.ok() });
+        stream::iter(asked).buffer_unordered(64).filter_map(|answer| async { answer }).collect().await
+    }
+}
+
+fn api_of(status: &Status, name: &str) -> Result<String, CliError> {
+    let Some(node) = status.nodes.iter().find(|node| node.id == name) else {
+        let names: Vec<&str> = status.nodes.iter().map(|node| node.id.as_str()).collect();
+        return Err(CliError::usage(format!("cluster {} has no gateway {name}", status.cluster.name))
+            .hint(format!("gateways: {}", names.join(", "))));
+    };
+    node.api.clone().ok_or_else(|| CliError::failed(format!("{name} has no API that could be asked")))
+}
+
+/// Begins the hint of an error that says who leads.
+const REDIRECT: &str = "ask the leader at ";
+
+fn unreachable(addr: &str, error: &reqwest::Error) -> String {
+    let why = chain(error);
+    if error.is_timeout() {
+        return format!("{addr} did not answer in time");
+    }
+    if UnknownKey::is_why(error) {
+        return format!("{addr}: {UnknownKey}");
+    }
+    if why.contains("Connection refused") {
+        return format!("nobody listens on {addr}");
+    }
+    format!("{addr} cannot be asked: {}", error.without_url_text())
+}
+
+/// What went wrong, without repeating the address.
+trait WithoutUrl {
+    fn without_url_text(&self) -> String;
+}
+
+impl WithoutUrl for reqwest::Error {
+    fn without_url_text(&self) -> String {
+        let mut cause: &dyn std::error::Error = self;
+        while let Some(deeper) = cause.source() {
+            cause = deeper;
+        }
+        cause.to_string()
+    }
+}
+
+/// The response if it is a success, else its error in words.
+async fn checked(response: Response) -> Result<Response, CliError> {
+    let status = response.status();
+    if status.is_success() {
+        return Ok(response);
+    }
+    let text = response.text().await.unwrap_or_default();
+    let Ok(ApiErrorBody { error }) = serde_json::from_str(&text) else {
+        return Err(CliError::failed(format!("the node answered {status}: {}", text.trim())));
+    };
+    let failure = match error.kind.as_str() {
+        // A gateway that is about to end still answers.
+        "timeout" | "stopped" => CliError::unreachable(error.message),
+        "bad_request" => CliError::usage(error.message),
+        "no_turn" => CliError::new(Kind::Unhealthy, error.message),
+        _ => CliError::failed(error.message),
+    };
+    if error.kind == "unauthorized" {
+        let hint = "`sensorctl context add NAME TOKEN` keeps it here, and SENSORCTL_TOKEN takes it from scripts";
+        return Err(failure.hint(hint));
+    }
+    Err(match (error.api, error.hint) {
+        (Some(api), _) => failure.hint(format!("{REDIRECT}{api}")),
+        (None, Some(hint)) => failure.hint(hint),
+        (None, None) => failure,
+    })
+}
+
+async fn read<T: DeserializeOwned>(response: Response) -> Result<T, CliError> {
+    let bytes = response.bytes().await.map_err(|error| match error.is_timeout() {
+        true => CliError::unreachable("the answer did not come in time"),
+        false => CliError::unreachable(chain(&error)),
+    })?;
+    serde_json::from_slice(&bytes)
+        .map_err(|error| CliError::because("the answer makes no sense to this version of sensorctl", &error))
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tokio::net::TcpListener;
+
+    use super::*;
+
+    /// Asks a gateway that answers with `answer` for bytes that it may have thrown away.
+    async fn ask(answer: &'static str) -> Result<Option<Vec<u8>>, CliError> {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let addr = listener.local_addr().unwrap().to_string();
+        let server = tokio::spawn(async move {
+            let (mut stream, _) = listener.accept().await.unwrap();
+            let mut head = Vec::new();
+            while !head.ends_with(b"\r\n\r\n") {
+                head.push(stream.read_u8().await.unwrap());
+            }
+            stream.write_all(answer.as_bytes()).await.unwrap();
+        });
+        let client = Client::new(Target { addrs: vec![addr], cluster: None });
+        let got = client.get_if_kept("/v1/checkpoints/7/body", Duration::from_secs(10)).await;
+        server.await.unwrap();
+        got
+    }
+
+    #[test]
+    fn a_gateway_elsewhere_is_known_by_the_name_that_status_shows() {
+        let status: Status = serde_json::from_str(
+            r#"{"schema":"","healthy":true,"reasons":[],"cluster":{"name":"site"},"mode":"flat","term":1,"regions":[],
+                "answered_by":"gw-1","nodes":[
+                {"id":"gw-1","region":"main","liveness":"alive","voter":true,"addr":"a","version":"1","api":"h1:7501"},
+                {"id":"gw-4","region":"main","liveness":"alive","voter":true,"addr":"a","version":"1","api":"h4:7501"}]}"#,
+        )
+        .unwrap();
+        assert_eq!(api_of(&status, "gw-4").unwrap(), "h4:7501");
+        let unknown = api_of(&status, "gw-9").unwrap_err();
+        assert_eq!(unknown.hint.as_deref(), Some("gateways: gw-1, gw-4"), "{}", unknown.message);
+    }
+
+    #[tokio::test]
+    async fn what_a_gateway_has_thrown_away_is_no_error() {
+        assert_eq!(ask("HTTP/1.1 410 Gone\r\ncontent-length: 0\r\n\r\n").await.unwrap(), None);
+        assert_eq!(ask("HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\nok").await.unwrap(), Some(b"ok".to_vec()));
+        let failed = ask("HTTP/1.1 500 Internal Server Error\r\ncontent-length: 5\r\n\r\nwrong").await.unwrap_err();
+        assert!(failed.message.contains("wrong"), "{}", failed.message);
+    }
+}

@@ -1,0 +1,94 @@
+//! Gateways restart, and commands that run for long outlast that.
+
+use std::cell::Cell;
+use std::time::Duration;
+
+use tokio::time::{MissedTickBehavior, interval, timeout};
+
+use crate::error::{CliError, Kind};
+use crate::print::output::say;
+
+/// How long a gateway may be away.
+const AWAY_MAX: Duration = Duration::from_secs(60);
+/// Time between attempts.
+const INTERVAL: Duration = Duration::from_millis(200);
+
+/// Whether a gateway that comes back makes up for this.
+pub fn is_away(error: &CliError) -> bool {
+    error.kind == Kind::Unreachable
+}
+
+/// Waits for a gateway that is away.
+pub struct Patience {
+    limit: Duration,
+    /// How many wait.
+    waiting: Cell<usize>,
+}
+
+impl Default for Patience {
+    fn default() -> Self {
+        Self { limit: AWAY_MAX, waiting: Cell::new(0) }
+    }
+}
+
+impl Patience {
+    /// Attempts something until the gateway answers. `why` says what has ended the last connection. The user is told once,
+    /// however many wait.
+    ///
+    /// # Errors
+    /// What the gateway refuses; or, if it stays away, why the last attempt failed.
+    pub async fn until_back<T>(
+        &self,
+        why: &CliError,
+        mut attempt: impl AsyncFnMut() -> Result<T, CliError>,
+    ) -> Result<T, CliError> {
+        let seconds = self.limit.as_secs_f64();
+        if self.waiting.replace(self.waiting.get() + 1) == 0 {
+            say(&format!("{}; waiting up to {seconds} s for it to come back", why.message));
+        }
+        let mut last = None;
+        let attempts = async {
+            let mut ticks = interval(INTERVAL);
+            ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+            loop {
+                ticks.tick().await;
+                match attempt().await {
+                    Err(error) if is_away(&error) => last = Some(error),
+                    done => return done,
+                }
+            }
+        };
+        let done = timeout(self.limit, attempts).await;
+        self.waiting.set(self.waiting.get() - 1);
+        done.unwrap_or_else(|_| {
+            let last = last.unwrap_or_else(|| CliError::unreachable("it does not answer"));
+            let message = format!("the gateway has not come back within {seconds} s: {}", last.message);
+            Err(CliError { message, ..last })
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_gateway_is_waited_for_until_it_answers_refuses_or_stays_away() {
+        let gone = CliError::unreachable("it has stopped");
+        let patience = Patience::default();
+        let mut attempts = 0;
+        let back = patience.until_back(&gone, async || {
+            attempts += 1;
+            if attempts < 3 { Err(CliError::unreachable("nobody listens")) } else { Ok(attempts) }
+        });
+        assert_eq!(back.await.unwrap(), 3);
+        let refused =
+            patience.until_back(&gone, async || Err::<(), _>(CliError::usage("no such pattern"))).await.unwrap_err();
+        assert_eq!((refused.kind, &*refused.message), (Kind::Usage, "no such pattern"));
+        let patience = Patience { limit: Duration::from_millis(500), ..patience };
+        let away = patience.until_back(&gone, async || Err::<(), _>(CliError::unreachable("nobody listens"))).await;
+        let away = away.unwrap_err();
+        assert_eq!(away.kind, Kind::Unreachable);
+        assert_eq!(away.message, "the gateway has not come back within 0.5 s: nobody listens");
+    }
+}

@@ -1,0 +1,31 @@
+//! Requests that make tokens.
+
+use reqwest::Method;
+
+use crate::client::Client;
+use crate::error::CliError;
+use sensorctl_core::id::NodeId;
+use sensorctl_shell::api::model::{MadeToken, Tokens, WantedToken};
+use std::time::Duration;
+
+const TIMEOUT: Duration = Duration::from_secs(15);
+
+/// A token for the gateway of this name.
+pub async fn bound_to(client: &Client, name: &NodeId) -> Result<String, CliError> {
+    let wanted = wanted("join", Some(name.to_string()));
+    make(client, &wanted).await.map(|made| made.token)
+}
+
+/// Whether the cluster keeps strangers out.
+pub async fn is_closed(client: &Client) -> Result<bool, CliError> {
+    let tokens: Option<Tokens> = client.get_if_known("/v1/tokens", TIMEOUT).await?;
+    Ok(tokens.is_some_and(|tokens| tokens.closed))
+}
+
+pub fn wanted(may: &str, name: Option<String>) -> WantedToken {
+    WantedToken { may: may.to_owned(), name, region: None, uses: None, valid_ms: None, outpost: false }
+}
+
+pub async fn make(client: &Client, wanted: &WantedToken) -> Result<MadeToken, CliError> {
+    client.command(Method::POST, "/v1/tokens", Some(wanted), TIMEOUT).await
+}

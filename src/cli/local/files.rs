@@ -1,0 +1,33 @@
+//! The configuration files of a cluster on this machine.
+
+use crate::client::home::{LocalCluster, LocalNode};
+use crate::error::{CliError, Kind};
+use sensorctl_shell::config::ClusterConfig;
+use std::path::Path;
+
+/// The configuration of a cluster on this machine, as it is now.
+pub fn config_of(cluster: &LocalCluster) -> Result<ClusterConfig, CliError> {
+    let config = ClusterConfig::parse(&cluster.config, &format!("cluster {}", cluster.name));
+    let config = config.map_err(|error| CliError::new(Kind::Config, error.to_string()))?;
+    Ok(ClusterConfig { folder: cluster.folder.clone(), ..config })
+}
+
+/// Addresses and folder of the gateway at place `i`.
+pub fn local_node(config: &ClusterConfig, i: usize, root: &Path) -> LocalNode {
+    let node = &config.nodes[i];
+    LocalNode {
+        id: node.id.clone(),
+        region: node.region.clone(),
+        listen: config.listen(i),
+        api: config.api(i),
+        namespace: node.namespace.clone(),
+        dir: root.join("nodes").join(&node.id),
+    }
+}
+
+/// Writes the configuration of a gateway into its folder.
+pub fn write_node(config: &ClusterConfig, i: usize, node: &LocalNode) -> Result<(), CliError> {
+    let failed = |error: std::io::Error| CliError::because(format!("cannot write {}", node.dir.display()), &error);
+    std::fs::create_dir_all(&node.dir).map_err(failed)?;
+    std::fs::write(node.config_file(), config.node_toml(i, &node.dir.join("data"))).map_err(failed)
+}

@@ -1,0 +1,82 @@
+//! Keys of gateways that this machine starts itself, one after another or all at once.
+
+use std::path::Path;
+
+use crate::client::home::{LocalCluster, LocalNode};
+use crate::client::{Client, Target, tokens};
+use crate::error::CliError;
+use crate::local::process;
+use sensorctl_core::id::NodeId;
+use sensorctl_core::roster::{Assignment, Grant, Line, Roster};
+use sensorctl_runtime::access::{Identity, Token, seed};
+use sensorctl_runtime::clock::Clock;
+use sensorctl_runtime::transport;
+
+/// Makes keys for the gateways of a closed cluster that have none, and tells each gateway of all. None of them runs.
+pub fn enroll(nodes: &[LocalNode], is_new: bool) -> Result<(), CliError> {
+    let now = Clock::new(0).now().wall;
+    let mut roster = Roster::default();
+    for node in nodes {
+        let data = node.dir.join("data");
+        let known = seed::read(&data);
+        let known = known.map_err(|error| CliError::because(format!("cannot read {}", data.display()), &error))?;
+        roster.merge(known.into_lines());
+    }
+    if !roster.is_closed() && !is_new {
+        return Ok(());
+    }
+    for node in nodes.iter().filter(|node| !has_key(node)) {
+        let identity = identity(node)?;
+        let name = name_of(node)?;
+        // Whoever had the name before has lost its disk.
+        let before = roster.removing(roster.keys_of(&name), &name, now);
+        let grant = Grant::Gateway(Assignment { node: name.clone(), region: None });
+        roster.merge(before.into_iter().chain([(identity.key(), Line::new(grant, &name, now))]));
+    }
+    nodes.iter().try_for_each(|node| write(&node.dir.join("data"), &roster))
+}
+
+/// Brings back a gateway that has lost its disk, if its cluster is closed.
+pub async fn let_back(cluster: &LocalCluster, node: &LocalNode) -> Result<(), CliError> {
+    if has_key(node) {
+        return Ok(());
+    }
+    let addrs: Vec<String> = process::running(cluster).iter().map(|(other, _)| other.api.clone()).collect();
+    match addrs.is_empty() {
+        true => enroll(&cluster.nodes, false),
+        false => let_in(&Client::new(Target { addrs, cluster: Some(cluster.name.clone()) }), node).await,
+    }
+}
+
+fn has_key(node: &LocalNode) -> bool {
+    Identity::exists(&node.dir.join("data"))
+}
+
+fn name_of(node: &LocalNode) -> Result<NodeId, CliError> {
+    NodeId::new(&node.id).map_err(|error| CliError::usage(error.to_string()))
+}
+
+/// Brings a new gateway into the cluster that `client` asks, if that is closed.
+pub async fn let_in(client: &Client, node: &LocalNode) -> Result<(), CliError> {
+    let name = name_of(node)?;
+    if !tokens::is_closed(client).await? {
+        return Ok(());
+    }
+    let made = tokens::bound_to(client, &name).await?;
+    let token: Token = made.parse().map_err(|error| CliError::failed(format!("{error}")))?;
+    let joined = transport::join(&token, Some(name), None, &identity(node)?).await;
+    let (welcome, ..) = joined.map_err(|error| CliError::failed(error.to_string()))?;
+    write(&node.dir.join("data"), &welcome.roster.into_iter().collect())
+}
+
+fn identity(node: &LocalNode) -> Result<Identity, CliError> {
+    let data = node.dir.join("data");
+    let failed = |error| CliError::because(format!("cannot write {}", data.display()), &error);
+    std::fs::create_dir_all(&data).map_err(failed)?;
+    Identity::open(&data).map_err(|error| CliError::failed(error.to_string()))
+}
+
+/// Writes the roster with which a gateway begins.
+pub fn write(data: &Path, roster: &Roster) -> Result<(), CliError> {
+    seed::write(data, roster).map_err(|error| CliError::because(format!("cannot write {}", data.display()), &error))
+}

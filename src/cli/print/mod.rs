@@ -1,0 +1,30 @@
+//! How results, times and progress are printed.
+
+pub mod escape;
+pub mod fields;
+pub mod flat;
+pub mod order;
+pub mod output;
+pub mod progress;
+pub mod time;
+pub mod wrap;
+
+use crate::error::{BROKEN_PIPE, CliError};
+use std::fmt::Write as _;
+use std::io::Write as _;
+use std::process::ExitCode;
+
+/// Prints an error with its hint, and returns the exit code.
+pub fn report(error: &CliError) -> ExitCode {
+    if error.message == BROKEN_PIPE {
+        return ExitCode::SUCCESS;
+    }
+    let mut err = anstream::stderr().lock();
+    if !error.message.is_empty() {
+        let _ = writeln!(err, "\x1b[1;31merror:\x1b[0m {}", escape::lines(&error.message));
+    }
+    if let Some(hint) = &error.hint {
+        let _ = writeln!(err, "  \x1b[36mhint:\x1b[0m {}", escape::lines(hint));
+    }
+    ExitCode::from(error.kind as u8)
+}

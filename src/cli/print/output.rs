@@ -1,0 +1,343 @@
+//! How results are printed: tables for people, JSON and CSV for programs. Data goes to stdout, words to stderr.
+
+use std::io::{self, Write};
+use std::time::Duration;
+
+use clap::ValueEnum;
+use comfy_table::{CellAlignment, Table, presets};
+use serde::Serialize;
+
+use crate::error::CliError;
+pub use crate::print::escape::printable;
+use crate::print::{escape, flat};
+use sensorctl_shell::text::duration;
+
+/// Formats of `-o`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
+pub enum Format {
+    /// Columns that fit a screen.
+    #[default]
+    Table,
+    /// All columns.
+    Wide,
+    /// One JSON document, with a versioned schema.
+    Json,
+    /// One JSON object a line and row.
+    Ndjson,
+    /// The same as comma-separated values with a header.
+    Csv,
+}
+
+impl Format {
+    /// True for the formats that people read.
+    pub fn is_for_people(self) -> bool {
+        matches!(self, Self::Table | Self::Wide)
+    }
+}
+
+/// A column of a table: its name, and what it shows of a row.
+pub struct Column<T: ?Sized> {
+    name: &'static str,
+    wide: bool,
+    align: CellAlignment,
+    cell: fn(&T) -> String,
+}
+
+// Not derived: a column can be copied whatever its rows are made of.
+impl<T: ?Sized> Clone for Column<T> {
+    fn clone(&self) -> Self {
+        *self
+    }
+}
+
+impl<T: ?Sized> Copy for Column<T> {}
+
+/// A column of words.
+pub const fn text<T: ?Sized>(name: &'static str, cell: fn(&T) -> String) -> Column<T> {
+    Column { name, wide: false, align: CellAlignment::Left, cell }
+}
+
+/// A column of numbers.
+pub const fn number<T: ?Sized>(name: &'static str, cell: fn(&T) -> String) -> Column<T> {
+    Column { name, wide: false, align: CellAlignment::Right, cell }
+}
+
+/// The same column, shown only with `-o wide`.
+pub const fn wide<T: ?Sized>(mut column: Column<T>) -> Column<T> {
+    column.wide = true;
+    column
+}
+
+impl<T: ?Sized> Column<T> {
+    /// The heading.
+    pub fn name(&self) -> &'static str {
+        self.name
+    }
+
+    /// What it shows of a row.
+    pub fn text(&self, row: &T) -> String {
+        printable(&(self.cell)(row))
+    }
+}
+
+/// Rows as a table, `wide` or not; without a line break at its end.
+pub fn table<'a, T: 'a>(columns: &[Column<T>], rows: impl IntoIterator<Item = &'a T>, wide: bool) -> String {
+    let shown: Vec<&Column<T>> = columns.iter().filter(|column| wide || !column.wide).collect();
+    let cell = |column: &Column<T>, content: &str| comfy_table::Cell::new(content).set_alignment(column.align);
+    let mut table = Table::new();
+    table.load_style(presets::NOTHING);
+    table.set_header(shown.iter().map(|column| cell(column, &column.name.to_uppercase())));
+    for row in rows {
+        table.add_row(shown.iter().map(|column| cell(column, &column.text(row))));
+    }
+    // Columns stand two apart and begin at the margin.
+    for (i, column) in table.column_iter_mut().enumerate() {
+        column.set_padding((if i == 0 { 0 } else { 1 }, 1));
+    }
+    let lines: Vec<String> = table.lines().map(|line| line.trim_end().to_owned()).collect();
+    lines.join("\n")
+}
+
+/// Prints a result: `whole` as JSON, `items` as its rows in NDJSON and CSV and as a table.
+///
+/// # Errors
+/// If stdout cannot be written.
+pub fn print<T: Serialize>(
+    format: Format,
+    whole: &impl Serialize,
+    items: &[T],
+    columns: &[Column<T>],
+) -> Result<(), CliError> {
+    print_with(format, whole, items, |wide| table(columns, items, wide))
+}
+
+/// The same, for rows that have a list of fields: CSV has these columns whatever the rows hold, also without any row.
+///
+/// # Errors
+/// If stdout cannot be written.
+pub fn print_rows<T: Serialize>(
+    format: Format,
+    whole: &impl Serialize,
+    (fields, items): (&[&str], &[T]),
+    people: impl FnOnce(bool) -> String,
+) -> Result<(), CliError> {
+    match format {
+        Format::Csv => {
+            let mut out = io::stdout().lock();
+            flat::write_rows(&mut out, fields, items).map_err(io::Error::from)?;
+            Ok(out.flush()?)
+        }
+        _ => print_with(format, whole, items, people),
+    }
+}
+
+/// Prints a result whose table has other rows than its items. `people` makes the table, wide or not.
+///
+/// # Errors
+/// If stdout cannot be written.
+pub fn print_with<T: Serialize>(
+    format: Format,
+    whole: &impl Serialize,
+    items: &[T],
+    people: impl FnOnce(bool) -> String,
+) -> Result<(), CliError> {
+    let mut out = io::stdout().lock();
+    match format {
+        Format::Table | Format::Wide => writeln!(out, "{}", people(format == Format::Wide))?,
+        Format::Json => {
+            let json = serde_json::to_string_pretty(whole).map_err(io::Error::from)?;
+            writeln!(out, "{}", escape::json(&json))?;
+        }
+        Format::Ndjson => {
+            for item in items {
+                let json = serde_json::to_string(item).map_err(io::Error::from)?;
+                writeln!(out, "{}", escape::json(&json))?;
+            }
+        }
+        Format::Csv => flat::write_csv(&mut out, items).map_err(io::Error::from)?,
+    }
+    Ok(out.flush()?)
+}
+
+/// Tells the user something besides the result. A terminal that has been closed is no failure.
+pub fn say(line: &str) {
+    let _ = writeln!(io::stderr(), "{}", escape::lines(line));
+}
+
+/// A line of a stream of JSON, which has no document around it: it names its schema itself.
+pub fn json_line<T: Serialize>(schema: &'static str, row: &T) -> String {
+    #[derive(Serialize)]
+    struct Line<'a, T> {
+        schema: &'static str,
+        #[serde(flatten)]
+        row: &'a T,
+    }
+    escape::json(&serde_json::to_string(&Line { schema, row }).expect("a row is JSON"))
+}
+
+/// A duration in milliseconds for people.
+pub fn duration_ms(ms: u64) -> String {
+    duration(Duration::from_millis(ms))
+}
+
+/// A duration in microseconds for people.
+pub fn duration_us(us: u64) -> String {
+    match us {
+        0..1000 => format!("{us} µs"),
+        1000..10_000 => format!("{:.2} ms", us as f64 / 1000.0),
+        10_000..100_000 => format!("{:.1} ms", us as f64 / 1000.0),
+        _ => duration_ms(us / 1000),
+    }
+}
+
+/// What is not known.
+pub const NONE: &str = "-";
+
+/// The value as text, or a dash.
+pub fn or_dash<T: ToString>(value: Option<T>) -> String {
+    value.map_or_else(|| NONE.to_owned(), |value| value.to_string())
+}
+
+/// A value and its uncertainty to as many digits as make sense: two of the uncertainty, else six. Those that are very
+/// small or large have a power of ten.
+pub fn value_text(value: f64, sigma: Option<f64>) -> String {
+    let Some(sigma) = sigma.filter(|sigma| *sigma > 0.0 && sigma.is_finite()) else { return alone(value) };
+    let digits = decimals(sigma);
+    if digits <= DECIMALS_MAX && value.abs().max(sigma) < LARGE {
+        let digits = digits.max(0) as usize;
+        return format!("{value:.digits$} ± {sigma:.digits$}");
+    }
+    let sigma = if (SMALL..LARGE).contains(&sigma) { alone(two_digits(sigma)) } else { format!("{sigma:.1e}") };
+    // Places behind the first digit of the value, down to the second digit of sigma.
+    let places = if value == 0.0 { -1 } else { magnitude(value) + digits };
+    match places {
+        0..=15 if !(SMALL..LARGE).contains(&value.abs()) => format!("{value:.*e} ± {sigma}", places as usize),
+        _ => format!("{} ± {sigma}", alone(value)),
+    }
+}
+
+/// The ends of a range, to as many digits as its uncertainty has.
+pub fn range_text((lo, hi): (f64, f64), sigma: f64) -> String {
+    let digits = if sigma > 0.0 { decimals(sigma) } else { 6 };
+    match digits <= DECIMALS_MAX && lo.abs().max(hi.abs()) < LARGE {
+        true => format!("[{lo:.0$}, {hi:.0$}]", digits.max(0) as usize),
+        false => format!("[{}, {}]", alone(lo), alone(hi)),
+    }
+}
+
+/// Numbers from here on, and those below [`SMALL`], have a power of ten.
+const LARGE: f64 = 1e15;
+const SMALL: f64 = 1e-4;
+/// Most digits behind the point.
+const DECIMALS_MAX: i32 = 9;
+
+/// A number to six digits; what stands before the point is whole, and a large one keeps three behind it: those of a
+/// meter.
+fn alone(value: f64) -> String {
+    let trimmed = |text: &str| match text.contains('.') {
+        true => text.trim_end_matches('0').trim_end_matches('.').to_owned(),
+        false => text.to_owned(),
+    };
+    if value == 0.0 {
+        return "0".to_owned();
+    }
+    if (SMALL..LARGE).contains(&value.abs()) {
+        return trimmed(&format!(
+            "{value:.*}",
+            (5 - magnitude(value)).clamp(if value.abs() < 1e5 { 0 } else { 3 }, DECIMALS_MAX) as usize
+        ));
+    }
+    let text = format!("{value:.5e}");
+    let (digits, power) = text.split_once('e').unwrap_or((&text, "0"));
+    format!("{}e{power}", trimmed(digits))
+}
+
+/// The power of ten of the first digit.
+fn magnitude(value: f64) -> i32 {
+    value.abs().log10().floor() as i32
+}
+
+/// Digits behind the point, down to the second one of `sigma`.
+fn decimals(sigma: f64) -> i32 {
+    1 - magnitude(sigma)
+}
+
+/// A number rounded to two digits.
+pub fn two_digits(value: f64) -> f64 {
+    format!("{value:.1e}").parse().unwrap_or(value)
+}
+
+/// When a history is full, in words.
+pub fn until_full(days: u64) -> String {
+    match days {
+        0 => "today".to_owned(),
+        1..100 => format!("in {days} days"),
+        100..730 => format!("in {} months", days / 30),
+        730..36_500 => format!("in {} years", days / 365),
+        _ => "in more than 100 years".to_owned(),
+    }
+}
+
+pub fn size(bytes: u64) -> String {
+    match bytes {
+        0..10_000_000 => format!("{:.1} MB", bytes as f64 / 1e6),
+        10_000_000..10_000_000_000 => format!("{} MB", bytes / 1_000_000),
+        _ => format!("{} GB", bytes / 1_000_000_000),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const COLUMNS: &[Column<(&str, f64)>] = &[
+        text("node", |row| row.0.to_owned()),
+        number("entries", |row| or_dash(Some(row.1).filter(|count| *count > 0.0))),
+        wide(text("addr", |_| "127.0.0.1:7401".to_owned())),
+    ];
+
+    #[test]
+    fn a_table_is_plain_columns() {
+        let rows = [("gw-1", 7.0), ("gw-22", 12345.0), ("gw-3", 0.0)];
+        let narrow = "NODE   ENTRIES\ngw-1         7\ngw-22    12345\ngw-3         -";
+        assert_eq!(table(COLUMNS, &rows, false), narrow);
+        assert!(table(COLUMNS, &rows, true).contains("127.0.0.1:7401"));
+    }
+
+    #[test]
+    fn what_others_wrote_cannot_move_the_cursor() {
+        let text = table(COLUMNS, &[("\x1b[2Jgw\n", 1.0)], false);
+        assert_eq!(text.lines().nth(1).unwrap().split(' ').next().unwrap(), "\\u{1b}[2Jgw\\n");
+    }
+
+    #[test]
+    fn numbers_show_the_digits_they_deserve() {
+        assert_eq!(value_text(21.456_78, Some(0.25)), "21.46 ± 0.25");
+        assert_eq!(value_text(21.5, None), "21.5");
+        assert_eq!(value_text(8_123_456_789.0, None), "8123456789");
+        assert_eq!(value_text(1_234_567.891, None), "1234567.891");
+        assert_eq!(value_text(0.0, None), "0");
+        assert_eq!(value_text(1234.0, Some(100.0)), "1234 ± 100");
+        assert_eq!(value_text(0.000_123_456_7, None), "0.000123457");
+        assert_eq!(duration_ms(1500), "1.5 s");
+        assert_eq!(duration_us(1500), "1.50 ms");
+    }
+    #[test]
+    fn tiny_and_huge_numbers_show_their_first_digits_and_are_short() {
+        for (value, sigma, shown) in [
+            (4.2e-10, None, "4.2e-10"),
+            (-3.1e250, None, "-3.1e250"),
+            (9.999_999_9e-5, None, "1e-4"),
+            (1.0e-12, Some(5.8e-15), "1.0000e-12 ± 5.8e-15"),
+            (3.1e250, Some(0.2), "3.1e250 ± 0.2"),
+            (5.0, Some(1e249), "5 ± 1.0e249"),
+            (21.5, Some(1e-12), "21.5 ± 1.0e-12"),
+            (0.0, Some(1e-12), "0 ± 1.0e-12"),
+            (4.2e-10, Some(1e-300), "4.2e-10 ± 1.0e-300"),
+        ] {
+            assert_eq!(value_text(value, sigma), shown);
+        }
+        assert_eq!(range_text((22.1, 22.7), 0.08), "[22.100, 22.700]");
+        assert_eq!(range_text((-3e250, 4.2e-10), 1e249), "[-3e250, 4.2e-10]");
+    }
+}

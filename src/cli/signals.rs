@@ -1,0 +1,45 @@
+//! The signals that end a command.
+
+use crate::error::{CliError, Kind};
+
+/// Waits until the program is told to end: by Ctrl-C, by SIGTERM, or because its terminal was closed.
+pub async fn terminated() {
+    use tokio::signal::unix::{SignalKind, signal};
+    let Ok(mut term) = signal(SignalKind::terminate()) else {
+        return std::future::pending().await;
+    };
+    let hung_up = async {
+        match (!ignores_hangup()).then(|| signal(SignalKind::hangup())) {
+            Some(Ok(mut hangup)) => hangup.recv().await,
+            _ => std::future::pending().await,
+        }
+    };
+    tokio::select! {
+        _ = term.recv() => {}
+        _ = hung_up => {}
+        _ = tokio::signal::ctrl_c() => {}
+    }
+}
+
+/// `nohup` starts programs that go on when the terminal is closed.
+fn ignores_hangup() -> bool {
+    // SAFETY: all-zero is a valid `sigaction`, which the call fills in; nothing is changed.
+    unsafe {
+        let mut action: libc::sigaction = std::mem::zeroed();
+        libc::sigaction(libc::SIGHUP, std::ptr::null(), &mut action) == 0 && action.sa_sigaction == libc::SIG_IGN
+    }
+}
+
+/// Runs a verb that asks nodes; Ctrl-C ends it.
+pub fn wait_for(verb: impl Future<Output = Result<(), CliError>>) -> Result<(), CliError> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let done = runtime.block_on(async {
+        tokio::select! {
+            done = verb => done,
+            _ = tokio::signal::ctrl_c() => Err(CliError::silent(Kind::Interrupted)),
+        }
+    });
+    // Standard input may be waited for by a thread of its own, and for ever.
+    runtime.shutdown_background();
+    done
+}

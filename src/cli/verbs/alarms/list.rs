@@ -1,0 +1,101 @@
+//! `sensorctl alarms`: what rings, and who was told. `sensorctl alarms seen`: ends that people are told again.
+
+use std::time::Duration;
+
+use clap::Args;
+use jiff::Timestamp;
+use reqwest::Method;
+
+use crate::context::Context;
+use crate::error::{CliError, Kind};
+use crate::print::output::{Column, NONE, duration_ms, or_dash, say, text, value_text, wide};
+use crate::print::{output, time};
+use sensorctl_core::alarm::judge::State;
+use sensorctl_core::spelling::encode;
+use sensorctl_shell::api::alarms::{AlarmList, AlarmRow, ToldRow};
+
+const TIMEOUT: Duration = Duration::from_secs(15);
+
+#[derive(Args)]
+pub struct SeenArgs {
+    /// The alarm's number, as `sensorctl alarms` shows it
+    #[arg(value_name = "NUMBER")]
+    id: String,
+}
+
+pub async fn run(cx: &Context) -> Result<(), CliError> {
+    let list: AlarmList = cx.client()?.get("/v1/alarms", TIMEOUT).await?;
+    let people = cx.format.is_for_people();
+    if !people || !list.alarms.is_empty() {
+        output::print(cx.format, &list, &list.alarms, COLUMNS)?;
+    }
+    if people && list.rules == 0 {
+        say("there are no alarms: nobody is told when something goes wrong. configs/node.toml shows how to write one");
+    } else if people && list.alarms.is_empty() {
+        say("nothing rings");
+    }
+    if list.omitted > 0 {
+        say(&format!("{} more things are wrong", list.omitted));
+    }
+    if !list.silent.is_empty() {
+        say(&format!("missing, because nobody answers there: alarms of {}", list.silent.join(", ")));
+    }
+    match list.alarms.iter().any(|alarm| alarm.state == State::Ringing && alarm.seen.is_none()) {
+        true => Err(CliError::silent(Kind::Unhealthy)),
+        false if !list.silent.is_empty() => Err(CliError::silent(Kind::Unreachable)),
+        false => Ok(()),
+    }
+}
+
+pub async fn seen(cx: &Context, args: SeenArgs) -> Result<(), CliError> {
+    let path = format!("/v1/alarms/{}/seen", encode(&args.id).replace('/', "%2F"));
+    let _: serde_json::Value = cx.client()?.command(Method::POST, &path, None::<&()>, TIMEOUT).await?;
+    say(&format!("nobody is told of alarm {} again until it is over", args.id));
+    Ok(())
+}
+
+/// The time of day, to the second.
+fn clock(time: &str) -> String {
+    time.parse().map_or_else(|_| time.to_owned(), |time: Timestamp| time::clock_at(time.as_millisecond()))
+}
+
+const COLUMNS: &[Column<AlarmRow>] = &[
+    text("no", |row| or_dash(row.id.clone())),
+    text("state", |row| match row.state {
+        State::Waiting => "waiting".to_owned(),
+        State::Ringing => "ringing".to_owned(),
+        State::Over => "over".to_owned(),
+        State::Unknown => NONE.to_owned(),
+    }),
+    text("alarm", |row| row.name.clone()),
+    text("about", |row| row.about.within(&row.region)),
+    text("now", |row| {
+        let unit = row.sight.unit.iter().map(|unit| format!(" {unit}")).collect::<String>();
+        let value = row.sight.value.map(|value| format!("{}{unit}", value_text(value, row.sight.sigma)));
+        or_dash(value.or_else(|| row.sight.cause.map(|cause| cause.as_str().to_owned())))
+    }),
+    text("since", |row| {
+        let since: Option<Timestamp> = row.since.parse().ok();
+        or_dash(
+            since.map(|since| duration_ms((Timestamp::now().as_millisecond() - since.as_millisecond()).max(0) as u64)),
+        )
+    }),
+    text("sent", |row| match row.told.iter().filter_map(|told| told.at.as_deref()).max() {
+        Some(_) if row.told.iter().any(|told| told.failed.is_some()) => "failed".to_owned(),
+        Some(at) => clock(at),
+        None => NONE.to_owned(),
+    }),
+    text("seen", |row| or_dash(row.seen.as_deref().map(clock))),
+    wide(text("because", |row| {
+        let limit = row.sight.limit.map(|limit| format!(" {limit}")).unwrap_or_default();
+        or_dash(row.sight.cause.map(|cause| format!("{}{limit}", cause.as_str())))
+    })),
+    wide(text("told", |row| {
+        let one = |told: &ToldRow| match (&told.failed, &told.by) {
+            (Some(why), _) => format!("{}: {why}", told.to),
+            (None, Some(by)) => format!("{} by {by}", told.to),
+            (None, None) => format!("{}: no gateway that runs can", told.to),
+        };
+        row.told.iter().map(one).collect::<Vec<_>>().join(", ")
+    })),
+];

@@ -1,0 +1,32 @@
+//! `sensorctl alarms`: what rings, and what would have.
+
+mod list;
+mod past;
+mod replay;
+
+use clap::{Args, Subcommand};
+
+use crate::context::Context;
+use crate::error::CliError;
+
+#[derive(Args)]
+pub struct AlarmsArgs {
+    #[command(subcommand)]
+    verb: Option<AlarmsVerb>,
+}
+
+#[derive(Subcommand)]
+enum AlarmsVerb {
+    /// Say that you have seen an alarm: nobody is told of it again until it is over
+    Seen(list::SeenArgs),
+    /// Try the alarms of a file on what was measured: when would they have rung?
+    Try(past::TryArgs),
+}
+
+pub async fn run(cx: &Context, args: AlarmsArgs) -> Result<(), CliError> {
+    match args.verb {
+        None => list::run(cx).await,
+        Some(AlarmsVerb::Seen(args)) => list::seen(cx, args).await,
+        Some(AlarmsVerb::Try(args)) => past::run(cx, args).await,
+    }
+}

@@ -1,0 +1,42 @@
+//! `sensorctl checkpoint ls`.
+
+use clap::Args;
+
+use crate::context::Context;
+use crate::error::CliError;
+use crate::print::output::{Column, number, or_dash, text, wide};
+use crate::print::{fields, output};
+use crate::verbs::checkpoint::{Group, TIMEOUT, taken_at};
+use sensorctl_shell::api::model::{CheckpointRow, Checkpoints};
+
+#[derive(Args)]
+pub struct LsArgs {
+    /// Number of checkpoints
+    #[arg(long, default_value_t = 20)]
+    limit: u64,
+    /// Begin with the checkpoint of this index [default: the newest]
+    #[arg(long, value_name = "INDEX")]
+    to: Option<u64>,
+    #[command(flatten)]
+    group: Group,
+}
+
+pub async fn run(cx: &Context, args: LsArgs) -> Result<(), CliError> {
+    let to = args.to.map(|to| format!("&to={to}")).unwrap_or_default();
+    let path = format!("/v1/checkpoints?limit={}{to}{}", args.limit, args.group.query('&'));
+    let found: Checkpoints = args.group.client(cx).await?.get(&path, TIMEOUT).await?;
+    let rows = &found.checkpoints;
+    output::print_rows(cx.format, &found, (fields::CHECKPOINT, rows), |wide| output::table(COLUMNS, rows, wide))
+}
+
+/// Columns of checkpoints.
+pub const COLUMNS: &[Column<CheckpointRow>] = &[
+    number("index", |row| row.index.to_string()),
+    text("hash", |row| row.hash[..12].to_owned()),
+    text("taken at", |row| taken_at(row.index, &row.taken_at)),
+    text("proposer", |row| row.proposer.clone()),
+    number("readings", |row| row.readings.to_string()),
+    text("kept", |row| if row.body_held { "yes" } else { "no" }.to_owned()),
+    wide(text("group", |row| row.group.clone())),
+    wide(text("parent", |row| or_dash(row.parent.clone()))),
+];

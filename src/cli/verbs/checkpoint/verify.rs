@@ -1,0 +1,278 @@
+//! `sensorctl checkpoint verify`: recompute every hash and parent, from the genesis to the newest.
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+
+use clap::Args;
+use serde::Serialize;
+
+use crate::client::Client;
+use crate::context::Context;
+use crate::error::{CliError, Kind};
+use crate::print::output;
+use crate::print::output::{Column, number, or_dash, text};
+use crate::print::progress::{Progress, bar};
+use crate::verbs::checkpoint::recompute::{Regions, estimates};
+use crate::verbs::checkpoint::{Group, TIMEOUT};
+use sensorctl_core::fusion::document::verify_global;
+use sensorctl_core::id::{GroupId, Hash, Index, RegionId};
+use sensorctl_core::ledger::document;
+use sensorctl_core::ledger::document::Document;
+use sensorctl_shell::api::model::{CheckpointRow, Checkpoints};
+use sensorctl_shell::api::rfc3339;
+
+#[derive(Args)]
+pub struct VerifyArgs {
+    /// Check these exported files, oldest first [default: the ledger of the gateway that is asked]
+    #[arg(value_name = "FILE")]
+    files: Vec<PathBuf>,
+    /// Check only the chain of checkpoints, not their readings and estimates
+    #[arg(long)]
+    documents_only: bool,
+    /// Has no effect: readings are checked by default
+    #[arg(long, hide = true, conflicts_with = "documents_only")]
+    bodies: bool,
+    #[command(flatten)]
+    group: Group,
+}
+
+#[derive(Serialize)]
+struct Verified {
+    schema: &'static str,
+    ok: bool,
+    checked: u64,
+    bodies_checked: u64,
+    estimates_checked: u64,
+    from: Option<u64>,
+    to: Option<u64>,
+    first_error: Option<String>,
+}
+
+/// A chain as far as it has been walked, upwards.
+#[derive(Default)]
+struct Chain {
+    checked: u64,
+    bodies_checked: u64,
+    estimates_checked: u64,
+    first: Option<Index>,
+    last: Option<(Index, Hash)>,
+    /// The last one that is kept for good.
+    anchor: Option<(Index, Hash)>,
+    /// Regions of the newest document: whoever makes the next has estimates of these.
+    regions: BTreeSet<RegionId>,
+    /// The newest checkpoint.
+    newest: Option<Naming>,
+    /// Chains of sealed readings, and the checkpoints that name them.
+    named: Vec<(document::Chain, Naming)>,
+}
+
+/// A checkpoint, for those who compare it with what they know.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Naming {
+    /// Its place in the ledger.
+    pub index: u64,
+    /// SHA-256 of its document.
+    pub hash: String,
+    /// When it was taken.
+    pub taken_at: String,
+}
+
+/// A ledger without a break.
+pub struct Ledger {
+    /// Its newest checkpoint.
+    pub newest: Option<Naming>,
+    /// The chains of sealed readings that its checkpoints name, oldest checkpoint first.
+    pub named: Vec<(document::Chain, Naming)>,
+}
+
+/// Checks the ledger of the region of the gateway that is asked, or says where it breaks.
+///
+/// # Errors
+/// If the gateway does not answer.
+pub async fn ledger(cx: &Context) -> Result<Result<Ledger, String>, CliError> {
+    let mut chain = Chain::default();
+    let outcome = walk(cx, &mut chain, false, &Group { group: None }).await?;
+    Ok(outcome.map(|()| Ledger { newest: chain.newest, named: chain.named }))
+}
+
+impl Chain {
+    /// Adds the next document, or says why it does not belong there.
+    fn add(&mut self, document: &Document, index: Index) -> Result<(), String> {
+        let header = document.header();
+        // Old checkpoints are thinned: the next one names the last of those that stay.
+        let is_thinned = header.anchor.is_some_and(|anchor| self.anchor == Some((anchor.index, anchor.hash)));
+        if let Some((last, hash)) = self.last.filter(|(last, _)| index == last.next() || !is_thinned) {
+            if index != last.next() {
+                return Err(format!("checkpoint {} follows {}", index.get(), last.get()));
+            }
+            if header.parent != Some(hash) {
+                let named = or_dash(header.parent.map(|parent| parent.short()));
+                return Err(format!(
+                    "checkpoint {} names parent {named}, but {} is {}",
+                    index.get(),
+                    last.get(),
+                    hash.short()
+                ));
+            }
+        }
+        self.first.get_or_insert(index);
+        self.last = Some((index, document.hash()));
+        if document.is_anchor() {
+            self.anchor = self.last;
+        }
+        let (hash, taken_at) = (document.hash().to_string(), rfc3339(header.taken_at.time.wall()));
+        let naming = Naming { index: index.get(), hash, taken_at };
+        self.named.extend(header.history.iter().map(|chain| (chain.clone(), naming.clone())));
+        self.newest = Some(naming);
+        self.checked += 1;
+        Ok(())
+    }
+
+    fn verdict(&self, error: Option<String>) -> Verified {
+        Verified {
+            schema: "sensorctl/checkpoint-verify/v1",
+            ok: error.is_none(),
+            checked: self.checked,
+            bodies_checked: self.bodies_checked,
+            estimates_checked: self.estimates_checked,
+            from: self.first.map(Index::get),
+            to: self.last.map(|(index, _)| index.get()),
+            first_error: error,
+        }
+    }
+}
+
+const COLUMNS: &[Column<Verified>] = &[
+    text("verdict", |row| if row.ok { "whole" } else { "broken" }.to_owned()),
+    number("checked", |row| row.checked.to_string()),
+    number("with readings", |row| row.bodies_checked.to_string()),
+    number("estimates", |row| row.estimates_checked.to_string()),
+    number("from", |row| or_dash(row.from)),
+    number("to", |row| or_dash(row.to)),
+    text("first error", |row| row.first_error.clone().unwrap_or_default()),
+];
+
+pub async fn run(cx: &Context, args: VerifyArgs) -> Result<(), CliError> {
+    let mut chain = Chain::default();
+    let outcome = match args.files.is_empty() {
+        true => walk(cx, &mut chain, !args.documents_only, &args.group).await?,
+        false => read_files(&mut chain, &args.files)?,
+    };
+    let verdict = chain.verdict(outcome.err());
+    output::print(cx.format, &verdict, std::slice::from_ref(&verdict), COLUMNS)?;
+    if verdict.ok { Ok(()) } else { Err(CliError::silent(Kind::Failed)) }
+}
+
+fn read_files(chain: &mut Chain, files: &[PathBuf]) -> Result<Result<(), String>, CliError> {
+    for path in files {
+        let bytes = std::fs::read_to_string(path)
+            .map_err(|error| CliError::because(format!("cannot read {}", path.display()), &error))?;
+        let added = Document::parse(&bytes)
+            .map_err(|error| error.to_string())
+            .and_then(|document| chain.add(&document, document.header().index));
+        if let Err(why) = added {
+            return Ok(Err(format!("{}: {why}", path.display())));
+        }
+    }
+    Ok(Ok(()))
+}
+
+/// Rows asked for at a time.
+const PAGE: u64 = 500;
+
+async fn walk(cx: &Context, chain: &mut Chain, bodies: bool, group: &Group) -> Result<Result<(), String>, CliError> {
+    let client = group.client(cx).await?;
+    let query = group.query('&');
+    let newest: Checkpoints = client.get(&format!("/v1/checkpoints?limit=1{query}"), TIMEOUT).await?;
+    let Some(top) = newest.checkpoints.first().map(|row| row.index) else { return Ok(Ok(())) };
+    let progress = Progress::new();
+    let mut regions = Regions::new(&client);
+    let mut next = 0;
+    while next <= top {
+        let to = (next + PAGE - 1).min(top);
+        let page: Checkpoints =
+            client.get(&format!("/v1/checkpoints?to={to}&limit={}{query}", to - next + 1), TIMEOUT).await?;
+        for row in page.checkpoints.iter().rev() {
+            if let Err(why) = check(&client, &mut regions, chain, row, bodies).await? {
+                return Ok(Err(why));
+            }
+            let done = row.index + 1;
+            progress.show(&format!("verifying {} {done} of {}", bar(done, top + 1), top + 1));
+        }
+        next = to + 1;
+    }
+    drop(progress);
+    for (region, why) in regions.without() {
+        eprintln!("estimates that readings of {region} went into are not all computed again: {why}");
+    }
+    Ok(Ok(()))
+}
+
+async fn check(
+    client: &Client,
+    regions: &mut Regions,
+    chain: &mut Chain,
+    row: &CheckpointRow,
+    bodies: bool,
+) -> Result<Result<(), String>, CliError> {
+    let place = row.index;
+    let bytes = client.get_bytes(&format!("/v1/documents/{}", row.hash), TIMEOUT).await?;
+    let found = Hash::of(&bytes);
+    if found.to_string() != row.hash {
+        return Ok(Err(format!("checkpoint {place} hashes to {}, not to {}", found.short(), &row.hash[..12])));
+    }
+    let text = String::from_utf8_lossy(&bytes);
+    let document = match Document::parse(&text) {
+        Ok(document) => document,
+        Err(error) => return Ok(Err(format!("checkpoint {place}: {error}"))),
+    };
+    // A region that came later begins with the global document that added it, whose own index is another.
+    let group: Option<GroupId> = row.group.parse().ok();
+    let index = group.as_ref().and_then(|group| document.index_in(group));
+    if index != Some(Index(place)) {
+        return Ok(Err(format!("checkpoint {place} says it is {}", document.header().index.get())));
+    }
+    let present = document.header().voters.regions().keys().cloned().collect();
+    let before = std::mem::replace(&mut chain.regions, present);
+    if let Err(why) = chain.add(&document, Index(place)) {
+        return Ok(Err(why));
+    }
+    let held = match (bodies && row.body_held, document.header().body) {
+        // The oldest readings go at each commit, so these may have gone since the list was made.
+        (true, Some(body)) => {
+            let bytes = client.get_if_kept(&format!("/v1/checkpoints/{}/body", row.hash), TIMEOUT).await?;
+            bytes.map(|bytes| (body, bytes))
+        }
+        _ => None,
+    };
+    if let Some((body, bytes)) = held {
+        let found = Hash::of(&bytes);
+        if found != body {
+            return Ok(Err(format!(
+                "readings of checkpoint {place} hash to {}, not to {}",
+                found.short(),
+                body.short()
+            )));
+        }
+        match estimates(&document, &bytes) {
+            Ok(checked) => chain.estimates_checked += checked,
+            Err(why) => return Ok(Err(format!("checkpoint {place}: {why}"))),
+        }
+        chain.bodies_checked += 1;
+    }
+    if let (true, Some(GroupId::Top), GroupId::Top, Some(fused)) =
+        (bodies, group, &document.header().group, &document.header().fused)
+    {
+        let at = document.header().taken_at.time.wall();
+        let checked = match regions.summaries(&before, document.header(), fused).await? {
+            Ok(None) => Ok(0),
+            Ok(Some(summaries)) => verify_global(fused, &summaries, at).map(|()| fused.estimates.len() as u64),
+            Err(why) => Err(why),
+        };
+        match checked {
+            Ok(checked) => chain.estimates_checked += checked,
+            Err(why) => return Ok(Err(format!("checkpoint {place}: {why}"))),
+        }
+    }
+    Ok(Ok(()))
+}

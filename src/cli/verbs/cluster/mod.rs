@@ -1,0 +1,84 @@
+//! `sensorctl cluster`: the life of a local cluster.
+
+mod destroy;
+mod list;
+mod logs;
+pub mod nodes;
+pub mod recover;
+mod regions;
+pub mod remove;
+mod restart;
+pub mod start;
+mod status;
+mod stop;
+
+use clap::{Args, Subcommand};
+
+use crate::context::Context;
+use crate::error::CliError;
+use crate::signals::wait_for;
+
+#[derive(Args)]
+pub struct ClusterArgs {
+    #[command(subcommand)]
+    verb: ClusterVerb,
+}
+
+#[derive(Subcommand)]
+enum ClusterVerb {
+    /// Start a cluster on this machine, and show it until Ctrl-C
+    Start(start::StartArgs),
+    /// Stop all its nodes in order; its data stays
+    Stop(stop::StopArgs),
+    /// Show its processes and its health
+    Status(status::StatusArgs),
+    /// Show all clusters on this machine
+    List(list::ListArgs),
+    /// Show what gateways logged
+    Logs(logs::LogsArgs),
+    /// Kill the process of a gateway at once, as a crash would
+    Kill(nodes::KillArgs),
+    /// Stop a gateway if it runs, and start it again; or all, one after another
+    Restart(restart::RestartArgs),
+    /// Add a gateway and start it; the leader makes it a voter when one is needed
+    AddNode(nodes::AddArgs),
+    /// Take a gateway out for good, with its vote and its readings
+    RemoveNode(remove::RemoveArgs),
+    /// Give a flat cluster a top level, so that regions can be added
+    Grow(regions::GrowArgs),
+    /// Add a region of new gateways
+    AddRegion(regions::AddRegionArgs),
+    /// Take a region out and stop its gateways; its name is not used again
+    RemoveRegion(regions::RemoveRegionArgs),
+    /// Stop a cluster and delete its data
+    Destroy(destroy::DestroyArgs),
+    /// Rebuild a cluster whose majority of disks is gone, from a checkpoint, under a new cluster id
+    Recover(recover::RecoverArgs),
+}
+
+/// Which local cluster is meant.
+#[derive(Args, Clone)]
+pub struct ClusterName {
+    /// Name of a cluster on this machine [default: the current one]
+    #[arg(long)]
+    name: Option<String>,
+}
+
+pub fn run(cx: &Context, args: ClusterArgs) -> Result<(), CliError> {
+    match args.verb {
+        ClusterVerb::Start(args) => start::run(cx, args),
+        ClusterVerb::Stop(args) => wait_for(stop::run(cx, args)),
+        ClusterVerb::Status(args) => wait_for(status::run(cx, args)),
+        ClusterVerb::List(args) => list::run(cx, args),
+        ClusterVerb::Logs(args) => wait_for(logs::run(cx, args)),
+        ClusterVerb::Kill(args) => wait_for(nodes::kill(cx, args)),
+        ClusterVerb::Restart(args) => wait_for(restart::run(cx, args)),
+        ClusterVerb::AddNode(args) => wait_for(nodes::add(cx, args)),
+        ClusterVerb::RemoveNode(args) => wait_for(remove::run(cx, args)),
+        ClusterVerb::Grow(args) => wait_for(regions::grow(cx, args)),
+        ClusterVerb::AddRegion(args) => wait_for(regions::add(cx, args)),
+        ClusterVerb::RemoveRegion(args) => wait_for(regions::remove(cx, args)),
+        ClusterVerb::Destroy(args) => wait_for(destroy::run(cx, args)),
+        ClusterVerb::Recover(args) => recover::run(cx, args),
+    }
+}

@@ -1,0 +1,92 @@
+//! `sensorctl cluster kill` and `add-node`.
+
+use std::time::Duration;
+
+use clap::Args;
+use clap_complete::engine::ArgValueCompleter;
+
+use crate::client::home::{LocalCluster, LocalNode};
+use crate::client::{Client, Target};
+use crate::complete;
+use crate::context::Context;
+use crate::error::CliError;
+use crate::local::files::config_of;
+use crate::local::process::run_node;
+use crate::local::{files, keys, process};
+use crate::verbs::cluster::ClusterName;
+
+#[derive(Args)]
+pub struct KillArgs {
+    /// Name of the gateway
+    #[arg(add = ArgValueCompleter::new(complete::gateways))]
+    node_id: String,
+    #[command(flatten)]
+    named: ClusterName,
+}
+
+#[derive(Args)]
+pub struct AddArgs {
+    /// Region of the gateway [default: that of the first one]
+    #[arg(long)]
+    region: Option<String>,
+    #[command(flatten)]
+    named: ClusterName,
+}
+
+pub async fn kill(cx: &Context, args: KillArgs) -> Result<(), CliError> {
+    let cluster = cx.local_cluster(args.named.name.as_deref())?;
+    let node = cluster.node(&args.node_id)?;
+    if cluster.in_process {
+        return Err(CliError::usage("all nodes of this cluster run in one process; one alone cannot be killed"));
+    }
+    if !process::signal(node, libc::SIGKILL) {
+        return Err(CliError::failed(format!("{} does not run", node.id))
+            .hint(format!("`sensorctl cluster restart {}` starts it", node.id)));
+    }
+    process::ended(&[node], Duration::from_secs(5)).await;
+    eprintln!("{} is killed; `sensorctl cluster restart {}` brings it back", node.id, node.id);
+    Ok(())
+}
+
+/// Fails unless gateways can come and go one by one.
+pub fn must_run_as_processes(cluster: &LocalCluster) -> Result<(), CliError> {
+    let name = &cluster.name;
+    if cluster.in_process {
+        return Err(CliError::usage(format!(
+            "all nodes of cluster {name} run in one process: none can come or go alone"
+        )));
+    }
+    match process::running(cluster).is_empty() {
+        true => Err(CliError::failed(format!("cluster {name} does not run"))
+            .hint(format!("`sensorctl cluster start --name {name}` starts it"))),
+        false => Ok(()),
+    }
+}
+
+pub async fn add(cx: &Context, args: AddArgs) -> Result<(), CliError> {
+    let mut cluster = cx.local_cluster(args.named.name.as_deref())?;
+    must_run_as_processes(&cluster)?;
+    let node = add_one(cx, &mut cluster, args.region.as_deref()).await?;
+    eprintln!(
+        "{} runs: API http://{}, peers {}; it observes until the leader needs another voter",
+        node.id, node.api, node.listen
+    );
+    Ok(())
+}
+
+/// Adds a node, starts it and writes it down.
+pub async fn add_one(cx: &Context, cluster: &mut LocalCluster, region: Option<&str>) -> Result<LocalNode, CliError> {
+    let mut config = config_of(cluster)?;
+    let place = config.add_node(region);
+    let root = cluster.nodes[0].dir.parent().and_then(|nodes| nodes.parent()).map(std::path::Path::to_owned);
+    let root = root.ok_or_else(|| CliError::failed("the cluster's directory has no parent"))?;
+    let node = files::local_node(&config, place, &root);
+    files::write_node(&config, place, &node)?;
+    let running = process::running(cluster).iter().map(|(node, _)| node.api.clone()).collect();
+    keys::let_in(&Client::new(Target { addrs: running, cluster: Some(cluster.name.clone()) }), &node).await?;
+    run_node(&node, &[]).await?;
+    cluster.config = config.to_toml();
+    cluster.nodes.push(node.clone());
+    cx.home.save_cluster(cluster)?;
+    Ok(node)
+}

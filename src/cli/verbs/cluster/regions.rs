@@ -1,0 +1,191 @@
+//! `sensorctl cluster grow`, `add-region` and `remove-region`: regions of a running cluster.
+
+use std::time::Duration;
+
+use clap::Args;
+use reqwest::Method;
+use serde_json::json;
+
+use crate::client::home::{LocalCluster, LocalNode};
+use crate::client::{Client, Target};
+use crate::context::Context;
+use crate::error::CliError;
+use crate::local::process;
+use crate::verbs::cluster::{ClusterName, nodes, remove};
+use crate::verbs::status;
+use sensorctl_core::id::RegionId;
+use sensorctl_core::ledger::document::Document;
+use sensorctl_shell::api::model::{Latest, Status};
+
+/// How long a document of the top or of a region may take to be committed, elections included.
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(65);
+/// How long new nodes may take to be known to everybody.
+const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// How often a command is repeated while another gateway takes the lead.
+const ATTEMPTS_MAX: u32 = 50;
+
+#[derive(Args)]
+pub struct GrowArgs {
+    #[command(flatten)]
+    named: ClusterName,
+}
+
+#[derive(Args)]
+pub struct AddRegionArgs {
+    /// Name of the region, never used before
+    region: String,
+    /// Number of gateways to start on this machine; the first three of them vote from the beginning
+    #[arg(long, default_value_t = 3, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=100))]
+    nodes: u16,
+    #[command(flatten)]
+    named: ClusterName,
+}
+
+#[derive(Args)]
+pub struct RemoveRegionArgs {
+    /// Name of the region
+    region: String,
+    #[command(flatten)]
+    named: ClusterName,
+}
+
+/// A client for the cluster that is meant: of this machine, or elsewhere.
+fn any_client(cx: &Context, named: &ClusterName) -> Result<Client, CliError> {
+    match cx.is_elsewhere(named.name.as_deref())? {
+        true => cx.client(),
+        false => client(&cx.local_cluster(named.name.as_deref())?),
+    }
+}
+
+fn client(cluster: &LocalCluster) -> Result<Client, CliError> {
+    let addrs: Vec<String> = process::running(cluster).iter().map(|(node, _)| node.api.clone()).collect();
+    if cluster.in_process || addrs.is_empty() {
+        return Err(CliError::failed(format!("cluster {} does not run as processes", cluster.name)));
+    }
+    Ok(Client::new(Target { addrs, cluster: Some(cluster.name.clone()) }))
+}
+
+pub async fn grow(cx: &Context, args: GrowArgs) -> Result<(), CliError> {
+    let client = any_client(cx, &args.named)?;
+    let _: serde_json::Value = client.command(Method::POST, "/v1/grow", None::<&()>, COMMIT_TIMEOUT).await?;
+    eprintln!("the cluster has a top level; `sensorctl cluster add-region NAME` adds a region");
+    Ok(())
+}
+
+pub async fn add(cx: &Context, args: AddRegionArgs) -> Result<(), CliError> {
+    let region = &args.region;
+    let elsewhere = cx.is_elsewhere(args.named.name.as_deref())?;
+    let client = any_client(cx, &args.named)?;
+    let known = status::ask(&client).await?;
+    may_be_added(&client, &known, region).await?;
+    let there = match elsewhere {
+        true => alive_in(&known, region),
+        false => start(cx, &args, &client).await?,
+    };
+    if there.is_empty() {
+        return Err(CliError::failed(format!("no gateway of region {region} runs"))
+            .hint(format!("start its gateways first, with region = {region:?} in their files")));
+    }
+    let voters: Vec<&String> = there.iter().take(if there.len() < 3 { 1 } else { 3 }).collect();
+    let body = json!({ "voters": voters });
+    let path = format!("/v1/regions/{region}");
+    let _: serde_json::Value = client.command(Method::POST, &path, Some(&body), COMMIT_TIMEOUT).await?;
+    eprintln!("region {region} is part of cluster {}: {}", known.cluster.name, there.join(", "));
+    Ok(())
+}
+
+/// Says at once what nobody could change by waiting.
+async fn may_be_added(client: &Client, known: &Status, region: &str) -> Result<(), CliError> {
+    if known.mode != "hierarchical" {
+        return Err(CliError::failed(format!("cluster {} is flat", known.cluster.name))
+            .hint("`sensorctl cluster grow` gives it a top level first"));
+    }
+    if known.regions.iter().any(|known| known.id == region) {
+        return Err(CliError::failed(format!("region {region} exists")));
+    }
+    let latest: Latest = client.get("/v1/checkpoints/latest?group=top", COMMIT_TIMEOUT).await?;
+    let Some(latest) = latest.checkpoint else { return Ok(()) };
+    let bytes = client.get_bytes(&format!("/v1/documents/{}", latest.hash), COMMIT_TIMEOUT).await?;
+    let document = Document::parse(&String::from_utf8_lossy(&bytes));
+    let document = document.map_err(|error| CliError::because("the newest global checkpoint", &error))?;
+    match document.header().regions.keys().any(|old: &RegionId| old.as_str() == region) {
+        true => Err(CliError::failed(format!("region {region} was removed, and a name is used once"))
+            .hint("choose another name, for instance with a number behind it")),
+        false => Ok(()),
+    }
+}
+
+/// Gateways of a region that run.
+fn alive_in(status: &Status, region: &str) -> Vec<String> {
+    let there = status.nodes.iter().filter(|node| node.region == region && node.liveness == "alive");
+    there.map(|node| node.id.clone()).collect()
+}
+
+/// Starts gateways of a new region on this machine, and waits until the cluster knows them.
+async fn start(cx: &Context, args: &AddRegionArgs, client: &Client) -> Result<Vec<String>, CliError> {
+    let mut cluster = cx.local_cluster(args.named.name.as_deref())?;
+    let mut there: Vec<String> =
+        cluster.nodes.iter().filter(|node| node.region == args.region).map(|node| node.id.clone()).collect();
+    // A second attempt goes on with the gateways of the first.
+    while there.len() < usize::from(args.nodes) {
+        let node = nodes::add_one(cx, &mut cluster, Some(&args.region)).await?;
+        there.push(node.id);
+    }
+    let alive = async {
+        let mut ticks = tokio::time::interval(Duration::from_millis(100));
+        loop {
+            ticks.tick().await;
+            let Ok(seen) = status::ask(client).await else { continue };
+            let alive = alive_in(&seen, &args.region);
+            if there.iter().all(|id| alive.contains(id)) {
+                return;
+            }
+        }
+    };
+    tokio::time::timeout(JOIN_TIMEOUT, alive).await.map_err(|_| {
+        let why = format!("the cluster does not know all gateways of region {} yet", args.region);
+        CliError::unreachable(why).hint("the same command again goes on from here")
+    })?;
+    Ok(there)
+}
+
+/// Asks until the region is out: the gateway that leads all regions may belong to it, and then stops leading.
+async fn take_out(client: &Client, region: &str) -> Result<(), CliError> {
+    let path = format!("/v1/regions/{region}");
+    let mut asked: Result<serde_json::Value, CliError> =
+        client.command(Method::DELETE, &path, None::<&()>, COMMIT_TIMEOUT).await;
+    let mut ticks = tokio::time::interval(Duration::from_millis(200));
+    for _ in 0..ATTEMPTS_MAX {
+        match &asked {
+            Err(error) if error.message.contains("stopped leading") || error.message.contains("no leader") => {}
+            _ => break,
+        }
+        ticks.tick().await;
+        let there = status::ask(client).await?.regions.iter().any(|known| known.id == region);
+        if !there {
+            return Ok(());
+        }
+        asked = client.command(Method::DELETE, &path, None::<&()>, COMMIT_TIMEOUT).await;
+    }
+    asked.map(|_| ())
+}
+
+pub async fn remove(cx: &Context, args: RemoveRegionArgs) -> Result<(), CliError> {
+    let region = &args.region;
+    let client = any_client(cx, &args.named)?;
+    take_out(&client, region).await?;
+    if cx.is_elsewhere(args.named.name.as_deref())? {
+        eprintln!("region {region} is removed; stop its gateways on their machines");
+        return Ok(());
+    }
+    let mut cluster = cx.local_cluster(args.named.name.as_deref())?;
+    let nodes: Vec<&LocalNode> = cluster.nodes.iter().filter(|node| node.region == *region).collect();
+    process::stop(&nodes).await;
+    let data = remove::drop_nodes(cx, &mut cluster, |node| node.region == *region)?;
+    eprintln!("region {region} is removed, and its {} gateways are stopped", data.len());
+    if !data.is_empty() {
+        eprintln!("their data stays in {}", remove::shown(&data));
+    }
+    Ok(())
+}

@@ -1,0 +1,180 @@
+//! `sensorctl cluster remove-node`: take a gateway out for good, on this machine or on others.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::Args;
+use clap_complete::engine::ArgValueCompleter;
+use reqwest::Method;
+
+use crate::client::home::{LocalCluster, LocalNode};
+use crate::client::{Client, Target, tokens};
+use crate::complete;
+use crate::context::Context;
+use crate::error::CliError;
+use crate::local::files::config_of;
+use crate::local::process;
+use crate::verbs::cluster::ClusterName;
+use crate::verbs::cluster::nodes::must_run_as_processes;
+use crate::verbs::status;
+use sensorctl_shell::api::model::Status;
+
+/// How long a change of voters may take.
+const VOTERS_TIMEOUT: Duration = Duration::from_secs(65);
+/// How long the others may take to notice that a gateway is gone.
+const GONE_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long the others may take to elect a leader.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a gateway that runs may take to say so.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
+/// Time between looks.
+const LOOK: Duration = Duration::from_millis(100);
+
+#[derive(Args)]
+pub struct RemoveArgs {
+    /// Name of the gateway
+    #[arg(add = ArgValueCompleter::new(complete::gateways))]
+    node_id: String,
+    #[command(flatten)]
+    named: ClusterName,
+}
+
+pub async fn run(cx: &Context, args: RemoveArgs) -> Result<(), CliError> {
+    if cx.is_elsewhere(args.named.name.as_deref())? {
+        return elsewhere(&cx.client()?, &args.node_id).await;
+    }
+    let mut cluster = cx.local_cluster(args.named.name.as_deref())?;
+    must_run_as_processes(&cluster)?;
+    let Ok(node) = cluster.node(&args.node_id).cloned() else {
+        // Others of this machine's cluster may run on other machines.
+        return elsewhere(&client(&cluster), &args.node_id).await;
+    };
+    take_vote(&client(&cluster), &node.id).await?;
+    keep_out(&client(&cluster), &node.id).await?;
+    process::stop(&[&node]).await;
+    let others = client(&cluster);
+    forget(&others, &node.id).await?;
+    until_led(&others, &node.id).await?;
+    let data = drop_nodes(cx, &mut cluster, |other| other.id == node.id)?;
+    eprintln!("{} is removed; its data stays in {}", node.id, shown(&data));
+    Ok(())
+}
+
+/// Removes a gateway whose program this machine cannot stop.
+async fn elsewhere(client: &Client, id: &str) -> Result<(), CliError> {
+    let status: Status = client.get("/v1/status", GONE_TIMEOUT).await?;
+    if !status.nodes.iter().any(|node| node.id == id) {
+        let names: Vec<&str> = status.nodes.iter().map(|node| node.id.as_str()).collect();
+        return Err(CliError::usage(format!("cluster {} has no gateway {id}", status.cluster.name))
+            .hint(format!("gateways: {}", names.join(", "))));
+    }
+    let api = status.nodes.iter().find(|node| node.id == id).and_then(|node| node.api.as_ref());
+    let is_closed = tokens::is_closed(client).await?;
+    if let Some(api) = api.filter(|_| !is_closed)
+        && client.at(api).get_bytes("/livez", ANSWER_TIMEOUT).await.is_ok()
+    {
+        return Err(
+            CliError::failed(format!("{id} still runs, at {api}")).hint("stop its program on its machine first")
+        );
+    }
+    take_vote(client, id).await?;
+    keep_out(client, id).await?;
+    forget(client, id).await?;
+    until_led(client, id).await?;
+    eprintln!("{id} is removed, with its readings");
+    Ok(())
+}
+
+/// Asks those gateways of the cluster that run now.
+fn client(cluster: &LocalCluster) -> Client {
+    let addrs = process::running(cluster).iter().map(|(node, _)| node.api.clone()).collect();
+    Client::new(Target { addrs, cluster: Some(cluster.name.clone()) })
+}
+
+async fn take_vote(client: &Client, id: &str) -> Result<(), CliError> {
+    let path = format!("/v1/voters/{id}");
+    client.command::<serde_json::Value>(Method::DELETE, &path, None::<&()>, VOTERS_TIMEOUT).await.map(|_| ())
+}
+
+/// Tells all gateways of a closed cluster to hang up on this one, and never to answer it again.
+async fn keep_out(client: &Client, id: &str) -> Result<(), CliError> {
+    if !tokens::is_closed(client).await? {
+        return Ok(());
+    }
+    let path = format!("/v1/gateways/{id}");
+    client.command::<serde_json::Value>(Method::DELETE, &path, None::<&()>, VOTERS_TIMEOUT).await.map(|_| ())
+}
+
+/// Deletes the readings of a gateway that has stopped, once the others have noticed that it is gone.
+pub async fn forget(client: &Client, id: &str) -> Result<(), CliError> {
+    let path = format!("/v1/forget/{id}");
+    let forget = async {
+        let mut ticks = tokio::time::interval(LOOK);
+        loop {
+            ticks.tick().await;
+            let asked = client.command::<serde_json::Value>(Method::POST, &path, None::<&()>, GONE_TIMEOUT).await;
+            match asked {
+                Err(error) if error.message.contains("is alive") => {}
+                other => return other.map(|_| ()),
+            }
+        }
+    };
+    let late = |_| CliError::unreachable(format!("the others still take {id} for alive; it has no vote any more"));
+    tokio::time::timeout(GONE_TIMEOUT, forget)
+        .await
+        .map_err(late)?
+        .map_err(|error| error.hint(format!("once it is stopped, `sensorctl forget {id}` deletes its readings")))
+}
+
+/// Waits until a gateway other than `gone` leads, so that the next command finds a leader.
+async fn until_led(client: &Client, gone: &str) -> Result<(), CliError> {
+    let look = async {
+        let mut ticks = tokio::time::interval(LOOK);
+        loop {
+            ticks.tick().await;
+            if let Ok(Status { leader: Some(leader), .. }) = status::ask(client).await
+                && leader != gone
+            {
+                return;
+            }
+        }
+    };
+    let late = |_| CliError::unreachable(format!("{gone} is removed, but the others have no leader yet"));
+    tokio::time::timeout(LEADER_TIMEOUT, look).await.map_err(late)
+}
+
+/// Takes stopped gateways out of the cluster's file, so that they are not started again. Their folders are renamed: a new
+/// gateway may get the name of an old one, and must not begin with its data. Returns where the data is.
+pub fn drop_nodes(
+    cx: &Context,
+    cluster: &mut LocalCluster,
+    gone: impl Fn(&LocalNode) -> bool,
+) -> Result<Vec<PathBuf>, CliError> {
+    let mut config = config_of(cluster)?;
+    // Ports follow from a gateway's place, and those of the others must not move.
+    let (listens, apis): (Vec<_>, Vec<_>) = (0..config.nodes.len()).map(|i| (config.listen(i), config.api(i))).unzip();
+    for (i, other) in config.nodes.iter_mut().enumerate() {
+        other.listen = Some(listens[i].clone());
+        other.api = Some(apis[i].clone());
+    }
+    let (leaving, staying): (Vec<LocalNode>, Vec<LocalNode>) = cluster.nodes.iter().cloned().partition(gone);
+    config.nodes.retain(|node| staying.iter().any(|other| other.id == node.id));
+    cluster.config = config.to_toml();
+    cluster.nodes = staying;
+    cx.home.save_cluster(cluster)?;
+    leaving.iter().map(set_aside).collect()
+}
+
+fn set_aside(node: &LocalNode) -> Result<PathBuf, CliError> {
+    let free = (1..).map(|n| node.dir.with_file_name(format!("{}.removed-{n}", node.id))).find(|dir| !dir.exists());
+    let aside = free.expect("some number is free");
+    match std::fs::rename(&node.dir, &aside) {
+        Ok(()) => Ok(aside),
+        Err(error) => Err(CliError::because(format!("cannot rename {}", node.dir.display()), &error)),
+    }
+}
+
+/// Folders, for people.
+pub fn shown(folders: &[PathBuf]) -> String {
+    folders.iter().map(|dir| dir.display().to_string()).collect::<Vec<_>>().join(", ")
+}

@@ -1,0 +1,112 @@
+//! `sensorctl cluster restart`: one gateway, or all of them one after another.
+
+use std::time::Duration;
+
+use clap::Args;
+use clap_complete::engine::ArgValueCompleter;
+
+use crate::client::home::{LocalCluster, LocalNode};
+use crate::client::{Client, Target};
+use crate::complete;
+use crate::context::Context;
+use crate::error::CliError;
+use crate::local::process::run_node;
+use crate::local::{keys, process};
+use crate::print::output::duration_ms;
+use crate::print::progress::Progress;
+use crate::verbs::cluster::ClusterName;
+use crate::verbs::status;
+use sensorctl_runtime::clock::Clock;
+
+/// How long the cluster may take until nothing is wrong, after each gateway.
+const HEALTHY_TIMEOUT: Duration = Duration::from_secs(60);
+/// Time between looks.
+const LOOK: Duration = Duration::from_millis(100);
+
+#[derive(Args)]
+pub struct RestartArgs {
+    /// Name of the gateway
+    #[arg(add = ArgValueCompleter::new(complete::gateways))]
+    #[arg(required_unless_present = "all")]
+    node_id: Option<String>,
+    /// Restart every gateway, one after another. Each waits until the cluster is healthy again
+    #[arg(long, conflicts_with = "node_id")]
+    all: bool,
+    /// A setting for this run alone
+    #[arg(long = "set", value_name = "SECTION.KEY=VALUE")]
+    set: Vec<String>,
+    #[command(flatten)]
+    named: ClusterName,
+}
+
+pub async fn run(cx: &Context, args: RestartArgs) -> Result<(), CliError> {
+    let cluster = cx.local_cluster(args.named.name.as_deref())?;
+    if cluster.in_process {
+        return Err(CliError::usage("all gateways of this cluster run in one process; one alone cannot be restarted"));
+    }
+    match &args.node_id {
+        Some(id) => restart(&cluster, cluster.node(id)?, &args.set).await,
+        None => all(&cluster, &args.set).await,
+    }
+}
+
+async fn restart(cluster: &LocalCluster, node: &LocalNode, set: &[String]) -> Result<(), CliError> {
+    process::stop(&[node]).await;
+    let began = Clock::default().now().mono;
+    keys::let_back(cluster, node).await?;
+    run_node(node, set).await?;
+    let took = Clock::default().now().mono.since(began);
+    eprintln!("{} runs again after {}", node.id, duration_ms(took.as_millis() as u64));
+    Ok(())
+}
+
+/// Those that do not run come first: with them missing, no other may stop. The leader comes last, so that it hands over
+/// once.
+async fn all(cluster: &LocalCluster, set: &[String]) -> Result<(), CliError> {
+    let running: Vec<&str> = process::running(cluster).iter().map(|(node, _)| node.id.as_str()).collect();
+    let (up, down): (Vec<&LocalNode>, Vec<&LocalNode>) =
+        cluster.nodes.iter().partition(|node| running.contains(&node.id.as_str()));
+    for node in down {
+        restart(cluster, node, set).await?;
+    }
+    healthy(cluster).await?;
+    let addrs = cluster.nodes.iter().map(|node| node.api.clone()).collect();
+    let client = Client::new(Target { addrs, cluster: Some(cluster.name.clone()) });
+    let leader = status::ask(&client).await?.leader;
+    let (last, first): (Vec<&LocalNode>, Vec<&LocalNode>) =
+        up.into_iter().partition(|node| Some(&node.id) == leader.as_ref());
+    for node in first.into_iter().chain(last) {
+        restart(cluster, node, set).await?;
+        healthy(cluster).await?;
+    }
+    eprintln!("all {} gateways of cluster {} run again, and it is healthy", cluster.nodes.len(), cluster.name);
+    Ok(())
+}
+
+/// Waits until every gateway says that nothing is wrong: the others may not have noticed yet that one was away.
+async fn healthy(cluster: &LocalCluster) -> Result<(), CliError> {
+    let progress = Progress::new();
+    let mut wrong = String::new();
+    let look = async {
+        let mut ticks = tokio::time::interval(LOOK);
+        for node in &cluster.nodes {
+            let client = Client::new(Target { addrs: vec![node.api.clone()], cluster: Some(cluster.name.clone()) });
+            loop {
+                ticks.tick().await;
+                wrong = match status::ask(&client).await {
+                    Ok(status) if status.healthy => break,
+                    Ok(status) => status.reasons.join("; "),
+                    Err(error) => error.message,
+                };
+                progress.show(&format!("waiting until cluster {} is healthy: {wrong}", cluster.name));
+            }
+        }
+    };
+    let in_time = tokio::time::timeout(HEALTHY_TIMEOUT, look).await;
+    drop(progress);
+    in_time.map_err(|_| {
+        let why = format!("cluster {} is still unhealthy after {} s: {wrong}", cluster.name, HEALTHY_TIMEOUT.as_secs());
+        CliError::unreachable(why)
+            .hint("the other gateways were left as they are; `sensorctl cluster restart NODE` restarts one")
+    })
+}

@@ -1,0 +1,123 @@
+//! A cluster in this one process: many gateways on one machine, linked in memory.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use crate::client::home::{LocalCluster, write_json};
+use crate::error::{CliError, Kind, chain};
+use crate::local::process::process_ref;
+use crate::open_files;
+use crate::print::progress::{Progress, bar};
+use crate::signals::terminated;
+use crate::verbs::cluster::start::{show, wait};
+use sensorctl_core::id::RegionId;
+use sensorctl_core::params::CROWD;
+use sensorctl_core::view::{Liveness, MemberView, View};
+use sensorctl_runtime::storage::Depth;
+use sensorctl_runtime::telemetry;
+use sensorctl_runtime::telemetry::LogFormat;
+use sensorctl_runtime::transport::MemoryNet;
+use sensorctl_shell::config::{ClusterConfig, NodeConfig, Overrides};
+use sensorctl_shell::gateway::{Gateway, SharedProcess};
+
+/// Open files of a gateway whose links are no sockets: its store, two listeners, and clients.
+const FILES_PER_GATEWAY: u64 = 8;
+/// Open files of the process itself.
+const FILES_BESIDES: u64 = 256;
+/// How long a group of gateways may take to know each other before the next group starts.
+const ACQUAINTED_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Starts the gateways and shows the cluster until Ctrl-C stops it.
+pub async fn run(cluster: &LocalCluster, config: &ClusterConfig) -> Result<(), CliError> {
+    telemetry::init("warn", LogFormat::Text).map_err(CliError::failed)?;
+    open_files::allow(FILES_PER_GATEWAY * cluster.nodes.len() as u64 + FILES_BESIDES)?;
+    let crowded = cluster.nodes.len() > CROWD;
+    if crowded {
+        eprintln!(
+            "{} gateways share this machine's disk, so they do not wait until a write is on it: a power failure can lose \
+             the last writes",
+            cluster.nodes.len()
+        );
+    }
+    let together =
+        SharedProcess { net: MemoryNet::beside_tcp(), depth: if crowded { Depth::System } else { Depth::Disk } };
+    let mut gateways = tokio::select! {
+        gateways = start_all(cluster, config, &together) => gateways?,
+        () = terminated() => return Err(CliError::silent(Kind::Interrupted)),
+    };
+    let status = tokio::select! {
+        status = wait::healthy(cluster, || None) => status?,
+        () = terminated() => return Err(CliError::silent(Kind::Interrupted)),
+    };
+    show::welcome(cluster, &status)?;
+    show::live(cluster).await;
+    for gateway in &gateways {
+        gateway.node.leave().await;
+    }
+    for gateway in &mut gateways {
+        let _ = gateway.run().await;
+    }
+    for node in &cluster.nodes {
+        let _ = std::fs::remove_file(node.pid_file());
+    }
+    Ok(())
+}
+
+/// Starts the voters, which found the cluster, and then the others in groups of [`CROWD`].
+async fn start_all(
+    cluster: &LocalCluster,
+    config: &ClusterConfig,
+    together: &SharedProcess,
+) -> Result<Vec<Gateway>, CliError> {
+    let mut gateways: Vec<Gateway> = Vec::new();
+    let (voters, others): (Vec<usize>, Vec<usize>) = (0..cluster.nodes.len()).partition(|i| config.nodes[*i].voter);
+    let (all, progress) = (cluster.nodes.len(), Progress::new());
+    for (nth, i) in voters.iter().chain(&others).copied().enumerate() {
+        let joined = nth.checked_sub(voters.len()).filter(|_| all > CROWD);
+        if joined.is_some_and(|joined| joined.is_multiple_of(CROWD)) {
+            acquainted(&gateways).await;
+        }
+        progress.show(&format!("{} starting gateways, {nth} of {all}", bar(nth as u64, all as u64)));
+        gateways.push(start_one(cluster, config, i, together).await?);
+    }
+    Ok(gateways)
+}
+
+async fn start_one(
+    cluster: &LocalCluster,
+    config: &ClusterConfig,
+    i: usize,
+    together: &SharedProcess,
+) -> Result<Gateway, CliError> {
+    let node = &cluster.nodes[i];
+    let text = config.node_toml(i, &node.dir.join("data"));
+    let parsed = NodeConfig::parse(&text, &node.id, &Overrides::default());
+    let parsed = parsed.map_err(|error| CliError::new(Kind::Config, error.to_string()))?;
+    let gateway = Gateway::start(parsed, Some(together)).await.map_err(|error| CliError::failed(chain(&error)))?;
+    write_json(&node.pid_file(), &process_ref(std::process::id()))?;
+    Ok(gateway)
+}
+
+/// Waits until each of these knows all others of its region and a checkpoint. Some may have peers that are not up yet,
+/// so it gives up after a while.
+async fn acquainted(gateways: &[Gateway]) {
+    let mut regions: BTreeMap<&RegionId, usize> = BTreeMap::new();
+    for gateway in gateways {
+        *regions.entry(&gateway.node.params().region).or_default() += 1;
+    }
+    let look = async {
+        // The time that a look takes grows with the number of members.
+        let mut looks = tokio::time::interval(Duration::from_millis(10 + gateways.len() as u64 / 5));
+        for gateway in gateways {
+            let region = &gateway.node.params().region;
+            let known = |view: &View| {
+                let alive = |member: &&MemberView| member.region == *region && member.liveness == Liveness::Alive;
+                view.members.iter().filter(alive).count() >= regions[region] && view.group.checkpoint.is_some()
+            };
+            while gateway.node.view().await.is_ok_and(|view| !known(&view)) {
+                looks.tick().await;
+            }
+        }
+    };
+    let _ = tokio::time::timeout(ACQUAINTED_TIMEOUT, look).await;
+}

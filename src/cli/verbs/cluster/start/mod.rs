@@ -1,0 +1,78 @@
+//! `sensorctl cluster start`: from nothing to a healthy cluster, shown while it runs.
+
+mod choose;
+mod in_process;
+pub mod prepare;
+mod processes;
+mod show;
+mod wait;
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::Args;
+
+use crate::client::home::LocalCluster;
+use crate::client::{Client, Target};
+use crate::context::Context;
+use crate::error::CliError;
+use crate::values;
+
+#[derive(Args)]
+pub struct StartArgs {
+    /// Configuration of the cluster [default: three gateways in one region]
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["nodes", "regions"])]
+    config: Option<PathBuf>,
+    /// Name of the cluster; its data is kept under this name
+    #[arg(long)]
+    name: Option<String>,
+    /// Number of gateways in each region
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=1000))]
+    nodes: Option<u16>,
+    /// Number of regions
+    #[arg(long, value_name = "R", value_parser = clap::value_parser!(u16).range(1..=100))]
+    regions: Option<u16>,
+    /// Run all gateways in this one process. They end with it. With more than a hundred gateways, a power failure can
+    /// lose their last writes
+    #[arg(long)]
+    in_process: bool,
+    /// Return once the cluster is healthy and leave it running in the background (not with --in-process)
+    #[arg(long)]
+    detach: bool,
+    /// Let whoever reaches the gateways belong to the cluster, as older versions do. It is closed otherwise
+    #[arg(long)]
+    open: bool,
+    /// First port P: gateways listen for each other on P+1, P+2 and so on, and for you on P+101, P+102 and so on
+    #[arg(long, value_name = "P", value_parser = clap::value_parser!(u16).range(1024..=60000))]
+    base_port: Option<u16>,
+    /// Folder for data, configuration and logs
+    #[arg(long, value_parser = values::path(), value_name = "DIR")]
+    data_dir: Option<PathBuf>,
+}
+
+pub fn run(cx: &Context, args: StartArgs) -> Result<(), CliError> {
+    if args.in_process && args.detach {
+        let why = "--detach leaves processes running, and --in-process has no process besides this one";
+        return Err(CliError::usage(why).hint(
+            "leave out --in-process; or leave out --detach, let the shell run the command in the background \
+             (`… --in-process &`), and wait with `sensorctl wait`",
+        ));
+    }
+    let config = choose::configuration(cx, &args)?;
+    let cluster = prepare::prepare(cx, &config, &args)?;
+    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
+    let outcome = runtime.block_on(async {
+        match args.in_process {
+            true => in_process::run(&cluster, &config).await,
+            false => processes::run(&cluster, args.detach).await,
+        }
+    });
+    runtime.shutdown_timeout(Duration::from_secs(1));
+    outcome
+}
+
+/// Asks any gateway of the cluster.
+fn client(cluster: &LocalCluster) -> Client {
+    let addrs = cluster.nodes.iter().map(|node| node.api.clone()).collect();
+    Client::new(Target { addrs, cluster: Some(cluster.name.clone()) })
+}

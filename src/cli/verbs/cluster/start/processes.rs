@@ -1,0 +1,66 @@
+//! A cluster with a process for each gateway.
+
+use std::process::Child;
+use std::time::Duration;
+
+use crate::client::home::{LocalCluster, LocalNode};
+use crate::error::{CliError, Kind};
+use crate::local::process;
+use crate::print::output::say;
+use crate::signals::terminated;
+use crate::verbs::cluster::start::{show, wait};
+
+/// How long killed processes may take to be gone.
+const KILL_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Starts the gateways, and shows the cluster until Ctrl-C stops it; with `detach`, returns once it is healthy.
+pub async fn run(cluster: &LocalCluster, detach: bool) -> Result<(), CliError> {
+    let mut children = Vec::new();
+    for node in &cluster.nodes {
+        children.push(process::spawn(node, &[])?);
+    }
+    let nodes: Vec<&LocalNode> = cluster.nodes.iter().collect();
+    let started = tokio::select! {
+        started = wait::healthy(cluster, || first_ended(&mut children, &nodes)) => started,
+        () = terminated() => Err(CliError::silent(Kind::Interrupted)),
+    };
+    let status = match started {
+        Ok(status) => status,
+        Err(error) => {
+            process::stop(&nodes).await;
+            return Err(error);
+        }
+    };
+    show::welcome(cluster, &status)?;
+    if detach {
+        return Ok(());
+    }
+    show::live(cluster).await;
+    stop(&nodes).await;
+    say(&format!("stopped; `sensorctl cluster start --name {}` continues with the same data", cluster.name));
+    Ok(())
+}
+
+/// Says which process has ended by itself, and the end of its log.
+fn first_ended(children: &mut [Child], nodes: &[&LocalNode]) -> Option<String> {
+    let mut ended = children.iter_mut().zip(nodes).filter_map(|(child, node)| Some((node, child.try_wait().ok()??)));
+    let (node, status) = ended.next()?;
+    Some(format!("{} ended with {status}; its log ends:\n{}", node.id, process::tail(&node.log_file(), 5)))
+}
+
+async fn stop(nodes: &[&LocalNode]) {
+    say(&format!("stopping {} gateways; Ctrl-C again kills them", nodes.len()));
+    tokio::select! {
+        killed = process::stop(nodes) => {
+            if !killed.is_empty() {
+                say(&format!("killed, because they did not stop in time: {}", killed.join(", ")));
+            }
+        }
+        () = terminated() => {
+            for node in nodes {
+                process::signal(node, libc::SIGKILL);
+            }
+            process::ended(nodes, KILL_TIMEOUT).await;
+        }
+    }
+}

@@ -1,0 +1,97 @@
+//! What `cluster start` tells of the cluster that it has started: a greeting, and then one line that lives.
+
+use std::io::{IsTerminal, Write as _};
+use std::time::Duration;
+
+use crate::client::home::LocalCluster;
+use crate::error::CliError;
+use crate::print::output::{duration_ms, say};
+use crate::print::progress::Progress;
+use crate::signals::terminated;
+use crate::verbs::cluster::start::client;
+use crate::verbs::status;
+use sensorctl_shell::api::model::Status;
+
+/// Time between looks while the cluster runs.
+const LOOK: Duration = Duration::from_secs(1);
+/// Gateways whose addresses are listed.
+const LISTED: usize = 10;
+
+/// Prints where the gateways are, and commands to try next.
+pub fn welcome(cluster: &LocalCluster, status: &Status) -> Result<(), CliError> {
+    let mut out = anstream::stdout().lock();
+    let leader = status.leader.as_deref().unwrap_or("nobody");
+    let regions = match status.mode.as_str() {
+        "hierarchical" if status.regions.len() > 1 => format!(" in {} regions", status.regions.len()),
+        _ => String::new(),
+    };
+    let (name, count) = (&cluster.name, cluster.nodes.len());
+    writeln!(out, "cluster \x1b[1m{name}\x1b[0m is healthy: {count} gateways{regions}, \x1b[1m{leader}\x1b[0m leads")?;
+    for node in cluster.nodes.iter().take(LISTED) {
+        writeln!(out, "  {:<8} http://{}", node.id, node.api)?;
+    }
+    if count > LISTED {
+        writeln!(out, "  … and {} more", count - LISTED)?;
+    }
+    writeln!(out, "try, in another terminal:")?;
+    // As it was called: a program that cargo has started is not on the path.
+    let program = std::env::args().next().unwrap_or_else(|| "sensorctl".to_owned());
+    // Gateways of one process cannot be killed one by one.
+    let last = match cluster.in_process {
+        true => ("leader".to_owned(), "which gateway leads"),
+        false => (format!("cluster kill {leader}"), "kill the leader: another takes over"),
+    };
+    let next = [
+        ("status".to_owned(), "all gateways, and whether anything is wrong"),
+        ("get".to_owned(), "the latest readings"),
+        ("watch '**/temp'".to_owned(), "temperatures as they change"),
+        ("put lobby/temp 21.5 --unit °C".to_owned(), "write a reading"),
+        last,
+    ];
+    let width = next.iter().map(|(verb, _)| verb.chars().count()).max().unwrap_or(0);
+    for (verb, about) in next {
+        writeln!(out, "  {program} {verb:<width$}  {about}")?;
+    }
+    Ok(())
+}
+
+/// Shows the state of the cluster in one line until the program is told to end.
+pub async fn live(cluster: &LocalCluster) {
+    let (client, progress) = (client(cluster), Progress::new());
+    let terminal = std::io::stderr().is_terminal();
+    let mut shown = String::new();
+    let show = async {
+        let mut ticks = tokio::time::interval(LOOK);
+        loop {
+            ticks.tick().await;
+            let line = match status::ask(&client).await {
+                Ok(status) => live_line(&status),
+                Err(error) => error.message,
+            };
+            progress.show(&line);
+            // Without a terminal, a line for every checkpoint tells enough.
+            let stable = line.split(" (").next().unwrap_or_default().to_owned();
+            if !terminal && stable != shown {
+                say(&line);
+                shown = stable;
+            }
+        }
+    };
+    tokio::select! {
+        () = show => {}
+        () = terminated() => {}
+    }
+}
+
+fn live_line(status: &Status) -> String {
+    let health = match status.healthy {
+        true => "healthy".to_owned(),
+        false => format!("unhealthy: {}", status.reasons.join("; ")),
+    };
+    let leader = status.leader.as_ref().map_or_else(|| "no leader".to_owned(), |leader| format!("{leader} leads"));
+    let checkpoint = status.checkpoint.as_ref().map_or_else(
+        || "no checkpoint".to_owned(),
+        |checkpoint| format!("checkpoint {} ({} ago)", checkpoint.index, duration_ms(checkpoint.age_ms)),
+    );
+    format!("{health} | {leader} | {checkpoint}")
+}

@@ -1,0 +1,71 @@
+//! Waiting until a new cluster is healthy.
+
+use std::path::Path;
+use std::time::Duration;
+
+use crate::client::home::LocalCluster;
+use crate::error::CliError;
+use crate::print::progress::{Progress, bar};
+use crate::verbs::cluster::start::client;
+use crate::verbs::status;
+use sensorctl_shell::api::model::Status;
+
+/// How long a cluster may take to become healthy, and how much longer for each gateway.
+const START_TIMEOUT: Duration = Duration::from_secs(60);
+const START_TIMEOUT_PER_GATEWAY: Duration = Duration::from_millis(200);
+/// Time between looks, and how much longer for each gateway.
+const LOOK: Duration = Duration::from_millis(50);
+const LOOK_PER_GATEWAY: Duration = Duration::from_millis(1);
+
+/// Waits until there is a leader and a first checkpoint, all gateways are up and nothing is wrong. Shows how far it is.
+/// `ended` tells why a gateway has ended by itself, if one has.
+///
+/// # Errors
+/// If a gateway has ended, or the cluster is not healthy in time.
+pub async fn healthy(cluster: &LocalCluster, mut ended: impl FnMut() -> Option<String>) -> Result<Status, CliError> {
+    let gateways = cluster.nodes.len() as u32;
+    let (all, progress, client) = (u64::from(gateways), Progress::new(), client(cluster));
+    let mut wrong = "no gateway answers yet".to_owned();
+    let look = async {
+        let mut ticks = tokio::time::interval(LOOK + LOOK_PER_GATEWAY * gateways);
+        loop {
+            ticks.tick().await;
+            if let Some(why) = ended() {
+                return Err(CliError::failed(why));
+            }
+            let Ok(status) = status::ask(&client).await else {
+                progress.show(&format!("{} starting gateways", bar(0, 1)));
+                continue;
+            };
+            let alive = alive_in(&status);
+            let committed = status.checkpoint.as_ref().is_some_and(|checkpoint| checkpoint.index >= 1);
+            let stage = match (&status.leader, committed) {
+                (None, _) => format!("{alive} of {all} gateways up, electing a leader"),
+                (Some(leader), false) => format!("{leader} leads, writing the first checkpoint"),
+                (Some(_), true) => "waiting until nothing is wrong".to_owned(),
+            };
+            let done = alive + u64::from(status.leader.is_some()) + u64::from(committed);
+            progress.show(&format!("{} {stage}", bar(done, all + 2)));
+            wrong = status.reasons.join("; ");
+            // More of them may run on other machines.
+            if status.healthy && committed && alive >= all {
+                return Ok(status);
+            }
+        }
+    };
+    let timeout = START_TIMEOUT + START_TIMEOUT_PER_GATEWAY * gateways;
+    let outcome = tokio::time::timeout(timeout, look).await;
+    progress.clear();
+    outcome.unwrap_or_else(|_| {
+        let logs = cluster.nodes[0].dir.parent().unwrap_or(Path::new("."));
+        let why = format!("cluster {} is still not healthy after {} s: {wrong}", cluster.name, timeout.as_secs());
+        Err(CliError::unreachable(why).hint(format!("logs are in {}", logs.display())))
+    })
+}
+
+/// Number of live gateways. A gateway may know those of other regions only as a number that their leader tells.
+fn alive_in(status: &Status) -> u64 {
+    let agreed = |id: &str| status.regions.iter().any(|region| region.id == id);
+    let others = status.nodes.iter().filter(|node| node.liveness == "alive" && !agreed(&node.region)).count() as u64;
+    status.regions.iter().map(|region| region.alive).sum::<u64>() + others
+}

@@ -1,0 +1,58 @@
+//! `sensorctl cluster status`: processes first, then what the nodes say.
+
+use clap::Args;
+
+use crate::client::{Client, Target};
+use crate::context::Context;
+use crate::error::{CliError, Kind};
+use crate::local::process;
+use crate::verbs::cluster::ClusterName;
+use crate::verbs::status;
+use sensorctl_shell::api::model::{NodeStatus, OwnStatus};
+
+#[derive(Args)]
+pub struct StatusArgs {
+    #[command(flatten)]
+    named: ClusterName,
+}
+
+pub async fn run(cx: &Context, args: StatusArgs) -> Result<(), CliError> {
+    let cluster = cx.local_cluster(args.named.name.as_deref())?;
+    let name = cluster.name.clone();
+    let running = process::running(&cluster);
+    if running.is_empty() {
+        return Err(CliError::unreachable(format!(
+            "cluster {name}: none of its {} gateways runs",
+            cluster.nodes.len()
+        ))
+        .hint(format!("`sensorctl cluster start --name {name}` goes on where it was")));
+    }
+    let addrs = running.iter().map(|(node, _)| node.api.clone()).collect();
+    let client = Client::new(Target { addrs, cluster: Some(name.clone()) });
+    let mut status = status::ask(&client).await?;
+    for node in &cluster.nodes {
+        let pid = running.iter().find(|(running, _)| running.id == node.id).map(|(_, pid)| *pid);
+        match status.nodes.iter_mut().find(|known| known.id == node.id) {
+            Some(known) => known.own.pid = pid,
+            // Never heard of: it died before it said a word.
+            None => status.nodes.push(NodeStatus {
+                id: node.id.clone(),
+                region: node.region.clone(),
+                liveness: if pid.is_some() { "alive".into() } else { "dead".into() },
+                addr: node.listen.clone(),
+                api: Some(node.api.clone()),
+                own: OwnStatus { pid, ..OwnStatus::default() },
+                ..NodeStatus::default()
+            }),
+        }
+        if pid.is_none() {
+            status.reasons.push(format!(
+                "{}: its process does not run; `sensorctl cluster restart {}` starts it",
+                node.id, node.id
+            ));
+        }
+    }
+    status.healthy = status.reasons.is_empty();
+    status::print(cx.format, &status)?;
+    if status.healthy { Ok(()) } else { Err(CliError::silent(Kind::Unhealthy)) }
+}

@@ -1,0 +1,128 @@
+//! `sensorctl config`: check a file, show what is in effect, or begin with an example.
+
+mod example;
+
+use std::io::Write as _;
+use std::path::{Path, PathBuf};
+
+use clap::{Args, Subcommand};
+use serde::Serialize;
+
+use crate::context::Context;
+use crate::error::{CliError, Kind};
+use crate::print::output;
+use crate::print::output::say;
+use crate::verbs::node::overrides;
+use sensorctl_shell::config;
+use sensorctl_shell::config::{ConfigKind, NodeConfig, RawNode};
+
+#[derive(Args)]
+pub struct ConfigArgs {
+    #[command(subcommand)]
+    verb: ConfigVerb,
+}
+
+#[derive(Subcommand)]
+enum ConfigVerb {
+    /// Say what is wrong with the file of a gateway or a cluster
+    Check {
+        #[arg(required = true, value_name = "FILE")]
+        files: Vec<PathBuf>,
+    },
+    /// Print every setting in effect: flag over environment over file over default
+    Show {
+        /// File of a gateway [default: the default settings]
+        #[arg(value_name = "FILE")]
+        file: Option<PathBuf>,
+        /// A setting that wins over environment and file
+        #[arg(long = "set", value_name = "SECTION.KEY=VALUE")]
+        set: Vec<String>,
+    },
+    /// List the example configurations, or write one
+    Example(example::ExampleArgs),
+}
+
+/// The settings in effect.
+#[derive(Serialize)]
+struct EffectiveConfig {
+    schema: &'static str,
+    config: serde_json::Value,
+}
+
+/// What was found in all files.
+#[derive(Serialize)]
+struct Report {
+    schema: &'static str,
+    ok: bool,
+    files: Vec<Checked>,
+}
+
+#[derive(Serialize)]
+struct Checked {
+    file: String,
+    ok: bool,
+    /// `node` or `cluster`; null if the file is wrong.
+    kind: Option<&'static str>,
+    /// What may not be meant.
+    doubts: Vec<String>,
+    error: Option<String>,
+}
+
+/// Columns of `-o csv`.
+const FIELDS: &[&str] = &["file", "ok", "kind", "doubts", "error"];
+
+pub fn run(cx: &Context, args: ConfigArgs) -> Result<(), CliError> {
+    match args.verb {
+        ConfigVerb::Check { files } => check(cx, &files),
+        ConfigVerb::Example(args) => example::run(args),
+        ConfigVerb::Show { file, set } => {
+            let text = match file {
+                None => RawNode::default().to_toml(),
+                Some(path) => NodeConfig::load(&path, &overrides(&set)?)
+                    .map_err(|error| CliError::new(Kind::Config, error.to_string()))?
+                    .to_toml(),
+            };
+            if cx.format.is_for_people() {
+                return Ok(std::io::stdout().write_all(text.as_bytes())?);
+            }
+            let config = toml::from_str(&text).map_err(|error| CliError::because("our own settings", &error))?;
+            let shown = EffectiveConfig { schema: "sensorctl/config-show/v1", config };
+            output::print(cx.format, &shown, std::slice::from_ref(&shown), &[])
+        }
+    }
+}
+
+fn check(cx: &Context, files: &[PathBuf]) -> Result<(), CliError> {
+    let files: Vec<Checked> = files.iter().map(|path| checked(path)).collect();
+    let wrong: Vec<&str> = files.iter().filter_map(|file| file.error.as_deref()).collect();
+    let outcome = match wrong.is_empty() {
+        true => Ok(()),
+        false => Err(CliError::new(Kind::Config, wrong.join("\n"))),
+    };
+    if !cx.format.is_for_people() {
+        let report = Report { schema: "sensorctl/config-check/v1", ok: outcome.is_ok(), files };
+        output::print_rows(cx.format, &report, (FIELDS, &report.files), |_| unreachable!("programs get no table"))?;
+        return outcome;
+    }
+    for Checked { file, kind, doubts, .. } in &files {
+        let Some(kind) = kind else { continue };
+        doubts.iter().for_each(|doubt| say(doubt));
+        match doubts.is_empty() {
+            true => say(&format!("{file}: a valid {kind}")),
+            false => say(&format!("{file}: this {kind} can start, but look at the lines above")),
+        }
+    }
+    outcome
+}
+
+fn checked(path: &Path) -> Checked {
+    let file = path.display().to_string();
+    match config::check(path) {
+        Ok((kind, doubts)) => {
+            let kind = if matches!(kind, ConfigKind::Node) { "node" } else { "cluster" };
+            let doubts = doubts.iter().map(ToString::to_string).collect();
+            Checked { file, ok: true, kind: Some(kind), doubts, error: None }
+        }
+        Err(error) => Checked { file, ok: false, kind: None, doubts: Vec::new(), error: Some(error.to_string()) },
+    }
+}

@@ -1,0 +1,132 @@
+//! `sensorctl context`: names of clusters, and which of them is the default.
+
+use clap::{Args, Subcommand};
+use clap_complete::engine::ArgValueCompleter;
+use serde::Serialize;
+
+use crate::client::credentials;
+use crate::complete;
+use crate::context::Context;
+use crate::error::CliError;
+use crate::print::output;
+use crate::print::output::{Column, text};
+use sensorctl_shell::config::address;
+
+#[derive(Args)]
+pub struct ContextArgs {
+    #[command(subcommand)]
+    verb: Option<ContextVerb>,
+}
+
+#[derive(Subcommand)]
+enum ContextVerb {
+    /// List all contexts
+    Ls,
+    /// Make a context the default
+    Use {
+        /// Name of the context
+        #[arg(add = ArgValueCompleter::new(complete::contexts))]
+        name: String,
+    },
+    /// Give a name to a cluster on other machines
+    Add {
+        /// Name for the cluster
+        name: String,
+        /// API addresses of its gateways, of which commands ask the first one that answers; or a token of a closed cluster,
+        /// as `sensorctl token` prints it
+        #[arg(required = true, value_name = "HOST:PORT|TOKEN")]
+        addrs: Vec<String>,
+    },
+    /// Remove the name of a cluster on other machines
+    Rm {
+        /// Name of the context
+        #[arg(add = ArgValueCompleter::new(complete::contexts))]
+        name: String,
+    },
+}
+
+#[derive(Serialize)]
+struct Listed {
+    schema: &'static str,
+    contexts: Vec<Row>,
+}
+
+#[derive(Serialize)]
+struct Row {
+    name: String,
+    current: bool,
+    local: bool,
+    apis: Vec<String>,
+}
+
+pub async fn run(cx: &Context, args: ContextArgs) -> Result<(), CliError> {
+    let mut contexts = cx.home.contexts()?;
+    let local = cx.home.clusters();
+    match args.verb.unwrap_or(ContextVerb::Ls) {
+        ContextVerb::Ls => return list(cx),
+        ContextVerb::Use { name } => {
+            if !local.contains(&name) && !contexts.remote.contains_key(&name) {
+                return Err(
+                    CliError::usage(format!("there is no context {name}")).hint("`sensorctl context ls` lists them")
+                );
+            }
+            contexts.current = Some(name);
+        }
+        ContextVerb::Add { name, addrs } => {
+            if local.contains(&name) {
+                return Err(CliError::usage(format!("a local cluster has the name {name}: choose another")));
+            }
+            // A token may have been pasted with spaces in it.
+            let (addrs, token): (Vec<_>, Vec<_>) = addrs.into_iter().partition(|word| word.contains(':'));
+            let token = token.concat();
+            let addrs = addrs.iter().map(|addr| address::plain(addr).map_err(CliError::usage));
+            let addrs = addrs.collect::<Result<Vec<_>, _>>()?;
+            let (kept, addrs) = match &*token {
+                "" => (None, addrs),
+                token if !credentials::is_token(token) => {
+                    return Err(CliError::usage(format!("{token} is not HOST:PORT")));
+                }
+                token => credentials::keep(token, addrs).await.map(|(kept, addrs)| (Some(kept), addrs))?,
+            };
+            contexts.tokens.remove(&name);
+            contexts.tokens.extend(kept.map(|kept| (name.clone(), kept)));
+            contexts.remote.insert(name.clone(), addrs);
+            contexts.current.get_or_insert(name);
+        }
+        ContextVerb::Rm { name } => {
+            if contexts.remote.remove(&name).is_none() {
+                let hint = "`sensorctl context ls` lists them; `sensorctl cluster destroy` deletes a local cluster";
+                return Err(CliError::usage(format!("there is no remote context {name}")).hint(hint));
+            }
+            contexts.tokens.remove(&name);
+            contexts.current = contexts.current.filter(|current| *current != name);
+        }
+    }
+    cx.home.save_contexts(&contexts)
+}
+
+/// Columns of `-o csv`.
+const FIELDS: &[&str] = &["name", "current", "local", "apis"];
+
+const COLUMNS: &[Column<Row>] = &[
+    text("current", |row| if row.current { "*" } else { "" }.to_owned()),
+    text("name", |row| row.name.clone()),
+    text("where", |row| if row.local { "local" } else { "remote" }.to_owned()),
+    text("apis", |row| row.apis.join(" ")),
+];
+
+fn list(cx: &Context) -> Result<(), CliError> {
+    let contexts = cx.home.contexts()?;
+    let is_current = |name: &str| contexts.current.as_deref() == Some(name);
+    let mut rows = Vec::new();
+    for name in cx.home.clusters() {
+        let apis = cx.home.cluster(&name)?.nodes.into_iter().map(|node| node.api).collect();
+        rows.push(Row { current: is_current(&name), name, local: true, apis });
+    }
+    for (name, apis) in &contexts.remote {
+        rows.push(Row { current: is_current(name), name: name.clone(), local: false, apis: apis.clone() });
+    }
+    let listed = Listed { schema: "sensorctl/context/v1", contexts: rows };
+    let rows = &listed.contexts;
+    output::print_rows(cx.format, &listed, (FIELDS, rows), |wide| output::table(COLUMNS, rows, wide))
+}

@@ -1,0 +1,174 @@
+//! `sensorctl doctor`: what is wrong with this machine or cluster, and what to do.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use clap::Args;
+use serde::Serialize;
+
+use crate::context::Context;
+use crate::error::{CliError, Kind};
+use crate::open_files;
+use crate::print::output::{Column, size, text, until_full};
+use crate::print::{output, time};
+use crate::verbs::status;
+use sensorctl_shell::api::model::{DiskUse, Estimates, HistoryUse, Status};
+
+const TIMEOUT: Duration = Duration::from_secs(5);
+const HOUR_MS: u64 = 3_600_000;
+
+#[derive(Args)]
+pub struct DoctorArgs {}
+
+#[derive(Serialize)]
+struct Report {
+    schema: &'static str,
+    ok: bool,
+    findings: Vec<Finding>,
+}
+
+#[derive(Serialize)]
+struct Finding {
+    check: &'static str,
+    ok: bool,
+    what: String,
+}
+
+const COLUMNS: &[Column<Finding>] = &[
+    text("check", |finding| finding.check.to_owned()),
+    text("verdict", |finding| if finding.ok { "ok" } else { "wrong" }.to_owned()),
+    text("finding", |finding| finding.what.clone()),
+];
+
+pub async fn run(cx: &Context, _: DoctorArgs) -> Result<(), CliError> {
+    let mut findings = vec![open_files(), home(cx)];
+    match cx.client() {
+        Err(error) => findings.push(Finding { check: "cluster", ok: false, what: error.message }),
+        Ok(client) => match status::ask(&client).await {
+            Err(error) => findings.push(Finding { check: "cluster", ok: false, what: error.message }),
+            Ok(status) => {
+                let clocks =
+                    status.nodes.iter().filter_map(|node| node.clock_offset_ms).map(i64::abs).max().unwrap_or(0);
+                findings.push(Finding {
+                    check: "clocks",
+                    ok: clocks < 1000,
+                    what: format!("the clocks of two gateways differ by at most {clocks} ms"),
+                });
+                let versions: std::collections::BTreeSet<&str> =
+                    status.nodes.iter().map(|node| node.version.as_str()).collect();
+                let what = format!("versions in use: {}", versions.iter().copied().collect::<Vec<_>>().join(", "));
+                findings.push(Finding { check: "versions", ok: versions.len() <= 1, what });
+                let what = if status.healthy { "healthy".to_owned() } else { status.reasons.join("; ") };
+                findings.push(Finding { check: "cluster", ok: status.healthy, what });
+                findings.extend(client.get("/v1/fuse", TIMEOUT).await.ok().map(|found| sensors(&status, &found)));
+                // A gateway of an older version does not say.
+                if let Ok(found) = client.get::<DiskUse>("/v1/disk", TIMEOUT).await {
+                    findings.extend([Some(disk(&found)), found.history.as_ref().map(history)].into_iter().flatten());
+                }
+            }
+        },
+    }
+    let report = Report { schema: "sensorctl/doctor/v1", ok: findings.iter().all(|finding| finding.ok), findings };
+    output::print(cx.format, &report, &report.findings, COLUMNS)?;
+    if report.ok { Ok(()) } else { Err(CliError::silent(Kind::Unhealthy)) }
+}
+
+/// Sensors that are named; `sensors` and `fuse --explain` name all.
+const NAMED_MAX: usize = 8;
+
+/// Which sensors are faulty, or contradict those that measure the same thing.
+fn sensors(status: &Status, fused: &Estimates) -> Finding {
+    let faulty = status.nodes.iter().flat_map(|node| {
+        node.own.faults.iter().map(|fault| (format!("{}:{}", node.id, fault.channel), fault.fault.clone()))
+    });
+    let rejected = fused.estimates.iter().flat_map(|estimate| &estimate.rejected);
+    let rejected = rejected.map(|row| (format!("{}:{}", row.node, row.channel), row.reason.clone()));
+    let doubted: BTreeMap<String, String> = rejected.chain(faulty).collect();
+    let mut what = match doubted.len() {
+        0 => "no sensor is faulty, and none contradicts its neighbours".to_owned(),
+        _ => doubted.iter().take(NAMED_MAX).map(|(name, why)| format!("{name} ({why})")).collect::<Vec<_>>().join(", "),
+    };
+    if doubted.len() > NAMED_MAX {
+        what += &format!(" and {} more", doubted.len() - NAMED_MAX);
+    }
+    Finding { check: "sensors", ok: doubted.is_empty(), what }
+}
+
+/// What wears a flash card out, and what fills it.
+fn disk(found: &DiskUse) -> Finding {
+    let DiskUse { node, uptime_ms, written_bytes, free_bytes, ledger_bytes, ledger_bytes_a_year, .. } = found;
+    let mut what = match written_bytes {
+        Some(bytes) if *uptime_ms >= HOUR_MS => {
+            format!("{node} writes {} a day; its", size(bytes * 24 * HOUR_MS / uptime_ms))
+        }
+        Some(bytes) => format!("{node} has written {} in {} min; its", size(*bytes), uptime_ms / 60_000),
+        None => format!("{node}'s"),
+    };
+    what += &format!(" ledger grows to {} and then by {} a year", size(*ledger_bytes), size(*ledger_bytes_a_year));
+    if let Some(free) = free_bytes {
+        what += &format!("; {} are free", size(*free));
+    }
+    Finding { check: "disk", ok: free_bytes.is_none_or(|free| free > ledger_bytes + 10 * ledger_bytes_a_year), what }
+}
+
+/// How far the history reaches, and how full it is.
+fn history(found: &HistoryUse) -> Finding {
+    let HistoryUse { bytes, size_max, written_bytes, since, minutes_since, hours_since, full_in_days } = found;
+    let reach = since.as_ref().map_or_else(
+        || "the first readings are sealed after a full hour".to_owned(),
+        |since| format!("readings since {}", time::date_time(since)),
+    );
+    // Sums say something of their own only once they reach back further.
+    let sums = [("minutes", minutes_since), ("hours", hours_since)].into_iter().filter_map(|(what, from)| {
+        let from = from.as_ref().filter(|from| since.as_ref().is_none_or(|since| *from < since))?;
+        Some(format!(", {what} since {}", time::date_time(from)))
+    });
+    let sums: String = sums.collect();
+    let (bytes, size_max, written) = (size(*bytes), size(*size_max), size(*written_bytes));
+    let full = full_in_days.map_or_else(String::new, |days| format!(" {}", until_full(days)));
+    let what = format!(
+        "{reach}{sums}; {bytes} of {size_max}, and the oldest go when it is full{full}; {written} written in the last day"
+    );
+    Finding { check: "history", ok: true, what }
+}
+
+/// Links and clients need a descriptor each.
+fn open_files() -> Finding {
+    let (now, _) = open_files::limits().unwrap_or((0, 0));
+    let what = format!("{now} files may be open; a gateway with clients may need 2000 (`ulimit -n`)");
+    Finding { check: "open files", ok: now == 0 || now >= 1024, what }
+}
+
+fn home(cx: &Context) -> Finding {
+    let dir = cx.home.cluster_dir("probe");
+    let probe = dir.parent().map(std::fs::create_dir_all);
+    match probe {
+        Some(Err(error)) => Finding { check: "home", ok: false, what: format!("{}: {error}", dir.display()) },
+        _ => Finding { check: "home", ok: true, what: "local clusters can be written".to_owned() },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_sensor_that_contradicts_the_others_is_named() {
+        let fused = |rejected: &str| -> Estimates {
+            let text = format!(
+                r#"{{"schema":"","time":"","estimates":[{{"quantity":"temp","group":"hall","region":null,"value":20,"unit":"°C",
+                    "sigma":0.1,"interval":null,"n":4,"used":3,"rejected":[{rejected}],"stale":0,"tolerates":1,
+                    "status":"ok","inflation":1,"oldest_age_ms":0,"newest_age_ms":0}}]}}"#
+            );
+            serde_json::from_str(&text).unwrap()
+        };
+        let status: Status = serde_json::from_str(
+            r#"{"schema":"","healthy":true,"reasons":[],"cluster":{"name":"lab","id":null},"mode":"flat","leader":null,
+                "term":0,"checkpoint":null,"nodes":[],"regions":[],"converged":null,"answered_by":"gw-1"}"#,
+        )
+        .unwrap();
+        let liar = sensors(&status, &fused(r#"{"node":"gw-2","channel":"hall/temp","reason":"outlier"}"#));
+        assert_eq!((liar.ok, liar.what.as_str()), (false, "gw-2:hall/temp (outlier)"));
+        assert!(sensors(&status, &fused("")).ok);
+    }
+}

@@ -1,0 +1,107 @@
+//! `sensorctl events`: what happened in the cluster, as one gateway saw it.
+
+use std::io::Write as _;
+use std::time::Duration;
+
+use clap::Args;
+use jiff::Timestamp;
+
+use crate::client::Client;
+use crate::context::Context;
+use crate::error::CliError;
+use crate::print::output::{Column, Format, json_line, or_dash, printable, text, wide};
+use crate::print::{flat, output, time};
+use sensorctl_shell::api::events::{Event, EventList};
+
+const TIMEOUT: Duration = Duration::from_secs(10);
+/// How often a gateway is asked for new events.
+const INTERVAL: Duration = Duration::from_secs(2);
+/// Events that a gateway gives at most.
+const LIMIT: usize = 5000;
+
+#[derive(Args)]
+pub struct EventsArgs {
+    /// Show what happened since then: 1h, 7d, yesterday, noon, 14:30, or a date
+    #[arg(long, value_name = "TIME", default_value = "7d", value_parser = time::moment)]
+    since: Timestamp,
+    /// Go on with what happens from now on
+    #[arg(long)]
+    follow: bool,
+}
+
+pub async fn run(cx: &Context, args: EventsArgs) -> Result<(), CliError> {
+    let client = cx.client()?;
+    let mut list = ask(&client, &format!("from={}", args.since)).await?;
+    list.events.reverse();
+    if !args.follow {
+        let rows = &list.events;
+        return output::print_rows(cx.format, &list, (FIELDS, rows), |wide| output::table(COLUMNS, rows, wide));
+    }
+    if cx.format == Format::Csv {
+        writeln!(std::io::stdout(), "{}", FIELDS.join(","))?;
+    }
+    let mut last = (list.answered_by.clone(), None, args.since.to_string());
+    loop {
+        for event in &list.events {
+            write!(std::io::stdout(), "{}", line(cx.format, event))?;
+            last = (list.answered_by.clone(), Some(event.id), event.time.clone());
+        }
+        std::io::stdout().flush()?;
+        tokio::time::sleep(INTERVAL).await;
+        list = next(&client, &last).await?;
+    }
+}
+
+/// What has happened since this event of a gateway. Another one has its own numbers, and is asked by time.
+async fn next(client: &Client, (node, id, time): &(String, Option<u64>, String)) -> Result<EventList, CliError> {
+    if let Some(id) = id {
+        let list = ask(client, &format!("since={id}")).await?;
+        if list.answered_by == *node {
+            return Ok(list);
+        }
+    }
+    let mut list = ask(client, &format!("from={time}")).await?;
+    list.events.retain(|event| event.time > *time);
+    list.events.reverse();
+    Ok(list)
+}
+
+async fn ask(client: &Client, question: &str) -> Result<EventList, CliError> {
+    client.get(&format!("/v1/events?{question}&limit={LIMIT}"), TIMEOUT).await
+}
+
+const FIELDS: &[&str] = &["id", "time", "level", "kind", "region", "room", "gateway", "channel", "text", "alarm"];
+
+const COLUMNS: &[Column<Event>] = &[
+    text("time", |event| time::date_time(&event.time)),
+    text("level", |event| event.level.clone()),
+    wide(text("kind", |event| event.kind.clone())),
+    text("region", |event| or_dash(event.region.clone())),
+    text("what", |event| event.text.clone()),
+];
+
+fn line(format: Format, event: &Event) -> String {
+    match format {
+        Format::Json | Format::Ndjson => json_line("sensorctl/event/v1", event) + "\n",
+        Format::Csv => flat::csv_row(FIELDS, event),
+        Format::Table | Format::Wide => {
+            let line = format!("{}  {:<4}  {}", time::date_time(&event.time), event.level, event.text);
+            printable(&line) + "\n"
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_line_is_for_people_or_for_programs() {
+        let text = r#"{"id":7,"time":"2026-01-01T00:00:00.000Z","level":"bad","kind":"gateway_lost","region":"eu",
+            "gateway":"gw-2","text":"gw-2 is \u001b[2J lost"}"#;
+        let event: Event = serde_json::from_str(text).unwrap();
+        assert!(line(Format::Table, &event).ends_with("  bad   gw-2 is \\u{1b}[2J lost\n"));
+        assert!(line(Format::Ndjson, &event).starts_with(r#"{"schema":"sensorctl/event/v1","id":7,"#));
+        assert_eq!(line(Format::Csv, &event).matches(',').count(), FIELDS.len() - 1);
+    }
+}

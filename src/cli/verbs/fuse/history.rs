@@ -1,0 +1,77 @@
+//! `fuse --since`: estimates over time.
+
+use std::time::Duration;
+
+use clap::Args;
+use jiff::Timestamp;
+
+use crate::client::Client;
+use crate::error::{CliError, Kind};
+use crate::print::output::{Column, Format, number, or_dash, say, text};
+use crate::print::{fields, flat, output, time};
+use crate::verbs::fuse::{estimate_text, interval, notes};
+use sensorctl_core::spelling::encode;
+use sensorctl_shell::api::model::{PastEstimate, PastEstimates};
+
+/// Long times are read from disk.
+const TIMEOUT: Duration = Duration::from_secs(120);
+
+#[derive(Args, Clone)]
+pub struct BandArgs {
+    /// Show estimates since then: 1h, 7d, yesterday, noon, 14:30, or a date
+    #[arg(long, value_name = "TIME", value_parser = time::moment, conflicts_with_all = ["at", "explain", "watch"])]
+    pub since: Option<Timestamp>,
+    /// End there [default: now]
+    #[arg(long, value_name = "TIME", value_parser = time::moment, requires = "since")]
+    pub until: Option<Timestamp>,
+    /// One estimate for each 5m, 1h or 1d, from the mean values of that time [default: some 300 in all]
+    #[arg(long, value_name = "DURATION", requires = "since")]
+    pub every: Option<String>,
+}
+
+/// Asks for estimates since a time. `query` says of what.
+pub async fn ask(client: &Client, query: &str, since: Timestamp, args: &BandArgs) -> Result<PastEstimates, CliError> {
+    let until = args.until.map(|until| format!("&until={until}")).unwrap_or_default();
+    let every = args.every.as_deref().map(|every| format!("&every={}", encode(every))).unwrap_or_default();
+    client.get(&format!("/v1/fuse/history?since={since}{until}{every}&{query}"), TIMEOUT).await
+}
+
+/// Prints the estimates since a time.
+pub async fn run(
+    format: Format,
+    client: &Client,
+    query: &str,
+    since: Timestamp,
+    args: &BandArgs,
+) -> Result<(), CliError> {
+    let found = ask(client, query, since, args).await?;
+    match format {
+        Format::Csv => {
+            let columns = [&["time"], fields::ESTIMATE].concat();
+            println!("{}", columns.join(","));
+            for row in &found.estimates {
+                print!("{}", flat::csv_row(&columns, row));
+            }
+        }
+        _ => output::print(format, &found, &found.estimates, COLUMNS)?,
+    }
+    if found.estimates.is_empty() && format.is_for_people() {
+        eprintln!("nothing was measured in that time that could be fused");
+    }
+    if found.silent.is_empty() {
+        return Ok(());
+    }
+    say(&format!("missing, because nobody who keeps them answers: readings of {}", found.silent.join(", ")));
+    Err(CliError::silent(Kind::Unreachable))
+}
+
+const COLUMNS: &[Column<PastEstimate>] = &[
+    text("from", |row| time::date_time(&row.time)),
+    text("quantity", |row| row.estimate.quantity.clone()),
+    text("group", |row| row.estimate.group.clone()),
+    number("estimate", |row| or_dash(estimate_text(&row.estimate))),
+    text("unit", |row| row.estimate.unit.clone().unwrap_or_default()),
+    number("safe interval", |row| or_dash(interval(&row.estimate))),
+    text("used", |row| format!("{} of {}", row.estimate.used, row.estimate.n)),
+    text("notes", |row| notes(&row.estimate)),
+];

@@ -1,0 +1,410 @@
+//! `sensorctl fuse`: one value from many sensors, how sure it is, and which sensors were rejected.
+
+pub mod history;
+
+use std::time::Duration;
+
+use clap::Args;
+use clap_complete::engine::ArgValueCompleter;
+use futures_util::StreamExt;
+use serde::Serialize;
+
+use crate::client::Client;
+use crate::complete;
+use crate::context::Context;
+use crate::error::{CliError, Kind, chain};
+use crate::print::output::{
+    Column, Format, duration_ms, json_line, number, or_dash, range_text, text, two_digits, value_text, wide,
+};
+use crate::print::{fields, flat, output};
+use crate::verbs::fuse::history::BandArgs;
+use sensorctl_core::spelling::encode;
+use sensorctl_shell::api::model::{ContributionRow, EstimateRow, Estimates};
+
+const TIMEOUT: Duration = Duration::from_secs(30);
+
+#[derive(Args)]
+pub struct FuseArgs {
+    /// What is measured: a channel, the last part of one, or a pattern; for instance lobby/temp, temp or 'lobby/*'
+    #[arg(add = ArgValueCompleter::new(complete::channels))]
+    quantity: Option<String>,
+    /// Use only the sensors of this region
+    #[arg(long)]
+    region: Option<String>,
+    /// Show only this group: a region, or the name that a [[fusion.group]] gives it
+    #[arg(long)]
+    group: Option<String>,
+    /// List every sensor with its weight, and why it was rejected
+    #[arg(long)]
+    explain: bool,
+    /// Show the estimates of this checkpoint: its index or hash
+    #[arg(long, value_name = "INDEX")]
+    at: Option<String>,
+    /// Go on, and print an estimate whenever it changes
+    #[arg(short, long, conflicts_with_all = ["at", "explain"])]
+    watch: bool,
+    #[command(flatten)]
+    past: BandArgs,
+}
+
+pub async fn run(cx: &Context, args: FuseArgs) -> Result<(), CliError> {
+    let client = cx.client()?;
+    if args.watch {
+        return watch(cx, &client, &args).await;
+    }
+    if let Some(since) = args.past.since {
+        return history::run(cx.format, &client, &query(&args), since, &args.past).await;
+    }
+    let estimates: Estimates = client.get(&format!("/v1/fuse?{}", query(&args)), TIMEOUT).await?;
+    match cx.format.is_for_people() && args.explain {
+        true => explained(&estimates)?,
+        false => print(cx, &args, &estimates)?,
+    }
+    if cx.format.is_for_people() {
+        hint(&estimates.estimates);
+    }
+    let contradicts = estimates.estimates.iter().any(|row| row.status == INCONSISTENT);
+    if contradicts { Err(CliError::silent(Kind::Unhealthy)) } else { Ok(()) }
+}
+
+/// An estimate as a row of CSV: each end of its interval also has a column of its own. With `--explain` there is a row
+/// for each sensor.
+#[derive(Serialize)]
+struct Flat<'a> {
+    #[serde(flatten)]
+    row: EstimateRow,
+    interval_low: Option<f64>,
+    interval_high: Option<f64>,
+    sensor: Option<&'a ContributionRow>,
+}
+
+fn flat(estimates: &Estimates) -> Vec<Flat<'_>> {
+    let mut rows = Vec::new();
+    for estimate in &estimates.estimates {
+        let (interval_low, interval_high) = estimate.interval.unzip();
+        let row = EstimateRow { contributions: Vec::new(), ..estimate.clone() };
+        let flat = |sensor| Flat { row: row.clone(), interval_low, interval_high, sensor };
+        match estimate.contributions.is_empty() {
+            true => rows.push(flat(None)),
+            false => rows.extend(estimate.contributions.iter().map(|sensor| flat(Some(sensor)))),
+        }
+    }
+    rows
+}
+
+fn print(cx: &Context, args: &FuseArgs, estimates: &Estimates) -> Result<(), CliError> {
+    if cx.format != Format::Csv {
+        return output::print(cx.format, estimates, &estimates.estimates, COLUMNS);
+    }
+    let sensor = if args.explain { fields::SENSOR_OF_ESTIMATE } else { &[] };
+    let columns = [fields::ESTIMATE, sensor].concat();
+    output::print_rows(cx.format, estimates, (&columns, &flat(estimates)), |_| unreachable!("CSV has no table"))
+}
+
+/// What to do where nothing was fused.
+fn hint(estimates: &[EstimateRow]) {
+    if estimates.is_empty() {
+        eprintln!("no sensors match; `sensorctl get` lists all readings");
+    } else if estimates.len() > 1 && estimates.iter().all(|row| row.n + row.stale < 2) {
+        eprintln!(
+            "each of these is one sensor: only gateways that have the same channel are fused unasked. To fuse others, write \
+             a [[fusion.group]] with their channels"
+        );
+    }
+}
+
+const INCONSISTENT: &str = "inconsistent";
+
+fn query(args: &FuseArgs) -> String {
+    let part = |name: &str, value: &Option<String>| value.as_ref().map(|value| format!("{name}={}", encode(value)));
+    let parts = [
+        part("quantity", &args.quantity),
+        part("region", &args.region),
+        part("group", &args.group),
+        part("at", &args.at),
+        args.explain.then(|| "explain=true".to_owned()),
+    ];
+    parts.into_iter().flatten().collect::<Vec<_>>().join("&")
+}
+
+/// Columns of `--watch -o csv`.
+const FIELDS: &[&str] = &[
+    "quantity",
+    "group",
+    "region",
+    "value",
+    "unit",
+    "sigma",
+    "interval",
+    "n",
+    "used",
+    "rejected",
+    "stale",
+    "tolerates",
+    "status",
+    "smoothed_value",
+    "smoothed_sigma",
+];
+
+async fn watch(cx: &Context, client: &Client, args: &FuseArgs) -> Result<(), CliError> {
+    let response = client.stream(&format!("/v1/fuse/watch?{}", query(args))).await?;
+    if cx.format == Format::Csv {
+        println!("{}", FIELDS.join(","));
+    }
+    let mut bytes = response.bytes_stream();
+    let mut buffer = Vec::new();
+    loop {
+        while let Some(end) = buffer.windows(2).position(|pair| pair == b"\n\n") {
+            let event: Vec<u8> = buffer.drain(..end + 2).collect();
+            let event = String::from_utf8_lossy(&event);
+            let Some(data) = event.lines().find_map(|line| line.strip_prefix("data: ")) else { continue };
+            let Ok(row) = serde_json::from_str::<EstimateRow>(data) else { continue };
+            match cx.format {
+                Format::Table | Format::Wide => println!("{}", output::printable(&line(&row))),
+                Format::Json | Format::Ndjson => println!("{}", json_line("sensorctl/fuse-watch/v1", &row)),
+                Format::Csv => print!("{}", flat::csv_row(FIELDS, &row)),
+            }
+        }
+        match bytes.next().await {
+            Some(Ok(more)) => buffer.extend_from_slice(&more),
+            Some(Err(error)) => {
+                return Err(CliError::unreachable(format!("the connection to the gateway broke: {}", chain(&error))));
+            }
+            None => return Err(CliError::unreachable("the gateway ended the connection")),
+        }
+    }
+}
+
+const COLUMNS: &[Column<EstimateRow>] = &[
+    text("quantity", |row| row.quantity.clone()),
+    text("group", |row| row.group.clone()),
+    wide(text("label", |row| row.label.clone().unwrap_or_default())),
+    text("region", |row| row.region.clone().unwrap_or_default()),
+    number("estimate", |row| or_dash(estimate_text(row))),
+    text("unit", |row| row.unit.clone().unwrap_or_default()),
+    number("safe interval", |row| or_dash(interval(row))),
+    text("used", |row| format!("{} of {}", row.used, row.n)),
+    number("faulty allowed", |row| row.tolerates.to_string()),
+    wide(text("status", |row| row.status.clone())),
+    wide(number("smoothed", |row| or_dash(row.smoothed.as_ref().map(|s| value_text(s.value, Some(s.sigma)))))),
+    text("notes", notes),
+];
+
+/// The safe interval.
+pub fn interval(row: &EstimateRow) -> Option<String> {
+    row.interval.map(|interval| interval_text(interval, row.sigma))
+}
+
+/// The estimate: of states how many are on.
+pub fn estimate_text(row: &EstimateRow) -> Option<String> {
+    let value = row.value?;
+    if row.kind != "state" {
+        return Some(value_text(value, row.sigma));
+    }
+    let opens = ["door", "window", "contact", "opening", "gate", "lid", "valve", "garage"];
+    let name = row.quantity.to_lowercase();
+    let (on, off) = if opens.iter().any(|word| name.contains(word)) { ("open", "closed") } else { ("on", "off") };
+    Some(match row.used {
+        1 => (if value == 0.0 { off } else { on }).to_owned(),
+        used => format!("{value} of {used} {on}"),
+    })
+}
+
+/// What is not as it should be: in words, and nothing if all is well.
+pub fn notes(row: &EstimateRow) -> String {
+    let mut notes = Vec::new();
+    match row.status.as_str() {
+        INCONSISTENT => {
+            notes.push("INCONSISTENT: the sensors contradict each other, and who is right cannot be told".to_owned())
+        }
+        "insufficient" => notes.push(nothing(row).to_owned()),
+        _ => {}
+    }
+    if let Some(from) = row.from.as_ref().filter(|_| row.used > 1) {
+        notes.push(format!("the highest of {}: {}:{}", row.used, from.node, from.channel));
+    }
+    if !row.rejected.is_empty() || row.unnamed > 0 {
+        let named = row.rejected.iter().take(NAMED_MAX);
+        let named: Vec<String> =
+            named.map(|r| format!("{}:{} ({})", r.node, r.channel, reason(&r.reason, r.off, row))).collect();
+        let count = row.rejected.len() as u64 + row.unnamed;
+        let more = count - named.len() as u64;
+        let more = if more > 0 { format!(" and {more} more") } else { String::new() };
+        notes.push(format!("{count} rejected: {}{more}", named.join(", ")));
+    }
+    if row.stale > 0 {
+        notes.push(format!("{} stale", row.stale));
+    }
+    notes.join("; ")
+}
+
+/// Rejected sensors that a line has room for.
+const NAMED_MAX: usize = 4;
+
+/// Why there is no estimate.
+fn nothing(row: &EstimateRow) -> &'static str {
+    match (row.kind.as_str(), row.n) {
+        (_, 0) => "no fresh reading",
+        ("counter", _) => "each counts its own, so there is no mean",
+        (_, 1) if row.rejected.is_empty() => {
+            "one sensor of unknown accuracy: write it with --sigma, or set sigma in its source"
+        }
+        _ => "no sensor of known accuracy is left: write them with --sigma, or set sigma in their sources",
+    }
+}
+
+/// Why a sensor takes no part, in words that do not need the documentation.
+fn reason(reason: &str, off: Option<f64>, row: &EstimateRow) -> String {
+    let unit = row.unit.as_deref().map(|unit| format!(" {unit}")).unwrap_or_default();
+    match (reason, off) {
+        ("outlier", Some(off)) => {
+            let side = if off < 0.0 { "below" } else { "above" };
+            format!("{}{unit} {side} the others", value_text(two_digits(off.abs()), None))
+        }
+        ("outlier", None) => "too far from the others".to_owned(),
+        ("range", _) => "more or less than it can measure".to_owned(),
+        ("failed", _) => "gives no value".to_owned(),
+        ("copy", _) => "the same device, heard later elsewhere".to_owned(),
+        ("no unit", _) => "says no unit".to_owned(),
+        (other, _) => match other.strip_prefix("unit ") {
+            Some(wrong) => format!("measures in {wrong}"),
+            None => other.to_owned(),
+        },
+    }
+}
+
+/// Ends to as many digits as the estimate's uncertainty has.
+fn interval_text((lo, hi): (f64, f64), sigma: Option<f64>) -> String {
+    let sigma = sigma.filter(|sigma| *sigma > 0.0 && sigma.is_finite()).unwrap_or((hi - lo).abs() / 8.0);
+    range_text((lo, hi), sigma)
+}
+
+/// An estimate on one line.
+fn line(row: &EstimateRow) -> String {
+    let unit = row.unit.as_deref().map(|unit| format!(" {unit}")).unwrap_or_default();
+    let value = estimate_text(row).unwrap_or_else(|| "?".to_owned());
+    let interval = interval(row).unwrap_or_default();
+    let region = row.region.as_ref().filter(|region| **region != row.group);
+    let region = region.map(|region| format!(" ({region})")).unwrap_or_default();
+    let notes = notes(row);
+    let notes = if notes.is_empty() { notes } else { format!("; {notes}") };
+    format!(
+        "{} {}{region}: {value}{unit}  {interval}  used {} of {}, {} may be faulty{notes}",
+        row.quantity, row.group, row.used, row.n, row.tolerates
+    )
+}
+
+/// A sensor's part in an estimate, and that estimate.
+type Part<'a> = (&'a ContributionRow, &'a EstimateRow);
+
+/// How many sigma a value is away.
+fn off_text(residual: f64) -> String {
+    if residual.abs() < 1e6 { format!("{residual:+.1} sigma") } else { format!("{residual:+.1e} sigma") }
+}
+
+/// Columns of `--explain`.
+fn parts<'a>() -> [Column<Part<'a>>; 8] {
+    [
+        text("  node", |(part, _)| format!("  {}", part.node)),
+        text("channel", |(part, _)| part.channel.clone()),
+        number("value", |(part, _)| {
+            let text = |value| value_text(value, part.sigma).split(" ±").next().unwrap_or_default().to_owned();
+            or_dash(part.value.map(text))
+        }),
+        number("sigma", |(part, _)| {
+            let rounded = |sigma: f64| format!("{sigma:.2e}").parse::<f64>().unwrap_or(sigma);
+            or_dash(part.sigma.map(|sigma| value_text(rounded(sigma), None)))
+        }),
+        number("weight", |(part, _)| format!("{:.1}%", part.weight * 100.0)),
+        number("off by", |(part, _)| or_dash(part.residual.map(off_text))),
+        number("age", |(part, _)| duration_ms(part.age_ms)),
+        text("reason", |(part, of)| {
+            let off = part.value.zip(of.value).map(|(value, of)| value - of);
+            part.reason.as_deref().map(|why| reason(why, off, of)).unwrap_or_default()
+        }),
+    ]
+}
+
+fn explained(estimates: &Estimates) -> Result<(), CliError> {
+    use std::io::Write as _;
+    let mut out = anstream::stdout().lock();
+    for row in &estimates.estimates {
+        writeln!(out, "\x1b[1m{}\x1b[0m", output::printable(&line(row)))?;
+        if row.contributions.is_empty() {
+            writeln!(out, "  too many sensors to list\n")?;
+        } else {
+            let rows: Vec<Part<'_>> = row.contributions.iter().map(|part| (part, row)).collect();
+            writeln!(out, "{}\n", output::table(&parts(), &rows, true))?;
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use sensorctl_shell::api::model::{FromRow, RejectedRow};
+
+    fn temp() -> EstimateRow {
+        EstimateRow {
+            quantity: "lobby/temp".into(),
+            group: "main".into(),
+            kind: "amount".into(),
+            value: Some(22.4123),
+            unit: Some("°C".into()),
+            sigma: Some(0.08),
+            interval: Some((22.1, 22.7)),
+            n: 10,
+            used: 9,
+            tolerates: 3,
+            status: "ok".into(),
+            ..EstimateRow::default()
+        }
+    }
+
+    fn rejected(reason: &str, off: Option<f64>) -> RejectedRow {
+        RejectedRow { node: "gw-7".into(), channel: "lobby/temp".into(), reason: reason.into(), off }
+    }
+
+    #[test]
+    fn an_estimate_reads_as_a_sentence() {
+        let row = EstimateRow { rejected: vec![rejected("outlier", Some(-4.21))], ..temp() };
+        let expected = "lobby/temp main: 22.412 ± 0.080 °C  [22.100, 22.700]  used 9 of 10, 3 may be faulty; \
+                        1 rejected: gw-7:lobby/temp (4.2 °C below the others)";
+        assert_eq!(line(&row), expected);
+        let lost = EstimateRow { status: "inconsistent".into(), stale: 2, ..EstimateRow::default() };
+        assert!(notes(&lost).contains("contradict each other") && notes(&lost).ends_with("2 stale"));
+    }
+
+    #[test]
+    fn every_verdict_is_in_words() {
+        let said = |why: &str| notes(&EstimateRow { rejected: vec![rejected(why, None)], unnamed: 3, ..temp() });
+        assert_eq!(said("drift"), "4 rejected: gw-7:lobby/temp (drift) and 3 more");
+        assert!(said("unit hPa").contains("(measures in hPa)") && said("no unit").contains("(says no unit)"));
+        assert!(said("failed").contains("(gives no value)"));
+        let none = |kind: &str, n: u64| {
+            notes(&EstimateRow { status: "insufficient".into(), kind: kind.into(), n, ..EstimateRow::default() })
+        };
+        assert!(none("counter", 3).contains("no mean") && none("amount", 1).contains("with --sigma"));
+        assert_eq!(none("amount", 0), "no fresh reading");
+    }
+
+    #[test]
+    fn states_are_counted_and_an_alarm_names_who_raised_it() {
+        let doors = |quantity: &str, used: u64| {
+            let kind = "state".to_owned();
+            estimate_text(&EstimateRow {
+                quantity: quantity.into(),
+                kind,
+                value: Some(1.0),
+                used,
+                ..EstimateRow::default()
+            })
+        };
+        assert_eq!(doors("front_door", 8).unwrap(), "1 of 8 open");
+        assert_eq!((doors("hall/motion", 1).unwrap(), doors("door", 1).unwrap()), ("on".to_owned(), "open".to_owned()));
+        let from = Some(FromRow { node: "gw-2".into(), channel: "kitchen/smoke".into() });
+        let smoke = EstimateRow { kind: "alarm".into(), from, ..temp() };
+        assert_eq!(notes(&smoke), "the highest of 9: gw-2:kitchen/smoke");
+    }
+}

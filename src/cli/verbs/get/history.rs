@@ -1,0 +1,135 @@
+//! `get --since`: readings of the past, page by page as they come.
+
+use std::io::Write as _;
+use std::time::Duration;
+
+use clap::Args;
+use jiff::Timestamp;
+
+use crate::client::Client;
+use crate::context::Context;
+use crate::error::{CliError, Kind};
+use crate::print::output::{Column, Format, number, or_dash, say, text, value_text, wide};
+use crate::print::{fields, flat, output, time};
+use sensorctl_core::spelling::encode;
+use sensorctl_shell::api::model::{HistoryPage, HistoryRow};
+
+const TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Which part of the past.
+#[derive(Args, Clone)]
+pub struct PastArgs {
+    /// Show what was measured since then: 1h, 7d, yesterday, noon, 14:30, or a date
+    #[arg(long, value_name = "TIME", value_parser = time::moment)]
+    pub since: Option<Timestamp>,
+    /// End there [default: now]
+    #[arg(long, value_name = "TIME", value_parser = time::moment, requires = "since")]
+    pub until: Option<Timestamp>,
+    /// Sum up: one row with mean, minimum and maximum for each 5m, 1h or 1d
+    #[arg(long, value_name = "DURATION", requires = "since")]
+    pub every: Option<String>,
+}
+
+/// Pages of the past, one after the other.
+pub struct Pages<'a> {
+    client: &'a Client,
+    question: String,
+    next: Option<String>,
+    /// Gateways whose readings nobody could be asked for.
+    pub silent: Vec<String>,
+}
+
+impl<'a> Pages<'a> {
+    /// Asks for readings since a time.
+    pub fn new(client: &'a Client, pattern: &str, past: &PastArgs, since: Timestamp) -> Self {
+        let until = past.until.map(|until| format!("&until={until}")).unwrap_or_default();
+        let every = past.every.as_deref().map(|every| format!("&every={}", encode(every))).unwrap_or_default();
+        let question = format!("/v1/history?pattern={}{until}{every}", encode(pattern));
+        Self { client, question, next: Some(since.to_string()), silent: Vec::new() }
+    }
+
+    /// The next page; `None` after the last.
+    ///
+    /// # Errors
+    /// If the gateway does not answer.
+    pub async fn next(&mut self) -> Result<Option<HistoryPage>, CliError> {
+        let Some(since) = self.next.take() else { return Ok(None) };
+        let page: HistoryPage = self.client.get(&format!("{}&since={since}", self.question), TIMEOUT).await?;
+        self.next.clone_from(&page.next);
+        self.silent.extend(page.silent.iter().filter(|node| !self.silent.contains(node)).cloned().collect::<Vec<_>>());
+        Ok(Some(page))
+    }
+}
+
+/// Prints the readings since a time.
+pub async fn run(
+    cx: &Context,
+    client: &Client,
+    pattern: &str,
+    past: &PastArgs,
+    since: Timestamp,
+) -> Result<(), CliError> {
+    let mut pages = Pages::new(client, pattern, past, since);
+    let mut whole: Option<HistoryPage> = None;
+    let mut any = false;
+    while let Some(page) = pages.next().await? {
+        let mut out = std::io::stdout().lock();
+        match cx.format {
+            // Programs that read one document, and columns that fit all rows, need the whole.
+            Format::Json | Format::Table | Format::Wide => match &mut whole {
+                Some(whole) => whole.rows.extend(page.rows),
+                None => whole = Some(page),
+            },
+            Format::Ndjson => {
+                for row in &page.rows {
+                    writeln!(out, "{}", output::json_line("sensorctl/history/v1", row))?;
+                }
+            }
+            Format::Csv => {
+                if !any {
+                    writeln!(out, "{}", fields::PAST.join(","))?;
+                }
+                for row in &page.rows {
+                    write!(out, "{}", flat::csv_row(fields::PAST, row))?;
+                }
+            }
+        }
+        any = true;
+    }
+    if let Some(mut page) = whole {
+        (page.next, page.silent) = (None, pages.silent.clone());
+        let columns = if past.every.is_some() { SUMMED_UP } else { COLUMNS };
+        output::print(cx.format, &page, &page.rows, columns)?;
+        if page.rows.is_empty() && cx.format.is_for_people() {
+            eprintln!("nothing that matches {pattern} was measured in that time");
+        }
+    }
+    if pages.silent.is_empty() {
+        return Ok(());
+    }
+    say(&format!("missing, because nobody who keeps them answers: readings of {}", pages.silent.join(", ")));
+    Err(CliError::silent(Kind::Unreachable))
+}
+
+const COLUMNS: &[Column<HistoryRow>] = &[
+    text("time", |row| time::date_time(&row.time)),
+    text("node", |row| row.node.clone()),
+    text("channel", |row| row.channel.clone()),
+    number("value", |row| or_dash(row.value.map(|value| value_text(value, row.sigma)))),
+    text("unit", |row| row.unit.clone().unwrap_or_default()),
+    text("quality", |row| row.quality.clone()),
+    wide(text("region", |row| row.region.clone())),
+    text("note", |row| row.note.clone().unwrap_or_default()),
+];
+
+const SUMMED_UP: &[Column<HistoryRow>] = &[
+    text("from", |row| time::date_time(&row.time)),
+    text("node", |row| row.node.clone()),
+    text("channel", |row| row.channel.clone()),
+    number("mean", |row| or_dash(row.value.map(|value| value_text(value, row.sigma)))),
+    number("min", |row| or_dash(row.min.map(|value| value_text(value, None)))),
+    number("max", |row| or_dash(row.max.map(|value| value_text(value, None)))),
+    number("readings", |row| or_dash(row.count)),
+    text("unit", |row| row.unit.clone().unwrap_or_default()),
+    wide(text("region", |row| row.region.clone())),
+];

@@ -1,0 +1,123 @@
+//! `sensorctl get`: the latest readings, those of a committed checkpoint, or what was measured in a time.
+
+pub mod history;
+
+use std::time::Duration;
+
+use clap::Args;
+use clap_complete::engine::ArgValueCompleter;
+
+use crate::complete;
+use crate::context::Context;
+use crate::error::{CliError, Kind};
+use crate::print::order::natural;
+use crate::print::output::{Column, duration_ms, number, or_dash, say, text, value_text, wide};
+use crate::print::{fields, output, time};
+use crate::verbs::get::history::PastArgs;
+use sensorctl_shell::api::model::{ReadingRow, Readings};
+
+const TIMEOUT: Duration = Duration::from_secs(30);
+
+#[derive(Args)]
+pub struct GetArgs {
+    /// Readings to show: [[REGION/]NODE:]CHANNEL, with * and ** for any text
+    #[arg(add = ArgValueCompleter::new(complete::channels))]
+    #[arg(default_value = "**")]
+    pattern: String,
+    /// Gateway to ask: its name or HOST:PORT; the same as --node
+    #[arg(add = ArgValueCompleter::new(complete::gateways))]
+    #[arg(long, value_name = "NODE")]
+    from: Option<String>,
+    /// Show the readings of this checkpoint: its index or hash
+    #[arg(long, value_name = "INDEX", conflicts_with = "since")]
+    as_of: Option<String>,
+    #[command(flatten)]
+    past: PastArgs,
+}
+
+pub async fn run(cx: &Context, args: GetArgs) -> Result<(), CliError> {
+    let client = cx.client_for(args.from.as_deref().or(cx.node.as_deref()))?;
+    if let Some(since) = args.past.since {
+        return history::run(cx, &client, &args.pattern, &args.past, since).await;
+    }
+    let as_of = args.as_of.map(|index| format!("&as_of={index}")).unwrap_or_default();
+    let path = format!("/v1/readings?pattern={}{as_of}", encode(&args.pattern));
+    let readings: Readings = client.get(&path, TIMEOUT).await?;
+    let rows = &readings.readings;
+    output::print_rows(cx.format, &readings, (fields::READING, rows), |wide| {
+        let mut rows: Vec<&ReadingRow> = rows.iter().collect();
+        rows.sort_by(|a, b| natural(&a.node, &b.node).then_with(|| natural(&a.channel, &b.channel)));
+        output::table(COLUMNS, rows, wide)
+    })?;
+    if cx.format.is_for_people() {
+        for way in &readings.forwarded {
+            let age = way.newest_age_ms.map(|age| format!(", the newest {} old", duration_ms(age))).unwrap_or_default();
+            match (&way.node, &way.error) {
+                (Some(node), _) => say(&format!("{} of region {} from {node}{age}", counted(way.readings), way.region)),
+                (None, why) => {
+                    say(&format!("region {} did not answer: {}", way.region, why.as_deref().unwrap_or("?")));
+                }
+            }
+        }
+    }
+    if readings.forwarded.iter().any(|way| way.node.is_none()) {
+        // People have been told above: readings of that region are missing.
+        return Err(CliError::silent(Kind::Unreachable));
+    }
+    if readings.readings.is_empty() && cx.format.is_for_people() {
+        eprintln!("no reading matches {}", args.pattern);
+    }
+    Ok(())
+}
+
+pub use sensorctl_core::spelling::encode;
+
+/// Columns of readings.
+pub const COLUMNS: &[Column<ReadingRow>] = &[
+    text("node", whose),
+    text("channel", |row| row.channel.clone()),
+    number("value", |row| or_dash(row.value.map(|value| value_text(value, row.sigma)))),
+    text("unit", |row| row.unit.clone().unwrap_or_default()),
+    number("age", |row| duration_ms(row.age_ms)),
+    text("quality", |row| row.quality.clone()),
+    wide(text("region", |row| row.region.clone())),
+    wide(number("sigma", |row| or_dash(row.sigma))),
+    wide(text("time", |row| time::date_time(&row.time))),
+    wide(text("stamp", |row| row.stamp.clone())),
+    text("note", |row| row.note.clone().unwrap_or_default()),
+];
+
+/// The gateway; in brackets its state if it is not alive, because its readings may look good and are old.
+fn whose(reading: &ReadingRow) -> String {
+    match reading.liveness.as_deref() {
+        None | Some("alive") => reading.node.clone(),
+        Some(other) => format!("{} ({other})", reading.node),
+    }
+}
+
+fn counted(readings: u64) -> String {
+    if readings == 1 { "1 reading".into() } else { format!("{readings} readings") }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_reading_of_a_dead_gateway_says_so_beside_its_age() {
+        let text = r#"{"node":"gw-3","region":"main","channel":"temp","value":21.5,"unit":"°C","sigma":null,
+            "quality":"good","stamp":"0.0","time":"2026-01-01T00:00:00Z","age_ms":34000}"#;
+        let row: ReadingRow = serde_json::from_str(text).unwrap();
+        let dead = ReadingRow { liveness: Some("dead".into()), ..row.clone() };
+        let table = output::table(COLUMNS, &[row, dead], false);
+        let lines: Vec<&str> = table.lines().skip(1).collect();
+        assert!(lines[0].starts_with("gw-3  ") && lines[1].starts_with("gw-3 (dead)"), "{table}");
+        assert!(lines[1].contains("34 s"), "{table}");
+    }
+
+    #[test]
+    fn a_pattern_survives_a_query() {
+        assert_eq!(encode("eu/*:temp"), "eu/*:temp");
+        assert_eq!(encode("a&b=[c]%"), "a%26b%3D%5Bc%5D%25");
+    }
+}

@@ -1,0 +1,160 @@
+//! Whether the blocks of a chain are those that checkpoints name. A named block proves all before it, because each
+//! header has the hash of the one before.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::Serialize;
+
+use crate::verbs::checkpoint::Naming;
+use sensorctl_core::id::{Hash, Voter};
+use sensorctl_core::series::Header;
+use sensorctl_shell::api::rfc3339;
+
+/// A block that is not what it was when it was sealed.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct BrokenBlock {
+    /// The gateway that sealed it.
+    pub node: String,
+    /// The store it was sealed in.
+    pub store: String,
+    /// Its number in that chain.
+    pub block: u64,
+    /// The earliest time in it, as it says; null if it is missing.
+    pub from: Option<String>,
+    /// The latest.
+    pub to: Option<String>,
+    /// What does not fit.
+    pub why: String,
+}
+
+impl BrokenBlock {
+    /// A block of which at least a header is there.
+    pub fn altered(chain: &Voter, header: &Header, why: String) -> Self {
+        let (from, to) = (Some(rfc3339(header.from)), Some(rfc3339(header.to)));
+        Self { from, to, ..Self::missing(chain, header.number, why) }
+    }
+
+    /// A block of which nothing is there.
+    pub fn missing(chain: &Voter, block: u64, why: String) -> Self {
+        let (node, store) = (chain.node.to_string(), chain.store.to_string());
+        Self { node, store, block, from: None, to: None, why }
+    }
+}
+
+/// What has become of a chain.
+#[derive(Debug, Default)]
+pub struct Proof {
+    /// Its blocks, newest first, and the first checkpoint that proves each.
+    pub blocks: Vec<(Header, Option<Naming>)>,
+    /// Those that are missing or altered.
+    pub broken: Vec<BrokenBlock>,
+}
+
+/// Walks a chain from its newest block down. `named` are the ids that checkpoints have for its blocks, oldest checkpoint
+/// first.
+pub fn prove(chain: &Voter, headers: Vec<Header>, named: &BTreeMap<u64, Vec<(Hash, Naming)>>) -> Proof {
+    let own = headers.into_iter().filter(|header| (&header.node, header.store) == (&chain.node, chain.store));
+    let mut headers: BTreeMap<u64, Header> = own.map(|header| (header.number, header)).collect();
+    let numbers: BTreeSet<u64> = headers.keys().chain(named.keys()).copied().collect();
+    let (mut proof, mut above) = (Proof::default(), None::<(u64, Option<Hash>)>);
+    let mut since: Option<Naming> = None;
+    for number in numbers.into_iter().rev() {
+        if let Some((gap, _)) = above.filter(|(above, _)| *above - 1 > number) {
+            proof.broken.push(BrokenBlock::missing(chain, gap - 1, "it is missing".to_owned()));
+            (above, since) = (None, None);
+        }
+        let named = named.get(&number).map(Vec::as_slice).unwrap_or_default();
+        let Some(header) = headers.remove(&number) else {
+            let by = named.first().map(|(_, by)| format!(", and checkpoint {} names it", by.index)).unwrap_or_default();
+            proof.broken.push(BrokenBlock::missing(chain, number, format!("it is missing{by}")));
+            (above, since) = (Some((number, None)), None);
+            continue;
+        };
+        let id = header.id();
+        let other = named.iter().find(|(named, _)| *named != id).map(|(_, by)| format!("checkpoint {}", by.index));
+        let next =
+            above.and_then(|(_, parent)| parent).filter(|parent| *parent != id).map(|_| "the next block".to_owned());
+        above = Some((number, Some(header.parent)));
+        if let Some(who) = other.or(next) {
+            proof.broken.push(BrokenBlock::altered(
+                chain,
+                &header,
+                format!("its header is not the one that {who} names"),
+            ));
+            // What it says of the blocks before proves nothing.
+            (above, since) = (Some((number, None)), None);
+            continue;
+        }
+        if let Some((_, by)) = named.first().filter(|(_, by)| since.as_ref().is_none_or(|since| by.index < since.index))
+        {
+            since = Some(by.clone());
+        }
+        proof.blocks.push((header, since.clone()));
+    }
+    if let Some((lowest, _)) = above.filter(|(lowest, _)| *lowest > 1) {
+        proof.broken.push(BrokenBlock::missing(chain, lowest - 1, "it is missing".to_owned()));
+    }
+    proof
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use sensorctl_core::id::{NodeId, StoreId};
+    use sensorctl_core::series::Kind;
+    use sensorctl_core::time::Wall;
+
+    fn chain() -> Voter {
+        Voter { node: NodeId::new("gw-1").unwrap(), store: StoreId(7) }
+    }
+
+    fn headers(count: u64) -> Vec<Header> {
+        let (Voter { node, store }, mut parent) = (chain(), Header::no_parent());
+        let header = |number| {
+            let (from, to) = (Wall::from_millis(number * 1000), Wall::from_millis(number * 1000 + 999));
+            let (node, payload) = (node.clone(), Hash::of(b"abc"));
+            let header = Header { node, store, number, parent, kind: Kind::Raw, from, to, count: 1, len: 3, payload };
+            parent = header.id();
+            header
+        };
+        (1..=count).map(header).collect()
+    }
+
+    /// Blocks that checkpoints of the same number name.
+    fn named(headers: &[Header], numbers: &[u64]) -> BTreeMap<u64, Vec<(Hash, Naming)>> {
+        let by = |index| Naming { index, hash: String::new(), taken_at: String::new() };
+        numbers.iter().map(|n| (*n, vec![(headers[*n as usize - 1].id(), by(*n))])).collect()
+    }
+
+    /// Of each block its number and the checkpoint that proves it, and the broken ones.
+    fn proved(headers: Vec<Header>, named: &BTreeMap<u64, Vec<(Hash, Naming)>>) -> (Vec<(u64, Option<u64>)>, Vec<u64>) {
+        let Proof { blocks, broken } = prove(&chain(), headers, named);
+        let blocks = blocks.iter().map(|(header, by)| (header.number, by.as_ref().map(|by| by.index))).collect();
+        (blocks, broken.iter().map(|broken| broken.block).collect())
+    }
+
+    #[test]
+    fn a_block_is_proved_by_the_first_checkpoint_that_names_it_or_a_later_one() {
+        let all = headers(5);
+        let proved = proved(all.clone(), &named(&all, &[2, 4]));
+        assert_eq!(proved, (vec![(5, None), (4, Some(4)), (3, Some(4)), (2, Some(2)), (1, Some(2))], vec![]));
+    }
+
+    #[test]
+    fn what_is_altered_or_missing_is_found_and_proves_nothing_before_it() {
+        let all = headers(5);
+        let named = named(&all, &[1, 4]);
+        let mut forged = all.clone();
+        forged[2].payload = Hash::of(b"abd");
+        assert_eq!(proved(forged, &named), (vec![(5, None), (4, Some(4)), (2, None), (1, Some(1))], vec![3]));
+        let mut forged = all.clone();
+        forged[3].count = 2;
+        let why = &prove(&chain(), forged, &named).broken[0].why;
+        assert_eq!(why, "its header is not the one that checkpoint 4 names");
+        let without = |number: u64| all.iter().filter(|header| header.number != number).cloned().collect::<Vec<_>>();
+        assert_eq!(proved(without(3), &named).1, [3]);
+        assert_eq!(proved(without(1), &named).1, [1]);
+        assert_eq!(proved(all[..3].to_vec(), &named).1, [4], "the end was cut off");
+        assert_eq!(proved(all[1..].to_vec(), &BTreeMap::new()).1, [1]);
+    }
+}

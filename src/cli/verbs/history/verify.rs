@@ -1,0 +1,290 @@
+//! `sensorctl history verify`: compute the hashes of all sealed readings again, and compare them with what checkpoints
+//! name.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::time::Duration;
+
+use clap::Args;
+use clap_complete::engine::ArgValueCompleter;
+use jiff::Timestamp;
+use serde::Serialize;
+
+use crate::client::Client;
+use crate::complete;
+use crate::context::Context;
+use crate::error::{CliError, Kind};
+use crate::print::output::{Column, number, or_dash, say, text, wide};
+use crate::print::progress::{Progress, bar};
+use crate::print::{output, time};
+use crate::verbs::checkpoint::{Ledger, Naming, ledger};
+use crate::verbs::history::proof::{BrokenBlock, Proof, prove};
+use sensorctl_core::id::{Channel, Hash, NodeId, Voter};
+use sensorctl_core::pattern::Pattern;
+use sensorctl_core::series;
+use sensorctl_core::series::{Header, Kind as Sort};
+use sensorctl_core::spelling::encode;
+use sensorctl_core::time::Wall;
+use sensorctl_shell::api::model::{BlockChains, BlockHeaders, Status};
+use sensorctl_shell::api::rfc3339;
+
+/// The ids that checkpoints have for the blocks of a chain, by number.
+type BlockIds = BTreeMap<u64, Vec<(Hash, Naming)>>;
+
+const TIMEOUT: Duration = Duration::from_secs(60);
+
+#[derive(Args)]
+pub struct VerifyArgs {
+    /// Readings to check: [[REGION/]NODE:]CHANNEL, with * and ** for any text
+    #[arg(add = ArgValueCompleter::new(complete::channels))]
+    #[arg(default_value = "**")]
+    pattern: String,
+    /// Check what was measured since then: 1h, 7d, yesterday, noon, 14:30, or a date [default: all that is kept]
+    #[arg(long, value_name = "TIME", value_parser = time::moment)]
+    since: Option<Timestamp>,
+    /// End there [default: now]
+    #[arg(long, value_name = "TIME", value_parser = time::moment)]
+    until: Option<Timestamp>,
+}
+
+#[derive(Serialize)]
+struct Verified {
+    schema: &'static str,
+    ok: bool,
+    /// The newest checkpoint of the ledger, which was checked down to its beginning.
+    checkpoint: Option<Naming>,
+    chains: Vec<Row>,
+    broken: Vec<BrokenBlock>,
+    /// Gateways whose blocks nobody could be asked for.
+    silent: Vec<String>,
+}
+
+/// What was found of the wanted readings in one chain.
+#[derive(Default, Serialize)]
+struct Row {
+    node: String,
+    store: String,
+    /// Blocks that hold wanted readings and are proved to be unaltered.
+    blocks: u64,
+    readings: u64,
+    /// The first checkpoint that proves all of them.
+    unaltered_since: Option<Naming>,
+    /// Blocks with wanted readings that no checkpoint names yet.
+    unnamed_blocks: u64,
+    unnamed_readings: u64,
+    /// Blocks of that time of which only the header is still kept.
+    headers_only: u64,
+}
+
+const COLUMNS: &[Column<Row>] = &[
+    text("node", |row| row.node.clone()),
+    wide(text("store", |row| row.store.clone())),
+    number("blocks", |row| row.blocks.to_string()),
+    number("readings", |row| row.readings.to_string()),
+    number("since checkpoint", |row| or_dash(row.unaltered_since.as_ref().map(|by| by.index))),
+    text("taken at", |row| or_dash(row.unaltered_since.as_ref().map(|by| time::date_time(&by.taken_at)))),
+    number("not yet named", |row| row.unnamed_readings.to_string()),
+    number("headers only", |row| row.headers_only.to_string()),
+];
+
+/// Which readings are to be checked.
+struct Selection {
+    pattern: Pattern,
+    since: Wall,
+    until: Wall,
+    /// The region of each gateway, and that of all others.
+    regions: HashMap<String, String>,
+    home: String,
+}
+
+impl Selection {
+    fn new(args: &VerifyArgs, status: &Status) -> Result<Self, CliError> {
+        let pattern = Pattern::parse(&args.pattern).map_err(|error| CliError::usage(error.to_string()))?;
+        let wall = |time: Timestamp| Wall::from_millis(u64::try_from(time.as_millisecond()).unwrap_or(0));
+        let regions: HashMap<String, String> =
+            status.nodes.iter().map(|node| (node.id.clone(), node.region.clone())).collect();
+        let home = regions.get(&status.answered_by).cloned().unwrap_or_default();
+        let (since, until) =
+            (args.since.map_or(Wall::default(), wall), args.until.map_or(Wall::from_millis(u64::MAX), wall));
+        Ok(Self { pattern, since, until, regions, home })
+    }
+
+    fn overlaps(&self, header: &Header) -> bool {
+        header.from < self.until && header.to >= self.since
+    }
+
+    /// Number of wanted readings in a payload.
+    fn count(&self, payload: &[u8]) -> Result<u64, series::SeriesError> {
+        let named = |node: &NodeId, channel: &Channel| {
+            let region = self.regions.get(node.as_str()).unwrap_or(&self.home);
+            self.pattern.matches(region, node.as_str(), &channel.written())
+        };
+        let samples = series::unpack(payload, named)?;
+        let times = samples.values().flatten().map(|sample| sample.time);
+        Ok(times.filter(|time| (self.since..self.until).contains(time)).count() as u64)
+    }
+}
+
+pub async fn run(cx: &Context, args: VerifyArgs) -> Result<(), CliError> {
+    let client = cx.client()?;
+    let wanted = Selection::new(&args, &client.get("/v1/status", TIMEOUT).await?)?;
+    let found: BlockChains = client.get("/v1/history/blocks", TIMEOUT).await?;
+    let Ledger { newest, named } = ledger(cx).await?.map_err(|why| {
+        CliError::failed(format!("the ledger proves nothing, because it is broken: {why}"))
+            .hint("`sensorctl checkpoint verify --node` asks another gateway for its ledger")
+    })?;
+    let mut chains: BTreeMap<Voter, BlockIds> = BTreeMap::new();
+    for chain in found.chains {
+        chains.entry(Voter { node: chain.node, store: chain.store }).or_default();
+    }
+    let held: BTreeSet<Voter> = chains.keys().cloned().collect();
+    for (chain, by) in named {
+        let ids = chains.entry(Voter { node: chain.node, store: chain.store }).or_default();
+        ids.entry(chain.number).or_default().push((chain.id, by));
+    }
+    let schema = "sensorctl/history-verify/v1";
+    let mut verified =
+        Verified { schema, ok: true, checkpoint: newest, chains: Vec::new(), broken: Vec::new(), silent: Vec::new() };
+    for (chain, named) in &chains {
+        if !held.contains(chain) {
+            verified.broken.extend(lost(&wanted, chain, named));
+            continue;
+        }
+        match headers(&client, chain).await {
+            Ok(headers) => {
+                let proof = prove(chain, headers, named);
+                let row = check(&client, &wanted, chain, proof, &mut verified.broken).await?;
+                if row.blocks + row.unnamed_blocks + row.headers_only > 0 {
+                    verified.chains.push(row);
+                }
+            }
+            Err(error) if error.kind == Kind::Unreachable => verified.silent.push(chain.node.to_string()),
+            Err(error) => return Err(error),
+        }
+    }
+    verified.silent.dedup();
+    verified.ok = verified.broken.is_empty();
+    output::print(cx.format, &verified, &verified.chains, COLUMNS)?;
+    print_verdict(&verified, &args.pattern, cx.format.is_for_people());
+    match (verified.ok, verified.silent.is_empty()) {
+        (true, true) => Ok(()),
+        (false, _) => Err(CliError::silent(Kind::Failed)),
+        (true, false) => Err(CliError::silent(Kind::Unreachable)),
+    }
+}
+
+/// A chain that nobody holds any more. If no checkpoint of the wanted time names it, it was lost before.
+fn lost(wanted: &Selection, chain: &Voter, named: &BlockIds) -> Option<BrokenBlock> {
+    let (number, ids) = named.last_key_value()?;
+    let by = ids.last().map(|(_, by)| by).filter(|by| by.taken_at >= rfc3339(wanted.since))?;
+    let why = format!("nobody holds this chain any more, and checkpoint {} names it", by.index);
+    Some(BrokenBlock::missing(chain, *number, why))
+}
+
+fn path(chain: &Voter) -> String {
+    format!("/v1/history/blocks/{}/{}", encode(chain.node.as_str()), chain.store)
+}
+
+async fn headers(client: &Client, chain: &Voter) -> Result<Vec<Header>, CliError> {
+    let (mut headers, mut after) = (Vec::new(), Some(0));
+    while let Some(last) = after {
+        let page: BlockHeaders = client.get(&format!("{}?after={last}", path(chain)), TIMEOUT).await?;
+        headers.extend(page.blocks);
+        after = page.next.filter(|next| *next > last);
+    }
+    Ok(headers)
+}
+
+/// Checks the payloads of the wanted time, and counts the wanted readings in them.
+async fn check(
+    client: &Client,
+    wanted: &Selection,
+    chain: &Voter,
+    proof: Proof,
+    broken: &mut Vec<BrokenBlock>,
+) -> Result<Row, CliError> {
+    let mut row = Row { node: chain.node.to_string(), store: chain.store.to_string(), ..Row::default() };
+    let newest = proof.blocks.first().map_or(0, |(header, _)| header.number);
+    let blocks: Vec<_> = proof.blocks.into_iter().filter(|(header, _)| wanted.overlaps(header)).collect();
+    // An old loss does not matter to what came later. The block just before may have been moved out of the time.
+    let first = blocks.last().map_or(newest.saturating_add(1), |(header, _)| header.number.saturating_sub(1));
+    broken.extend(proof.broken.into_iter().filter(|broken| broken.block >= first));
+    let (progress, all) = (Progress::new(), blocks.len() as u64);
+    for (done, (header, by)) in (1..).zip(blocks) {
+        progress.show(&format!("verifying {} {} {done} of {all}", chain.node, bar(done, all)));
+        let Some(payload) = client.get_if_kept(&format!("{}/{}", path(chain), header.number), TIMEOUT).await? else {
+            row.headers_only += u64::from(header.kind == Sort::Raw);
+            continue;
+        };
+        if !header.holds(&payload) {
+            broken.push(BrokenBlock::altered(
+                chain,
+                &header,
+                "its readings are not those that its header names".to_owned(),
+            ));
+            continue;
+        }
+        if header.kind != Sort::Raw {
+            continue;
+        }
+        let readings = wanted.count(&payload).map_err(|error| {
+            CliError::because(format!("block {} of {} cannot be read", header.number, chain.node), &error)
+        })?;
+        match by {
+            _ if readings == 0 => {}
+            Some(by) => {
+                row.blocks += 1;
+                row.readings += readings;
+                if row.unaltered_since.as_ref().is_none_or(|since| since.index < by.index) {
+                    row.unaltered_since = Some(by);
+                }
+            }
+            None => {
+                row.unnamed_blocks += 1;
+                row.unnamed_readings += readings;
+            }
+        }
+    }
+    Ok(row)
+}
+
+/// Says in words what is proved and what is not.
+fn print_verdict(verified: &Verified, pattern: &str, is_for_people: bool) {
+    for BrokenBlock { node, block, from, to, why, .. } in &verified.broken {
+        let time = from.as_deref().zip(to.as_deref());
+        let time = time.map(|(from, to)| format!(" ({} to {})", time::date_time(from), time::date_time(to)));
+        say(&format!("broken: block {block} of {node}{}: {why}", time.unwrap_or_default()));
+    }
+    if !verified.silent.is_empty() {
+        say(&format!("not checked, because nobody who keeps them answers: blocks of {}", verified.silent.join(", ")));
+    }
+    if !is_for_people {
+        return;
+    }
+    let sum = |of: fn(&Row) -> u64| verified.chains.iter().map(of).sum::<u64>();
+    let (blocks, unnamed) = (sum(|row| row.blocks), sum(|row| row.unnamed_blocks));
+    let headers_only = sum(|row| row.headers_only);
+    let newest = verified.chains.iter().filter_map(|row| row.unaltered_since.as_ref()).max_by_key(|by| by.index);
+    match newest {
+        Some(Naming { index, hash, taken_at }) => say(&format!(
+            "proved: {} in {} are unaltered since checkpoint {index} ({}) of {}, or longer",
+            counted(sum(|row| row.readings), "reading"),
+            counted(blocks, "block"),
+            &hash[..hash.len().min(12)],
+            time::date_time(taken_at)
+        )),
+        None if headers_only > 0 => {}
+        None => say(&format!("proved: nothing yet; no checkpoint names a block with readings of {pattern}")),
+    }
+    if unnamed > 0 {
+        let readings = counted(sum(|row| row.unnamed_readings), "reading");
+        say(&format!("not proved yet: {readings} in {}, which the next checkpoints name", counted(unnamed, "block")));
+    }
+    if headers_only > 0 {
+        say(&format!("no longer kept: the readings of {}; only headers are left", counted(headers_only, "block")));
+    }
+    say("what was measured since the last full hour may be in no block yet");
+}
+
+fn counted(count: u64, what: &str) -> String {
+    if count == 1 { format!("1 {what}") } else { format!("{count} {what}s") }
+}

@@ -1,0 +1,160 @@
+//! `sensorctl import`: readings of an old logger, each at its own time.
+
+mod plan;
+mod source;
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::Args;
+use futures_util::stream;
+use jiff::Timestamp;
+use jiff::tz::TimeZone;
+use serde_json::json;
+use tokio::sync::mpsc;
+
+use crate::context::Context;
+use crate::error::{CliError, Kind};
+use crate::print::output::say;
+use crate::verbs::put::lines;
+use sensorctl_core::time::Wall;
+use sensorctl_shell::api::rfc3339;
+use sensorctl_shell::formats::json::CLOCKS_SET;
+use sensorctl_shell::formats::logger::Settings;
+use sensorctl_shell::formats::times::{Order, zone_named};
+
+use plan::Plan;
+use source::{Row, Source};
+
+/// Rows that are sent together.
+const BATCH: usize = 1000;
+/// Batches that are read ahead.
+const AHEAD: usize = 8;
+/// How long the gateway's disk may take.
+const DISK_TIMEOUT: Duration = Duration::from_secs(120);
+/// Rows that cannot be read and are named one by one.
+const NAMED_MAX: u64 = 20;
+/// Clocks may be this much ahead of this one.
+const FAST_MAX_MS: i64 = 10_000;
+
+#[derive(Args)]
+#[command(
+    after_help = "The table may have a column for each sensor, with its unit in the header, as in `Time;Inside (°C);RH %`, \
+    or one column of values beside those that name the sensor, as in `datetime,device,metric,reading`. Importing it twice \
+    changes nothing."
+)]
+pub struct ImportArgs {
+    /// Table of readings with their times, as CSV, also as .gz
+    file: PathBuf,
+    /// Only show which columns become which channels, and from when to when
+    #[arg(long)]
+    dry_run: bool,
+    /// Column of times, if its name does not tell; twice if date and time of day stand apart
+    #[arg(long, value_name = "COLUMN")]
+    time: Vec<String>,
+    /// Zone of times that name none, as Europe/Berlin or +01:00 [default: that of this machine]
+    #[arg(long, value_name = "ZONE", value_parser = zone_named)]
+    timezone: Option<TimeZone>,
+    /// What comes first in dates such as 03/04/2024: dmy for the day, mdy for the month, ymd for the year
+    #[arg(long, value_name = "ORDER")]
+    date_order: Option<Order>,
+    /// Put this before the name of each channel, for instance lobby/
+    #[arg(long, default_value = "", hide_default_value = true)]
+    prefix: String,
+}
+
+pub async fn run(cx: &Context, args: ImportArgs) -> Result<(), CliError> {
+    if args.time.len() > 2 {
+        return Err(CliError::usage("--time names one column, or two for date and time of day"));
+    }
+    let ImportArgs { file, dry_run, time: times, timezone: zone, date_order: order, prefix } = args;
+    let path = file.clone();
+    let named = move |why: String| CliError::usage(format!("{}: {why}", file.display()));
+    let settings = Settings { times, zone, order, prefix };
+    let opened = tokio::task::spawn_blocking(move || Source::open(&path, settings)).await;
+    let opened = opened.map_err(|error| CliError::because("reading the file", &error))?;
+    let mut source = opened.map_err(&named)?;
+    if dry_run {
+        let planned = tokio::task::spawn_blocking(move || {
+            let mut refused = Refused::default();
+            let plan = Plan::of(&mut source, |why| refused.add(&why));
+            plan.map(|plan| (plan, refused))
+        });
+        let planned = planned.await.map_err(|error| CliError::because("reading the file", &error))?;
+        let (plan, refused) = planned.map_err(&named)?;
+        plan.print(cx)?;
+        return refused.end();
+    }
+    source.remarks().iter().for_each(|remark| say(remark));
+    let (batches, waiting) = mpsc::channel::<Vec<u8>>(AHEAD);
+    let reader = tokio::task::spawn_blocking(move || read(&mut source, &batches));
+    let rows = stream::unfold(waiting, |mut waiting| async { waiting.recv().await.map(|batch| (Ok(batch), waiting)) });
+    let sent = lines::send(cx, &format!("ack=disk&timeout_ms={}", DISK_TIMEOUT.as_millis()), DISK_TIMEOUT, rows).await;
+    let refused = reader.await.map_err(|error| CliError::because("reading the file", &error))?;
+    let refused = refused.map_err(&named)?;
+    sent?;
+    refused.end()
+}
+
+/// Rows that cannot be read.
+#[derive(Default)]
+struct Refused(u64);
+
+impl Refused {
+    fn add(&mut self, why: &str) {
+        self.0 += 1;
+        if self.0 <= NAMED_MAX {
+            say(why);
+        }
+    }
+
+    fn end(&self) -> Result<(), CliError> {
+        if self.0 > NAMED_MAX {
+            say(&format!("{} more rows cannot be read", self.0 - NAMED_MAX));
+        }
+        if self.0 > 0 { Err(CliError::silent(Kind::Failed)) } else { Ok(()) }
+    }
+}
+
+/// Reads the file into batches of lines.
+fn read(source: &mut Source, batches: &mpsc::Sender<Vec<u8>>) -> Result<Refused, String> {
+    let (mut batch, mut rows, mut refused) = (Vec::new(), 0, Refused::default());
+    let outcome = source.read(|row| {
+        match row {
+            Ok(row) => {
+                batch.extend(line(&row).into_bytes());
+                rows += 1;
+            }
+            Err(why) => refused.add(&why),
+        }
+        rows % BATCH != 0 || batch.is_empty() || batches.blocking_send(std::mem::take(&mut batch)).is_ok()
+    });
+    let _ = batches.blocking_send(batch);
+    outcome.map(|()| refused)
+}
+
+fn wall(ms: i64) -> Wall {
+    Wall::from_millis(u64::try_from(ms).unwrap_or(0))
+}
+
+/// Whether a logger cannot have measured then.
+fn is_ahead(ms: i64) -> bool {
+    ms > Timestamp::now().as_millisecond() + FAST_MAX_MS
+}
+
+fn line(row: &Row) -> String {
+    let (time, reading) = (wall(row.time_ms), &row.reading);
+    let mut line = json!({
+        "channel": row.channel.to_string(),
+        "value": reading.value,
+        "unit": reading.unit,
+        "quality": reading.quality.as_str(),
+        "note": reading.note,
+        "time": rfc3339(time),
+    });
+    // Gateways of older versions do not know this word, and need it for no later time.
+    if time < CLOCKS_SET {
+        line["recorded"] = true.into();
+    }
+    format!("{line}\n")
+}

@@ -1,0 +1,120 @@
+//! `import --dry-run`: what would become of a table.
+
+use std::collections::BTreeMap;
+
+use serde::Serialize;
+
+use crate::context::Context;
+use crate::error::CliError;
+use crate::print::output::{Column, number, or_dash, say, text};
+use crate::print::{output, time};
+use crate::verbs::import::source::Source;
+use crate::verbs::import::wall;
+use sensorctl_core::id::Channel;
+use sensorctl_shell::api::rfc3339;
+
+/// What an import would write.
+#[derive(Serialize)]
+pub struct Plan {
+    schema: &'static str,
+    /// Number of readings.
+    readings: u64,
+    /// Time of the earliest and of the latest one.
+    first: Option<String>,
+    last: Option<String>,
+    /// The zone of the times, if it had to be assumed.
+    assumed_timezone: Option<String>,
+    channels: Vec<Planned>,
+    /// Columns in no channel.
+    left_out: Vec<Left>,
+    #[serde(skip)]
+    remarks: Vec<String>,
+}
+
+/// A channel that an import would write.
+#[derive(Default, Serialize)]
+struct Planned {
+    /// The column, or the sensor as its table names it.
+    column: String,
+    channel: String,
+    unit: Option<String>,
+    readings: u64,
+    /// Smallest and largest value; none if no reading has one.
+    min: Option<f64>,
+    max: Option<f64>,
+}
+
+#[derive(Serialize)]
+struct Left {
+    column: String,
+    why: String,
+}
+
+const COLUMNS: &[Column<Planned>] = &[
+    text("column", |planned| planned.column.clone()),
+    text("channel", |planned| planned.channel.clone()),
+    text("unit", |planned| or_dash(planned.unit.clone())),
+    number("readings", |planned| planned.readings.to_string()),
+    number("min", |planned| or_dash(planned.min.map(|value| value.to_string()))),
+    number("max", |planned| or_dash(planned.max.map(|value| value.to_string()))),
+];
+
+impl Plan {
+    /// Reads a whole table. What cannot be read is given to `refuse`.
+    ///
+    /// # Errors
+    /// If the file cannot be read.
+    pub fn of(source: &mut Source, mut refuse: impl FnMut(String)) -> Result<Self, String> {
+        let mut channels: BTreeMap<Channel, Planned> = BTreeMap::new();
+        let mut span: Option<(i64, i64)> = None;
+        source.read(|row| {
+            match row {
+                Ok(row) => {
+                    let (first, last) = span.unwrap_or((row.time_ms, row.time_ms));
+                    span = Some((first.min(row.time_ms), last.max(row.time_ms)));
+                    let planned = channels.entry(row.channel).or_default();
+                    planned.unit = planned.unit.take().or(row.reading.unit);
+                    planned.readings += 1;
+                    if let Some(value) = row.reading.value {
+                        planned.min = Some(planned.min.map_or(value, |min| min.min(value)));
+                        planned.max = Some(planned.max.map_or(value, |max| max.max(value)));
+                    }
+                }
+                Err(why) => refuse(why),
+            }
+            true
+        })?;
+        let named = |(channel, planned): (Channel, Planned)| {
+            let column = source.origin(&channel);
+            Planned { column, channel: channel.to_string(), ..planned }
+        };
+        let channels: Vec<Planned> = channels.into_iter().map(named).collect();
+        let left_out = source.left_out().into_iter().map(|left| Left { column: left.name, why: left.why });
+        Ok(Self {
+            schema: "sensorctl/import-plan/v1",
+            readings: channels.iter().map(|planned| planned.readings).sum(),
+            first: span.map(|(first, _)| rfc3339(wall(first))),
+            last: span.map(|(_, last)| rfc3339(wall(last))),
+            assumed_timezone: source.assumed_zone(),
+            channels,
+            left_out: left_out.collect(),
+            remarks: source.remarks(),
+        })
+    }
+
+    /// Prints it.
+    ///
+    /// # Errors
+    /// If stdout cannot be written.
+    pub fn print(&self, cx: &Context) -> Result<(), CliError> {
+        output::print(cx.format, self, &self.channels, COLUMNS)?;
+        if cx.format.is_for_people() {
+            self.remarks.iter().for_each(|remark| say(remark));
+            let span = self.first.as_deref().zip(self.last.as_deref());
+            let span =
+                span.map(|(first, last)| format!(" from {} to {}", time::date_time(first), time::date_time(last)));
+            say(&format!("{} readings{}; nothing was written", self.readings, span.unwrap_or_default()));
+        }
+        Ok(())
+    }
+}

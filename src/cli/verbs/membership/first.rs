@@ -1,0 +1,106 @@
+//! The first start of a gateway whose configuration has a token: it joins before it runs, and nobody types anything.
+//!
+//! Invariant: the gateway makes its key before it asks, and is told the same each time that this key asks. So it may be
+//! killed at any moment, and goes on with the same token.
+
+use std::path::Path;
+use std::time::Duration;
+
+use tracing::{info, warn};
+
+use crate::error::{CliError, Kind, chain};
+use crate::local::keys;
+use crate::print::time;
+use sensorctl_core::roster::{NotAdmitted, Welcome};
+use sensorctl_runtime::access::{Identity, Token, seed};
+use sensorctl_runtime::storage::Storage;
+use sensorctl_runtime::transport;
+use sensorctl_runtime::transport::JoinError;
+use sensorctl_shell::config::{NodeConfig, joined};
+
+/// Time before the second try; it doubles up to [`WAIT_MAX`].
+const WAIT_MIN: Duration = Duration::from_secs(1);
+/// Longest time between two tries.
+const WAIT_MAX: Duration = Duration::from_secs(30);
+
+/// Joins if the configuration has a token and the gateway is in no cluster yet. True if it did: then its data directory says
+/// more about it than before.
+pub async fn join(config: &NodeConfig) -> Result<bool, CliError> {
+    let (Some(source), Some(dir)) = (&config.access.token, &config.data_dir) else { return Ok(false) };
+    if is_in(dir)? {
+        return Ok(false);
+    }
+    let token = source.read().map_err(|why| CliError::new(Kind::Config, format!("access.token {why}")))?;
+    let welcome = ask(config, dir, &token).await?;
+    if let Some((path, said, told)) = config.contradicts(&welcome) {
+        let why = format!("{path} is {said:?}, but the cluster has let this gateway in with {told:?}");
+        return Err(CliError::new(Kind::Config, why)
+            .hint(format!("write {told:?}, or leave {path} out, and start again: the token still counts for it")));
+    }
+    // With its roster it is in: all else is there by then.
+    joined::write(dir, &welcome)
+        .map_err(|error| CliError::because(format!("cannot write {}", dir.display()), &error))?;
+    keys::write(dir, &welcome.roster.into_iter().collect())?;
+    info!(id = %welcome.node, cluster = welcome.cluster, "joined");
+    Ok(true)
+}
+
+/// Whether the gateway with this data directory is in a cluster.
+fn is_in(dir: &Path) -> Result<bool, CliError> {
+    if seed::exists(dir) {
+        return Ok(true);
+    }
+    let opened = Storage::open(dir)?;
+    if let Some((path, why)) = opened.set_aside {
+        warn!(path = %path.display(), err = %why, "the store was corrupt and has been set aside");
+    }
+    let is_open = !opened.recovered.roster.is_closed() && opened.recovered.cluster.is_some();
+    if is_open {
+        warn!("access.token is ignored: this gateway belongs to an open cluster already, which takes no tokens");
+    }
+    Ok(is_open || opened.recovered.roster.is_closed())
+}
+
+/// Asks until there is an answer.
+async fn ask(config: &NodeConfig, dir: &Path, token: &Token) -> Result<Welcome, CliError> {
+    let identity = Identity::open(dir).map_err(|error| CliError::failed(chain(&error)))?;
+    let mut wait = WAIT_MIN;
+    loop {
+        let (node, region) = (config.chosen_node().cloned(), config.chosen_region().cloned());
+        match transport::join(token, node, region, &identity).await {
+            Ok((welcome, ..)) => return Ok(welcome),
+            Err(JoinError::NotAdmitted(why)) => return Err(refused(&why)),
+            Err(error) => {
+                warn!(err = %error, again_s = wait.as_secs(), "waits for the gateway that made its token");
+                tokio::time::sleep(wait).await;
+                wait = (2 * wait).min(WAIT_MAX);
+            }
+        }
+    }
+}
+
+/// What to do about a refusal that no waiting changes.
+fn refused(why: &NotAdmitted) -> CliError {
+    let another = "make another with `sensorctl token gateway` on any gateway of the cluster, and write it there";
+    let (why, hint) = match why {
+        NotAdmitted::Used { node, at } => {
+            (format!("{node} used it at {}", time::minute_at(at.as_millis())), another.to_owned())
+        }
+        NotAdmitted::TooOld { until } => {
+            (format!("it counted until {}", time::minute_at(until.as_millis())), another.to_owned())
+        }
+        NotAdmitted::NameTaken(node) => (
+            format!("the cluster has a {node} already"),
+            format!("choose another node.id; or, if this gateway replaces it: sensorctl token gateway --name {node}"),
+        ),
+        NotAdmitted::Other(place) => {
+            (format!("it is for {place}"), format!("write that into [node], or leave it out; or {another}"))
+        }
+        NotAdmitted::Removed => (
+            "this gateway was removed from the cluster".to_owned(),
+            format!("to let it in again, delete its data directory and {another}"),
+        ),
+        NotAdmitted::Unknown => ("the cluster does not know it".to_owned(), another.to_owned()),
+    };
+    CliError::new(Kind::Config, format!("access.token lets nobody in: {why}")).hint(hint)
+}

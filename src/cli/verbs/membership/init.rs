@@ -1,0 +1,87 @@
+//! `sensorctl init`: the first gateway of a closed cluster.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::time::Duration;
+
+use clap::Args;
+use sysinfo::Networks;
+
+use crate::client::{Client, Target};
+use crate::context::Context;
+use crate::error::CliError;
+use crate::print::output::say;
+use crate::values;
+use crate::verbs::membership::join::until;
+use crate::verbs::membership::{Gateway, is_new, nursery, say_where};
+use crate::verbs::token;
+use sensorctl_core::id::{NodeId, RegionId};
+use sensorctl_core::roster::{Assignment, Grant, Line, Welcome};
+use sensorctl_runtime::access::Identity;
+use sensorctl_runtime::clock::Clock;
+
+/// How long the first gateway may take to lead itself.
+const LEADS_WITHIN: Duration = Duration::from_secs(15);
+
+#[derive(Args)]
+pub struct InitArgs {
+    /// Name of the cluster
+    #[arg(default_value = "sensors", value_parser = values::cluster_name)]
+    cluster: String,
+    /// Name of this gateway
+    #[arg(long, value_name = "NODE", default_value = "gw-1")]
+    name: NodeId,
+    /// Region of this gateway
+    #[arg(long, default_value = "main")]
+    region: RegionId,
+    /// Address under which other gateways reach this machine [default: that of its first network]
+    #[arg(long, value_name = "IP")]
+    address: Option<IpAddr>,
+    /// Port for other gateways [default: the first free one from 7401]
+    #[arg(long, value_parser = clap::value_parser!(u16).range(1024..=60000))]
+    port: Option<u16>,
+}
+
+pub async fn run(cx: &Context, args: InitArgs) -> Result<(), CliError> {
+    is_new(cx, &args.cluster)?;
+    let ip = match args.address.or_else(own_address) {
+        Some(ip) => ip,
+        None => {
+            let why = "no network of this machine has an address under which others could reach it";
+            return Err(CliError::failed(why).hint("say it with --address IP; 127.0.0.1 is for this machine alone"));
+        }
+    };
+    let data = nursery(cx, &args.cluster)?;
+    let identity = Identity::open(&data).map_err(|error| CliError::failed(error.to_string()))?;
+    let place = Assignment { node: args.name.clone(), region: None };
+    let line = Line::new(Grant::Gateway(place), &args.name, Clock::new(0).now().wall);
+    let welcome = Welcome {
+        cluster: args.cluster.clone(),
+        node: args.name.clone(),
+        region: args.region.clone(),
+        peers: Vec::new(),
+        voters: BTreeMap::from([(args.region, vec![args.name.clone()])]),
+        roster: vec![(identity.key(), line)],
+    };
+    let node = Gateway { welcome, ip, port: args.port, data }.start(cx).await?;
+    let client = Client::new(Target { addrs: vec![node.api.clone()], cluster: Some(args.cluster.clone()) });
+    until(&client, LEADS_WITHIN, |status| status.leader.is_some()).await?;
+    say(&format!("cluster {} runs, with {}; other machines need a token to come in", args.cluster, args.name));
+    say_where(&node);
+    token::for_gateway(&client, &token::GatewayArgs::default()).await
+}
+
+/// The first address of this machine by which others may reach it: of the fourth version, if there is one.
+fn own_address() -> Option<IpAddr> {
+    let networks = Networks::new_with_refreshed_list().ok()?;
+    let all = networks.iter().flat_map(|(name, network)| network.ip_networks().iter().map(move |net| (name, net.addr)));
+    let reached = all.filter(|(_, ip)| !ip.is_loopback() && !ip.is_unspecified() && !is_link_local(ip));
+    reached.min_by_key(|(name, ip)| (ip.is_ipv6(), *name, *ip)).map(|(_, ip)| ip)
+}
+
+fn is_link_local(ip: &IpAddr) -> bool {
+    match ip {
+        IpAddr::V4(ip) => ip.is_link_local(),
+        IpAddr::V6(ip) => ip.is_unicast_link_local(),
+    }
+}

@@ -1,0 +1,107 @@
+//! `sensorctl join`: brings this machine into a closed cluster.
+
+use std::net::IpAddr;
+use std::time::Duration;
+
+use clap::Args;
+
+use crate::client::{Client, Target};
+use crate::context::Context;
+use crate::error::CliError;
+use crate::print::time;
+use crate::verbs::membership::{Gateway, nursery, say_where};
+use crate::verbs::status;
+use sensorctl_core::id::{NodeId, RegionId};
+use sensorctl_core::roster::NotAdmitted;
+use sensorctl_runtime::access::{Identity, Kind, Token};
+use sensorctl_runtime::transport;
+use sensorctl_runtime::transport::JoinError;
+use sensorctl_shell::api::model::Status;
+
+/// How long the new gateway may take to meet the others.
+const MEETS_WITHIN: Duration = Duration::from_secs(30);
+/// Time between looks.
+const LOOK: Duration = Duration::from_millis(50);
+
+#[derive(Args)]
+pub struct JoinArgs {
+    /// What `sensorctl token gateway` has printed on a gateway of the cluster
+    #[arg(value_name = "TOKEN")]
+    token: String,
+    /// Name of this gateway [default: the next free one]
+    #[arg(long, value_name = "NODE")]
+    name: Option<NodeId>,
+    /// Region of this gateway [default: that of the gateway that made the token]
+    #[arg(long)]
+    region: Option<RegionId>,
+    /// Address under which other gateways reach this machine [default: the one by which it reaches them]
+    #[arg(long, value_name = "IP")]
+    address: Option<IpAddr>,
+    /// Port for other gateways [default: the first free one from 7401]
+    #[arg(long, value_parser = clap::value_parser!(u16).range(1024..=60000))]
+    port: Option<u16>,
+}
+
+pub async fn run(cx: &Context, args: JoinArgs) -> Result<(), CliError> {
+    let token: Token = args.token.trim().parse().map_err(|error| CliError::usage(format!("{error}")))?;
+    if token.kind != Kind::Gateway {
+        return Err(CliError::usage("this token is for clients of the API")
+            .hint("for a gateway: sensorctl token gateway; to use this one: sensorctl context add NAME TOKEN"));
+    }
+    let data = nursery(cx, &token.id().short())?;
+    let identity = Identity::open(&data).map_err(|error| CliError::failed(error.to_string()))?;
+    let joined = transport::join(&token, args.name, args.region, &identity).await;
+    let (welcome, _, from) = joined.map_err(|error| refused(&error))?;
+    let (name, node) = (welcome.cluster.clone(), welcome.node.clone());
+    let ip = args.address.unwrap_or_else(|| from.ip());
+    let own = Gateway { welcome, ip, port: args.port, data }.start(cx).await?;
+    let target = Target { addrs: vec![own.api.clone()], cluster: Some(name.clone()) };
+    let others = |status: &Status| status.nodes.iter().filter(|other| other.id != *node.as_str()).count();
+    let client = Client::new(target);
+    let status = until(&client, MEETS_WITHIN, |status| others(status) > 0 && status.leader.is_some()).await?;
+    let others = others(&status);
+    println!("{node} is in {name}, with {others} {}", if others == 1 { "other" } else { "others" });
+    say_where(&own);
+    Ok(())
+}
+
+/// Waits until the gateway's view of the cluster is like this.
+pub async fn until(client: &Client, limit: Duration, is_so: impl Fn(&Status) -> bool) -> Result<Status, CliError> {
+    let mut wrong = String::new();
+    let look = async {
+        let mut ticks = tokio::time::interval(LOOK);
+        loop {
+            ticks.tick().await;
+            match status::ask(client).await {
+                Ok(status) if is_so(&status) => return status,
+                Ok(status) => wrong = status.reasons.join("; "),
+                Err(error) => wrong = error.message,
+            }
+        }
+    };
+    let looked = tokio::time::timeout(limit, look).await;
+    looked.map_err(|_| {
+        let why = format!("the gateway runs, but is not there yet after {} s: {wrong}", limit.as_secs());
+        CliError::unreachable(why).hint("`sensorctl status` shows how it goes on, `sensorctl cluster logs` why")
+    })
+}
+
+/// What to do about a refusal.
+pub fn refused(error: &JoinError) -> CliError {
+    let another = "run `sensorctl token gateway` on any gateway of the cluster, and then here the line that it prints";
+    let JoinError::NotAdmitted(why) = error else { return CliError::unreachable(error.to_string()) };
+    match why {
+        NotAdmitted::Used { node, at } => {
+            CliError::failed(format!("{node} used this token at {}", time::minute_at(at.as_millis()))).hint(another)
+        }
+        NotAdmitted::TooOld { until } => {
+            CliError::failed(format!("this token counted until {}", time::minute_at(until.as_millis()))).hint(another)
+        }
+        NotAdmitted::NameTaken(node) => CliError::failed(format!("the cluster has a {node} already")).hint(format!(
+            "choose another --name; or, if this machine replaces it: sensorctl token gateway --name {node}"
+        )),
+        NotAdmitted::Unknown | NotAdmitted::Removed | NotAdmitted::Other(_) => {
+            CliError::failed(why.to_string()).hint(another)
+        }
+    }
+}

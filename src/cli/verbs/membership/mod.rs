@@ -1,0 +1,180 @@
+//! Gateways that come into being one by one, each on its own machine: `init` begins a closed cluster, and `join` brings the
+//! next gateway into it.
+//!
+//! Each is a cluster of one gateway to this machine, so that `cluster stop`, `cluster logs` and the others work on it.
+
+pub mod first;
+pub mod init;
+pub mod join;
+pub mod rekey;
+
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener};
+use std::path::{Path, PathBuf};
+
+use toml::{Table, Value};
+
+use crate::client::home::{LocalCluster, LocalNode};
+use crate::context::Context;
+use crate::error::{CliError, Kind};
+use crate::local::{files, keys, process};
+use crate::print::output::say;
+use sensorctl_core::id::NodeId;
+use sensorctl_core::roster::{Roster, Welcome};
+use sensorctl_shell::config::cluster::{BASE_PORT, ClusterConfig, ClusterNode};
+use sensorctl_shell::config::sources::{SourceConfig, SystemSource};
+
+/// Ports above the first that are looked at before giving up.
+const PORTS_TRIED: u16 = 90;
+/// APIs listen this far above peers.
+const API_ABOVE: u16 = 100;
+
+/// A gateway that is about to run on this machine.
+struct Gateway {
+    /// What it was told, or has decided itself as the first.
+    welcome: Welcome,
+    /// Where others reach it.
+    ip: IpAddr,
+    /// The first port to try.
+    port: Option<u16>,
+    /// The data directory with its key.
+    data: PathBuf,
+}
+
+impl Gateway {
+    /// Writes its files, starts it in the background and waits until it answers.
+    async fn start(self, cx: &Context) -> Result<LocalNode, CliError> {
+        let Self { welcome, ip, port, data } = self;
+        let name = &welcome.cluster;
+        // A second gateway on one machine belongs to the same cluster there.
+        let known = cx.home.clusters().contains(name).then(|| cx.home.cluster(name)).transpose()?;
+        let same =
+            known.as_ref().and_then(|cluster| cluster.nodes.iter().find(|node| node.id == *welcome.node.as_str()));
+        if let Some(node) = same {
+            return rekey(node, &data, &welcome).await;
+        }
+        let (listen, api) = free_ports(ip, port)?;
+        let mut config = match &known {
+            Some(cluster) => files::config_of(cluster)?,
+            None => cluster_of(&welcome, listen),
+        };
+        let place = config.nodes.len();
+        config.nodes.push(gateway_of(&welcome, ip, listen, api));
+        let text = config.to_toml();
+        // What was told is checked like what somebody has typed.
+        ClusterConfig::parse(&text, "the new configuration")
+            .map_err(|error| CliError::new(Kind::Config, error.to_string()))?;
+        let node = files::local_node(&config, place, &cx.home.cluster_dir(name));
+        files::write_node(&config, place, &node)?;
+        let roster: Roster = welcome.roster.iter().cloned().collect();
+        let failed = |error: std::io::Error| CliError::because(format!("cannot write {}", node.dir.display()), &error);
+        keys::write(&data, &roster)?;
+        std::fs::rename(&data, node.dir.join("data")).map_err(failed)?;
+        let mut cluster = known.unwrap_or_else(|| LocalCluster {
+            name: name.clone(),
+            nodes: Vec::new(),
+            in_process: false,
+            config: String::new(),
+            made_from: text.clone(),
+            folder: PathBuf::new(),
+        });
+        cluster.config = text;
+        cluster.nodes.push(node.clone());
+        cx.home.save_cluster(&cluster)?;
+        cx.home.make_current(name)?;
+        process::run_node(&node, &[]).await?;
+        Ok(node)
+    }
+}
+
+/// Says where sensors are added.
+fn say_where(node: &LocalNode) {
+    let file = node.config_file();
+    say(&format!("its sensors: add them to {}, then `sensorctl cluster restart {}`", file.display(), node.id));
+}
+
+/// Gives a gateway of this machine the key in `fresh`. Its data stays.
+async fn rekey(node: &LocalNode, fresh: &Path, welcome: &Welcome) -> Result<LocalNode, CliError> {
+    process::stop(&[node]).await;
+    keys::write(fresh, &welcome.roster.iter().cloned().collect())?;
+    let data = node.dir.join("data");
+    for entry in std::fs::read_dir(fresh)? {
+        let entry = entry?;
+        std::fs::rename(entry.path(), data.join(entry.file_name()))?;
+    }
+    std::fs::remove_dir(fresh)?;
+    process::run_node(node, &[]).await?;
+    Ok(node.clone())
+}
+
+/// A folder for the key of a gateway that has no name yet. The same `purpose` gets the same folder, and so the same key.
+fn nursery(cx: &Context, purpose: &str) -> Result<PathBuf, CliError> {
+    let dir = cx.home.cluster_dir(".joining").join(purpose);
+    std::fs::create_dir_all(&dir)
+        .map_err(|error| CliError::because(format!("cannot write {}", dir.display()), &error))?;
+    Ok(dir)
+}
+
+/// Fails if this machine has a cluster of that name already.
+fn is_new(cx: &Context, name: &str) -> Result<(), CliError> {
+    if !cx.home.clusters().iter().any(|known| known == name) {
+        return Ok(());
+    }
+    Err(CliError::failed(format!("this machine has a gateway of {name} already")).hint(format!(
+        "`sensorctl cluster start --name {name} --detach` starts it, `sensorctl cluster destroy --name {name}` deletes it"
+    )))
+}
+
+/// The first free pair of ports: for gateways, and for clients.
+pub fn free_ports(ip: IpAddr, wanted: Option<u16>) -> Result<(u16, u16), CliError> {
+    let first = wanted.unwrap_or(BASE_PORT + 1);
+    let listen = |ip: IpAddr, port: u16| TcpListener::bind((ip, port)).is_ok();
+    let is_free = |port: &u16| {
+        let peers = if ip.is_loopback() { ip } else { Ipv4Addr::UNSPECIFIED.into() };
+        listen(peers, *port) && listen(Ipv4Addr::LOCALHOST.into(), port.saturating_add(API_ABOVE))
+    };
+    let last = if wanted.is_some() { first } else { first.saturating_add(PORTS_TRIED) };
+    let found = (first..=last).find(is_free).map(|port| (port, port.saturating_add(API_ABOVE)));
+    found.ok_or_else(|| {
+        CliError::failed(format!("port {first}, or {} for its API, is in use", first.saturating_add(API_ABOVE)))
+            .hint("choose another with --port")
+    })
+}
+
+/// The cluster as this machine sees it, without any gateway here.
+fn cluster_of(welcome: &Welcome, first_port: u16) -> ClusterConfig {
+    let list = |names: Vec<String>| Value::from(names.into_iter().map(Value::from).collect::<Vec<_>>());
+    let names = |nodes: &Vec<NodeId>| list(nodes.iter().map(ToString::to_string).collect());
+    let voters = welcome.voters.iter().map(|(region, nodes)| (region.to_string(), names(nodes)));
+    let cluster = Table::from_iter([
+        ("bootstrap".to_owned(), list(welcome.peers.clone())),
+        ("voters".to_owned(), Value::Table(voters.collect())),
+    ]);
+    ClusterConfig {
+        name: welcome.cluster.clone(),
+        base_port: first_port - 1,
+        defaults: Table::from_iter([("cluster".to_owned(), Value::Table(cluster))]),
+        nodes: Vec::new(),
+        folder: PathBuf::new(),
+    }
+}
+
+fn gateway_of(welcome: &Welcome, ip: IpAddr, listen: u16, api: u16) -> ClusterNode {
+    let reached = SocketAddr::new(ip, listen).to_string();
+    let (listen, settings) = match ip.is_loopback() {
+        true => (reached, Table::new()),
+        false => {
+            let node = Table::from_iter([("advertise".to_owned(), Value::from(reached))]);
+            (format!("0.0.0.0:{listen}"), Table::from_iter([("node".to_owned(), Value::Table(node))]))
+        }
+    };
+    ClusterNode {
+        id: welcome.node.to_string(),
+        region: welcome.region.to_string(),
+        voter: false,
+        listen: Some(listen),
+        api: Some(format!("127.0.0.1:{api}")),
+        namespace: None,
+        settings,
+        sources: vec![SourceConfig::System(SystemSource::default())],
+    }
+}

@@ -1,0 +1,65 @@
+//! `sensorctl rekey`: gives a gateway a new key while the cluster runs.
+
+use std::time::Duration;
+
+use clap::Args;
+use clap_complete::engine::ArgValueCompleter;
+use reqwest::Method;
+
+use crate::client::Client;
+use crate::client::home::LocalNode;
+use crate::complete;
+use crate::context::Context;
+use crate::error::CliError;
+use crate::local::process;
+use crate::print::output::say;
+use sensorctl_shell::api::model::GatewayKeys;
+
+const TIMEOUT: Duration = Duration::from_secs(15);
+/// How long the others may take to accept the new key.
+const USED_WITHIN: Duration = Duration::from_secs(30);
+/// Time between looks.
+const LOOK: Duration = Duration::from_millis(100);
+
+#[derive(Args)]
+pub struct RekeyArgs {
+    /// Name of the gateway
+    #[arg(add = ArgValueCompleter::new(complete::gateways))]
+    node_id: String,
+}
+
+pub async fn run(cx: &Context, args: RekeyArgs) -> Result<(), CliError> {
+    let id = &args.node_id;
+    let client = cx.client_for(Some(id))?;
+    client.command::<serde_json::Value>(Method::POST, "/v1/rekey", None::<&()>, TIMEOUT).await?;
+    let own = if cx.is_elsewhere(None)? { None } else { cx.local_cluster(None).ok() };
+    let own = own.filter(|cluster| !cluster.in_process);
+    let Some(node) = own.and_then(|cluster| cluster.node(id).ok().cloned()) else {
+        say(&format!("{id} takes its new key when it starts again: restart its program, where it runs"));
+        return Ok(());
+    };
+    process::stop(&[&node]).await;
+    process::run_node(&node, &[]).await?;
+    until_used(&client, &node).await?;
+    say(&format!("{id} has a new key, and its old one counts no more"));
+    Ok(())
+}
+
+/// Waits until the gateway has one key again.
+async fn until_used(client: &Client, node: &LocalNode) -> Result<(), CliError> {
+    let look = async {
+        let mut ticks = tokio::time::interval(LOOK);
+        loop {
+            ticks.tick().await;
+            if let Ok(GatewayKeys { gateways, .. }) = client.get("/v1/roster", TIMEOUT).await
+                && gateways.iter().filter(|gateway| gateway.id == node.id).count() == 1
+            {
+                return;
+            }
+        }
+    };
+    tokio::time::timeout(USED_WITHIN, look).await.map_err(|_| {
+        let why = format!("{} runs with its new key, but no other gateway has accepted it yet", node.id);
+        CliError::unreachable(why).hint("until then both keys count; `sensorctl status` shows who is there")
+    })
+}

@@ -1,0 +1,154 @@
+//! The commands, one file or folder for each.
+
+pub mod alarms;
+pub mod backup;
+pub mod checkpoint;
+pub mod cluster;
+pub mod config;
+pub mod context;
+pub mod doctor;
+pub mod membership;
+pub mod events;
+pub mod forget;
+pub mod fuse;
+pub mod get;
+pub mod history;
+pub mod import;
+pub mod leader;
+pub mod node;
+pub mod plot;
+pub mod put;
+pub mod regions;
+pub mod restart;
+pub mod secure;
+pub mod sensors;
+pub mod setup;
+pub mod source;
+pub mod status;
+pub mod token;
+pub mod top;
+pub mod upgrade;
+pub mod wait;
+pub mod watch;
+pub mod web;
+
+use crate::context::Context;
+use crate::error::CliError;
+use crate::signals::wait_for;
+use clap::Subcommand;
+
+// A doc comment here would become the description in `--help`.
+#[derive(Subcommand)]
+pub enum Verb {
+    /// Begin a cluster with this machine as its first gateway
+    Init(membership::init::InitArgs),
+    /// Bring this machine into a cluster, with a token from one of its gateways
+    Join(membership::join::JoinArgs),
+    /// Make this machine a gateway that starts by itself, as packages do
+    Setup(setup::SetupArgs),
+    /// Make tokens for new gateways and for clients
+    Token(token::TokenArgs),
+    /// Close an open cluster while it runs
+    Secure(secure::SecureArgs),
+    /// Take a gateway out for good: the others hang up on it at once
+    Remove(cluster::remove::RemoveArgs),
+    /// Give a gateway a new key while the cluster runs
+    Rekey(membership::rekey::RekeyArgs),
+    /// Start, show and stop a cluster on this machine
+    Cluster(cluster::ClusterArgs),
+    /// Run one gateway in the foreground
+    Node(node::NodeArgs),
+    /// Let a gateway begin anew with the program that is installed
+    Restart(restart::RestartArgs),
+    /// End an upgrade, once all gateways run the new version and all is well
+    Upgrade(upgrade::UpgradeArgs),
+    /// Show all gateways, and what is wrong
+    Status(status::StatusArgs),
+    /// Show the latest readings
+    Get(get::GetArgs),
+    /// Show readings as they change
+    Watch(watch::WatchArgs),
+    /// Add recorded readings to the history, each at its own time
+    Import(import::ImportArgs),
+    /// Show what rings, and try alarms on what was measured
+    Alarms(alarms::AlarmsArgs),
+    /// Prove that nobody has changed what was measured
+    History(history::HistoryArgs),
+    /// Draw readings over time, from the ledger and live
+    Plot(plot::PlotArgs),
+    /// Write a reading
+    Put(put::PutArgs),
+    /// Fuse the sensors of a quantity into one answer, and say how sure it is
+    Fuse(fuse::FuseArgs),
+    /// Show the sources of one gateway, and what fails
+    Sensors(sensors::SensorsArgs),
+    /// Try sources without starting a gateway
+    Source(source::SourceArgs),
+    /// Look at the ledger of checkpoints
+    Checkpoint(checkpoint::CheckpointArgs),
+    /// Show every region with its leader and newest checkpoint
+    Regions(regions::RegionsArgs),
+    /// Show which gateway leads
+    Leader(leader::LeaderArgs),
+    /// Drop the readings of a departed gateway, or of one channel, everywhere
+    Forget(forget::ForgetArgs),
+    /// Write the newest checkpoint with its readings into a file
+    Backup(backup::BackupArgs),
+    /// Begin a new cluster with the checkpoint and the readings of a backup
+    Restore(backup::RestoreArgs),
+    /// Check or show a configuration
+    Config(config::ConfigArgs),
+    /// Look for what is wrong with this machine or cluster
+    Doctor(doctor::DoctorArgs),
+    /// Show the cluster and its readings on one live screen
+    Top(top::TopArgs),
+    /// Show the cluster in a browser
+    Web(web::WebArgs),
+    /// Show what happened: gateways lost and back, sensors that are not believed
+    Events(events::EventsArgs),
+    /// Wait until the cluster is healthy, or in another state, or until one gateway is ready
+    Wait(wait::WaitArgs),
+    /// List clusters, and choose the default one
+    Context(context::ContextArgs),
+}
+
+/// Runs a command.
+pub fn run(cx: Context, verb: Verb) -> Result<(), CliError> {
+    match verb {
+        Verb::Init(args) => wait_for(membership::init::run(&cx, args)),
+        Verb::Join(args) => wait_for(membership::join::run(&cx, args)),
+        Verb::Setup(args) => wait_for(setup::run(args)),
+        Verb::Token(args) => wait_for(token::run(&cx, args)),
+        Verb::Secure(args) => wait_for(secure::run(&cx, args)),
+        Verb::Remove(args) => wait_for(cluster::remove::run(&cx, args)),
+        Verb::Rekey(args) => wait_for(membership::rekey::run(&cx, args)),
+        Verb::Cluster(args) => cluster::run(&cx, args),
+        Verb::Node(args) => node::run(&cx, args),
+        Verb::Restart(args) => wait_for(restart::run(&cx, args)),
+        Verb::Upgrade(args) => wait_for(upgrade::run(&cx, args)),
+        Verb::Status(args) => wait_for(status::run(&cx, args)),
+        Verb::Get(args) => wait_for(get::run(&cx, args)),
+        Verb::Watch(args) => wait_for(watch::run(&cx, args)),
+        Verb::Import(args) => wait_for(import::run(&cx, args)),
+        Verb::Alarms(args) => wait_for(alarms::run(&cx, args)),
+        Verb::History(args) => wait_for(history::run(&cx, args)),
+        Verb::Plot(args) => wait_for(plot::run(&cx, args)),
+        Verb::Put(args) => wait_for(put::run(&cx, args)),
+        Verb::Fuse(args) => wait_for(fuse::run(&cx, args)),
+        Verb::Sensors(args) => wait_for(sensors::run(&cx, args)),
+        Verb::Source(args) => wait_for(source::run(&cx, args)),
+        Verb::Checkpoint(args) => wait_for(checkpoint::run(&cx, args)),
+        Verb::Regions(args) => wait_for(regions::run(&cx, args)),
+        Verb::Leader(args) => wait_for(leader::run(&cx, args)),
+        Verb::Forget(args) => wait_for(forget::run(&cx, args)),
+        Verb::Backup(args) => wait_for(backup::backup(&cx, args)),
+        Verb::Restore(args) => backup::restore(&cx, args),
+        Verb::Config(args) => config::run(&cx, args),
+        Verb::Doctor(args) => wait_for(doctor::run(&cx, args)),
+        Verb::Top(args) => wait_for(top::run(&cx, args)),
+        Verb::Web(args) => wait_for(web::run(&cx, args)),
+        Verb::Events(args) => wait_for(events::run(&cx, args)),
+        Verb::Wait(args) => wait_for(wait::run(&cx, args)),
+        Verb::Context(args) => wait_for(context::run(&cx, args)),
+    }
+}

@@ -1,0 +1,141 @@
+//! `sensorctl node`: one gateway in the foreground.
+
+use std::os::fd::{AsFd, OwnedFd};
+use std::path::PathBuf;
+
+use clap::Args;
+use tracing::{error, info, warn};
+
+use crate::context::Context;
+use crate::error::{CliError, Kind, chain};
+use crate::signals::terminated;
+use crate::verbs::membership::first;
+use sensorctl_runtime::telemetry;
+use sensorctl_shell::config::{NodeConfig, Overrides};
+use sensorctl_shell::gateway::{Gateway, StartError};
+use sensorctl_shell::manager::Manager;
+use sensorctl_shell::process;
+use sensorctl_shell::process::Program;
+
+#[derive(Args)]
+pub struct NodeArgs {
+    /// Its configuration
+    #[arg(long, value_name = "FILE", env = "SENSORCTL_CONFIG")]
+    config: PathBuf,
+    /// A setting that wins over environment and file, for instance log.level=debug
+    #[arg(long = "set", value_name = "SECTION.KEY=VALUE")]
+    set: Vec<String>,
+}
+
+/// How a gateway ended.
+enum End {
+    /// It is to stay away.
+    Stopped,
+    /// Its process begins anew, with the port of its API.
+    Again(Option<OwnedFd>),
+}
+
+/// The settings that win over the file: environment, then flags.
+pub fn overrides(flags: &[String]) -> Result<Overrides, CliError> {
+    let config = |error: sensorctl_shell::config::ConfigError| CliError::new(Kind::Config, error.to_string());
+    let mut overrides = Overrides::from_env(environment()?.into_iter()).map_err(config)?;
+    for flag in flags {
+        overrides.add_flag(flag).map_err(config)?;
+    }
+    Ok(overrides)
+}
+
+/// All variables but those of others that are not text.
+fn environment() -> Result<Vec<(String, String)>, CliError> {
+    let text = std::env::vars_os().filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string())));
+    let ours = text.filter(|(name, value)| value.is_ok() || name.starts_with("SENSORCTL_"));
+    let read = |(name, value): (String, Result<String, _>)| match value {
+        Ok(value) => Ok((name, value)),
+        Err(_) => Err(CliError::new(Kind::Config, format!("environment {name}: its value is not UTF-8 text"))),
+    };
+    ours.map(read).collect()
+}
+
+pub fn run(_: &Context, args: NodeArgs) -> Result<(), CliError> {
+    let own = Program::own();
+    process::forget_earlier_children();
+    let overrides = overrides(&args.set)?;
+    let load =
+        || NodeConfig::load(&args.config, &overrides).map_err(|error| CliError::new(Kind::Config, error.to_string()));
+    let config = load()?;
+    telemetry::init(&config.log_level, config.log_format).map_err(|why| CliError::new(Kind::Config, why))?;
+    for doubt in &config.doubts {
+        warn!(%doubt, "the configuration may not do what is meant");
+    }
+    let runtime = process::runtime()?;
+    let manager = Manager::find();
+    let outcome = runtime.block_on(async {
+        if config.access.token.is_some() {
+            manager.status("joins its cluster");
+        }
+        let joined = tokio::select! {
+            joined = first::join(&config) => joined?,
+            () = terminated() => return Ok(End::Stopped),
+        };
+        serve(if joined { load()? } else { config }, &manager).await
+    });
+    // A sensor's command or a slow disk does not hold up the end.
+    runtime.shutdown_timeout(std::time::Duration::from_secs(1));
+    match outcome? {
+        End::Stopped => Ok(()),
+        End::Again(port) => {
+            let error = own.begin_anew(port.as_ref().map(AsFd::as_fd));
+            Err(CliError::because("the gateway has ended, and its program cannot be started again", &error))
+        }
+    }
+}
+
+async fn serve(config: NodeConfig, manager: &Manager) -> Result<End, CliError> {
+    let mut gateway = Gateway::start(config, None).await.map_err(|error| match error {
+        StartError::Open(error) => error.into(),
+        other => CliError::failed(chain(&other)),
+    })?;
+    if let Some(port) = gateway.port() {
+        manager.keep(port);
+    }
+    tokio::spawn(manager.clone().follow(gateway.node.clone()));
+    let door = gateway.door();
+    let (mut leaves, mut again) = (false, false);
+    loop {
+        tokio::select! {
+            outcome = gateway.run() => {
+                return match outcome {
+                    Ok(_) if again => {
+                        info!("begins anew");
+                        Ok(End::Again(gateway.port().and_then(|port| port.try_clone_to_owned().ok())))
+                    }
+                    Ok(_) => {
+                        info!("stopped");
+                        Ok(End::Stopped)
+                    }
+                    Err(why) => {
+                        error!(err = %why, "stopped");
+                        Err(CliError::failed(chain(&why)))
+                    }
+                };
+            }
+            () = door.restart_asked(), if !leaves => {
+                (leaves, again) = (true, true);
+                info!("leaving, to begin anew");
+                manager.status("begins anew");
+                gateway.leave().await;
+            }
+            () = terminated() => {
+                if leaves && !again {
+                    return Err(CliError::silent(Kind::Interrupted));
+                }
+                info!("leaving; once more stops at once");
+                manager.stopping();
+                if !leaves {
+                    gateway.leave().await;
+                }
+                (leaves, again) = (true, false);
+            }
+        }
+    }
+}

@@ -1,0 +1,280 @@
+//! `put --lines` and `import`: lines on their way to a gateway, which may restart meanwhile.
+//!
+//! They go in batches, one after the other. A batch that the gateway has not confirmed is sent again, and changes nothing if
+//! it was taken the first time: each line says when it was read here, if it does not say a time itself.
+
+use std::cell::Cell;
+use std::io;
+use std::pin::pin;
+use std::time::Duration;
+
+use futures_util::stream::{self, FuturesUnordered, Stream, StreamExt};
+use jiff::Timestamp;
+use jiff::fmt::rfc2822;
+use reqwest::Response;
+use reqwest::header::DATE;
+use serde::Deserialize;
+use tokio::io::AsyncReadExt as _;
+use tokio::time::{Instant, sleep};
+
+use crate::client::Client;
+use crate::client::retry::{Patience, is_away};
+use crate::context::Context;
+use crate::error::{CliError, Kind, chain};
+use crate::print::output;
+use sensorctl_core::event::RefusedCommand;
+use sensorctl_core::time::Wall;
+use sensorctl_runtime::runner::AskError;
+use sensorctl_shell::api::model::{RefusedLines, StreamReply};
+use sensorctl_shell::formats::json::{BATCH_MAX, with_time};
+use sensorctl_shell::formats::lines::{Line, Lines};
+
+/// Bytes that are read at a time.
+const PIECE_BYTES: usize = 64 * 1024;
+/// Bytes of a batch, more or less.
+const BATCH_BYTES: usize = 1 << 20;
+/// A batch that is not confirmed within this time has the next one go beside it.
+const BESIDE_AFTER: Duration = Duration::from_millis(100);
+/// Batches that may wait to be confirmed.
+const WAITING_MAX: usize = 16;
+/// How much longer an answer may take than the gateway may wait for its acknowledgement.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
+/// So much earlier than now is the time of a line that says none.
+const ROOM: Duration = Duration::from_millis(10);
+/// The gateway tells its time to the second. A clock that differs by no more than this may be the better one.
+const CLOCKS_DIFFER_MS: i64 = 2000;
+/// What the gateway says of an end that was to be expected.
+const ALL_READ: &str = "all was read";
+
+/// A line of the answer to a batch.
+#[derive(Deserialize)]
+#[serde(untagged)]
+enum Answer {
+    Refused(RefusedLines),
+    Ended(StreamReply),
+}
+
+/// Lines that are sent together.
+#[derive(Default)]
+struct Batch {
+    text: Vec<u8>,
+    /// The number of each line in the input.
+    numbers: Vec<u64>,
+}
+
+/// What became of a batch.
+struct BatchOutcome {
+    refused: Vec<RefusedLines>,
+    reply: StreamReply,
+}
+
+/// Sends lines of standard input until they end, with this query, and shows what is refused.
+pub(super) async fn run(cx: &Context, query: &str, timeout: Duration) -> Result<(), CliError> {
+    let input = stream::unfold((tokio::io::stdin(), vec![0; PIECE_BYTES]), |(mut stdin, mut buffer)| async {
+        let read = match stdin.read(&mut buffer).await {
+            Ok(0) => return None,
+            Ok(read) => Ok(buffer[..read].to_vec()),
+            Err(error) => Err(error),
+        };
+        Some((read, (stdin, buffer)))
+    });
+    send(cx, query, timeout, input).await
+}
+
+/// Sends lines of any origin. The gateway may take so long to acknowledge them.
+pub async fn send(
+    cx: &Context,
+    query: &str,
+    timeout: Duration,
+    input: impl Stream<Item = io::Result<Vec<u8>>>,
+) -> Result<(), CliError> {
+    // All lines go to one gateway: their channels are its own.
+    let (client, answer) = cx.client()?.settled().await?;
+    let (path, patience) = (format!("/v1/readings/stream?{query}"), Patience::default());
+    let way = BatchSender { client, path, timeout, patience, ahead_ms: Cell::new(0), last: Cell::default() };
+    way.compare_clocks(&answer);
+    let (mut lines, mut batch, mut total) = (Lines::default(), Batch::default(), Total::default());
+    let (mut input, mut waiting, mut late) = (pin!(input), FuturesUnordered::new(), pin!(sleep(BESIDE_AFTER)));
+    let (mut has_ended, mut is_late) = (false, false);
+    loop {
+        // Also without any line the gateway is asked once, for its name.
+        let has_more = !batch.numbers.is_empty() || has_ended && waiting.is_empty() && total.reply.is_none();
+        if has_more && (waiting.is_empty() || is_late) {
+            waiting.push(way.deliver(std::mem::take(&mut batch)));
+            late.as_mut().reset(Instant::now() + BESIDE_AFTER);
+            is_late = false;
+        }
+        if has_ended && waiting.is_empty() {
+            return total.conclude(cx);
+        }
+        tokio::select! {
+            Some(answered) = waiting.next(), if !waiting.is_empty() => total.add(answered?),
+            read = input.next(), if !has_ended && !batch.is_full() => match read {
+                Some(read) => {
+                    lines.add(&read.map_err(|error| CliError::because("the input cannot be read", &error))?);
+                    if let Err((line, error)) = batch.add(lines.by_ref().collect(), &way) {
+                        total.refuse(&RefusedLines { line, to: None, error });
+                        // A program that ends no line would be read for ever.
+                        (total.ended, has_ended) = (Some("a line was too long".to_owned()), true);
+                    }
+                }
+                None => {
+                    // What is left is shorter than the longest line.
+                    let _ = batch.add(lines.end().into_iter().collect(), &way);
+                    has_ended = true;
+                }
+            },
+            () = &mut late, if !is_late && !batch.numbers.is_empty() && waiting.len() < WAITING_MAX => is_late = true,
+        }
+    }
+}
+
+impl Batch {
+    fn is_full(&self) -> bool {
+        self.text.len() >= BATCH_BYTES || self.numbers.len() >= BATCH_MAX
+    }
+
+    /// Adds lines up to the first that is too long.
+    ///
+    /// # Errors
+    /// That one's number, and what is wrong with it.
+    fn add(&mut self, lines: Vec<Line>, way: &BatchSender) -> Result<(), (u64, String)> {
+        let times = way.times(lines.len());
+        for (line, time) in lines.into_iter().zip(times) {
+            let text = line.text.map_err(|why| (line.number, why))?;
+            self.text.extend_from_slice(&with_time(&text, time));
+            self.text.push(b'\n');
+            self.numbers.push(line.number);
+        }
+        Ok(())
+    }
+
+    /// The number in the input of a line of this batch.
+    fn number(&self, line: u64) -> u64 {
+        let place = usize::try_from(line).unwrap_or(usize::MAX).saturating_sub(1);
+        self.numbers.get(place).copied().unwrap_or(line)
+    }
+}
+
+/// How batches come to the gateway.
+struct BatchSender {
+    client: Client,
+    path: String,
+    timeout: Duration,
+    patience: Patience,
+    /// How far the clock here is ahead of the gateway's.
+    ahead_ms: Cell<i64>,
+    /// The time of the last line.
+    last: Cell<Wall>,
+}
+
+impl BatchSender {
+    /// The times of so many lines that have just come together, by the gateway's clock.
+    fn times(&self, count: usize) -> impl Iterator<Item = Wall> + use<> {
+        let now = Timestamp::now().as_millisecond() - self.ahead_ms.get();
+        let (now, count) = (Wall::from_millis(u64::try_from(now).unwrap_or(0)), count as u64);
+        let first = first_of(count, self.last.get(), now);
+        let times = (0..count).map(move |number| (first + Duration::from_millis(number)).min(now));
+        self.last.set(times.clone().next_back().unwrap_or(self.last.get()));
+        times
+    }
+
+    fn compare_clocks(&self, answer: &Response) {
+        let date = answer.headers().get(DATE).and_then(|date| rfc2822::parse(date.to_str().ok()?).ok());
+        let ahead = date.map_or(0, |date| Timestamp::now().as_millisecond() - date.timestamp().as_millisecond());
+        self.ahead_ms.set(if ahead.abs() > CLOCKS_DIFFER_MS { ahead } else { 0 });
+    }
+
+    /// Sends a batch until the gateway has confirmed it.
+    async fn deliver(&self, batch: Batch) -> Result<BatchOutcome, CliError> {
+        match self.attempt(&batch).await {
+            Err(error) if is_away(&error) => {
+                self.patience.until_back(&error, async || self.attempt(&batch).await).await
+            }
+            done => done,
+        }
+    }
+
+    async fn attempt(&self, batch: &Batch) -> Result<BatchOutcome, CliError> {
+        let answer = self.client.post(&self.path, batch.text.clone(), self.timeout + ANSWER_TIMEOUT).await?;
+        self.compare_clocks(&answer);
+        let text = answer.bytes().await.map_err(|error| {
+            CliError::unreachable(format!("the connection to the gateway broke: {}", chain(&error)))
+        })?;
+        let mut refused = Vec::new();
+        for line in text.split(|byte| *byte == b'\n').filter(|line| !line.is_empty()) {
+            let answer = serde_json::from_slice(line).map_err(|error| {
+                CliError::because("this version of sensorctl does not understand the answer", &error)
+            })?;
+            match answer {
+                Answer::Refused(lines) if is_passing(&lines.error) => return Err(CliError::unreachable(lines.error)),
+                Answer::Refused(RefusedLines { line, to, error }) => {
+                    let (line, to) = (batch.number(line), to.map(|to| batch.number(to)));
+                    refused.push(RefusedLines { line, to, error });
+                }
+                Answer::Ended(reply) if reply.ended == ALL_READ => return Ok(BatchOutcome { refused, reply }),
+                Answer::Ended(reply) => return Err(CliError::unreachable(reply.ended)),
+            }
+        }
+        Err(CliError::unreachable("the gateway has ended the connection"))
+    }
+}
+
+/// The time of the first of so many lines, each a millisecond after the other: a history has one reading of a channel at a
+/// time. All are a little in the past, so that there is room for those that come at once behind them.
+fn first_of(count: u64, last: Wall, now: Wall) -> Wall {
+    (now - ROOM - Duration::from_millis(count)).max(last + Duration::from_millis(1))
+}
+
+/// Whether a line was refused for a reason that passes: the gateway ends, or has just begun.
+fn is_passing(error: &str) -> bool {
+    error == AskError::Stopped.to_string() || error == RefusedCommand::DiskBehind.to_string()
+}
+
+/// What became of all lines.
+#[derive(Default)]
+struct Total {
+    taken: u64,
+    refused: u64,
+    /// Why not all was read.
+    ended: Option<String>,
+    /// The last answer.
+    reply: Option<StreamReply>,
+}
+
+impl Total {
+    fn add(&mut self, answered: BatchOutcome) {
+        self.taken += answered.reply.taken;
+        answered.refused.iter().for_each(|refused| self.refuse(refused));
+        self.reply = Some(answered.reply);
+    }
+
+    fn refuse(&mut self, refused: &RefusedLines) {
+        self.refused += refused.to.map_or(1, |to| to - refused.line + 1);
+        output::say(&words(refused));
+    }
+
+    fn conclude(self, cx: &Context) -> Result<(), CliError> {
+        let Some(last) = self.reply else { return Err(CliError::unreachable("the gateway has not answered")) };
+        let (taken, refused) = (self.taken, self.refused);
+        let reply = StreamReply { taken, refused, ended: self.ended.unwrap_or(last.ended), ..last };
+        if cx.format.is_for_people() {
+            let ended = if reply.ended == ALL_READ { String::new() } else { format!("; ended: {}", reply.ended) };
+            println!(
+                "{taken} taken by {}, {refused} refused{}",
+                output::printable(&reply.node),
+                output::printable(&ended)
+            );
+        } else {
+            output::print(cx.format, &reply, std::slice::from_ref(&reply), &[])?;
+        }
+        if refused > 0 { Err(CliError::silent(Kind::Failed)) } else { Ok(()) }
+    }
+}
+
+fn words(refused: &RefusedLines) -> String {
+    match refused.to {
+        None => format!("line {}: {}", refused.line, refused.error),
+        Some(to) => format!("lines {} to {to}: {}", refused.line, refused.error),
+    }
+}

@@ -1,0 +1,143 @@
+//! `sensorctl put`: write a reading and wait until it is as safe as `--ack` says; with `--lines`, write the readings of
+//! standard input.
+
+pub mod lines;
+
+use std::time::Duration;
+
+use clap::Args;
+use clap_complete::engine::ArgValueCompleter;
+use reqwest::Method;
+
+use crate::complete;
+use crate::context::Context;
+use crate::error::CliError;
+use crate::print::output;
+use crate::print::output::{printable, value_text};
+use crate::values::{Measured, measured, number, seconds};
+use sensorctl_core::spelling::encode;
+use sensorctl_shell::api::model::PutReply;
+use sensorctl_shell::formats::json::{Given, PushReading};
+
+#[derive(Args)]
+pub struct PutArgs {
+    /// Name of the channel, for instance lobby/temp. It belongs to the gateway that is asked
+    #[arg(add = ArgValueCompleter::new(complete::channels))]
+    #[arg(required_unless_present = "lines")]
+    channel: Option<String>,
+    /// The value, if you like with its unit, as 21.5°C; leave it out with --quality bad if the sensor gave none
+    #[arg(allow_negative_numbers = true, value_parser = measured, required_unless_present_any = ["quality", "lines"])]
+    value: Option<Measured>,
+    /// Unit of value and sigma
+    #[arg(long)]
+    unit: Option<String>,
+    /// Standard uncertainty (sigma) of the value
+    #[arg(long, value_parser = number)]
+    sigma: Option<f64>,
+    /// Quality of the reading [default: good]
+    #[arg(long, value_parser = ["good", "uncertain", "bad"])]
+    quality: Option<String>,
+    /// A text to keep with the reading, for instance why it is not good
+    #[arg(long)]
+    note: Option<String>,
+    /// The device that measured, if several gateways hear the same one; estimates count it once
+    #[arg(long)]
+    device: Option<String>,
+    /// How safe the reading must be before the command returns: memory, disk, peers=K or checkpoint
+    #[arg(long, default_value = "memory")]
+    ack: String,
+    /// How long to wait for --ack, in seconds
+    #[arg(long, default_value = "10", value_parser = seconds, value_name = "SECONDS")]
+    timeout: f64,
+    /// Write the readings on standard input, one JSON object a line, with channel and value and perhaps unit, sigma,
+    /// quality, note, time and device
+    #[arg(long, conflicts_with_all = ["channel", "unit", "sigma", "quality", "note", "device"])]
+    lines: bool,
+}
+
+pub async fn run(cx: &Context, args: PutArgs) -> Result<(), CliError> {
+    if !(0.0..=120.0).contains(&args.timeout) {
+        return Err(CliError::usage(format!("--timeout {} is not between 0 and 120", args.timeout)));
+    }
+    if args.lines {
+        return lines::run(cx, &asked(&args), Duration::from_secs_f64(args.timeout)).await;
+    }
+    if args.value.is_none() && args.quality.as_deref() != Some("bad") {
+        return Err(CliError::usage("the value is missing; if the sensor gave none, say --quality bad"));
+    }
+    let client = cx.client()?;
+    let timeout = Duration::from_secs_f64(args.timeout);
+    let path = format!("/v1/readings?{}", asked(&args));
+    let PutArgs {
+        channel: Some(channel), value, unit, sigma, quality, note, device, ref ack, timeout: seconds, ..
+    } = args
+    else {
+        return Err(CliError::usage("say which channel"));
+    };
+    let (value, own_unit) = value.map_or((None, None), |read| (Some(read.value), read.unit));
+    if let (Some(own), Some(said)) = (&own_unit, &unit)
+        && own != said
+    {
+        return Err(CliError::usage(format!("the value is in {own}, and --unit says {said}: leave one of them out")));
+    }
+    let unit = own_unit.or(unit);
+    let value = value.map(Into::into);
+    let reading = PushReading { channel, value, unit, sigma, quality, note, time: None, device, recorded: false };
+    let answer_timeout = timeout + Duration::from_secs(2);
+    let reply = client.command::<PutReply>(Method::POST, &path, Some(&reading), answer_timeout).await;
+    let again = "write it again if you like, that does no harm; `sensorctl status` shows what is wrong";
+    let reply = reply.map_err(|error| match error.message.contains("no answer within") {
+        // A gateway of an older version does not say what is missing.
+        true => CliError::unreachable(format!(
+            "not confirmed after {} s: the gateway has the reading, but it is not yet as \
+            safe as --ack {ack} asks",
+            seconds
+        ))
+        .hint(again),
+        false if error.message.contains("not confirmed after") => error.hint(again),
+        false => error,
+    })?;
+    output::print_with(cx.format, &reply, std::slice::from_ref(&reply), |_| confirmation(&reading, &reply))
+}
+
+/// What was written and how safe it is, in one sentence.
+fn confirmation(reading: &PushReading, reply: &PutReply) -> String {
+    let value = match reading.value {
+        Some(Given::Number(value)) => value_text(value, reading.sigma),
+        Some(Given::Nothing(_)) | None => "no value".to_owned(),
+    };
+    let unit = reading.unit.as_ref().map(|unit| format!(" {unit}")).unwrap_or_default();
+    let safe = match (reply.ack.as_str(), reply.ack.strip_prefix("peers=")) {
+        ("memory", _) => "held in memory".to_owned(),
+        ("disk", _) => "written to disk".to_owned(),
+        ("checkpoint", _) => "part of a checkpoint".to_owned(),
+        (_, Some("1")) => "held by one more gateway".to_owned(),
+        (_, Some(others)) => format!("held by {others} more gateways"),
+        (other, None) => format!("acknowledged: {other}"),
+    };
+    printable(&format!("{}:{} = {value}{unit}, {safe}", reply.node, reading.channel))
+}
+
+/// Query of a write.
+fn asked(args: &PutArgs) -> String {
+    format!("ack={}&timeout_ms={}", encode(&args.ack), Duration::from_secs_f64(args.timeout).as_millis())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_write_is_confirmed_in_one_sentence() {
+        let reading: PushReading =
+            serde_json::from_str(r#"{"channel":"lobby/temp","value":21.5,"unit":"°C"}"#).unwrap();
+        let confirmation = |ack: &str| {
+            confirmation(
+                &reading,
+                &PutReply { schema: String::new(), node: "gw-1".into(), stamps: vec![], ack: ack.into() },
+            )
+        };
+        assert_eq!(confirmation("memory"), "gw-1:lobby/temp = 21.5 °C, held in memory");
+        assert!(confirmation("peers=2").ends_with("held by 2 more gateways"));
+    }
+}

@@ -1,0 +1,51 @@
+//! `sensorctl restart`: a gateway begins anew with the program that is installed, and refuses no client meanwhile.
+
+use std::time::Duration;
+
+use clap::Args;
+use reqwest::Method;
+
+use crate::context::Context;
+use crate::error::CliError;
+use crate::print::output::say;
+use crate::print::progress::Progress;
+use crate::verbs::wait::until_ready;
+use sensorctl_shell::api::model::NodeStatus;
+
+/// In a large region many others come first. The gateway refuses if nobody gets a turn.
+pub const TURN_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
+const TIMEOUT: Duration = Duration::from_secs(10);
+/// How long the gateway may take to begin anew.
+const READY_TIMEOUT: Duration = Duration::from_secs(60);
+
+#[derive(Args)]
+pub struct RestartArgs {
+    /// Wait until the others of its region can do without it: they restart one after another, whoever is asked when
+    #[arg(long)]
+    in_turn: bool,
+}
+
+pub async fn run(cx: &Context, args: RestartArgs) -> Result<(), CliError> {
+    let client = cx.client()?;
+    if client.target.addrs.len() > 1 {
+        return Err(CliError::usage("which gateway is to restart?").hint(
+            "name it: sensorctl restart --node NAME; on one machine, `sensorctl cluster restart --all` does all",
+        ));
+    }
+    let (path, timeout) = match args.in_turn {
+        true => ("/v1/restart?in_turn=true", TURN_TIMEOUT),
+        false => ("/v1/restart", TIMEOUT),
+    };
+    let progress = Progress::new();
+    progress.show(if args.in_turn { "waiting for its turn" } else { "waiting for the gateway" });
+    client.command::<serde_json::Value>(Method::POST, path, None::<&()>, timeout).await?;
+    progress.show("waiting until it runs again");
+    if let Some(missing) = until_ready(&client, READY_TIMEOUT).await {
+        let why = format!("the gateway is not ready {} s after its restart: {missing}", READY_TIMEOUT.as_secs());
+        return Err(CliError::unreachable(why).hint("its log says more"));
+    }
+    drop(progress);
+    let own: NodeStatus = client.get("/v1/node", TIMEOUT).await?;
+    say(&format!("{} runs again, with sensorctl {}", own.id, own.version));
+    Ok(())
+}

@@ -1,0 +1,190 @@
+//! `sensorctl secure`: closes an open cluster while it runs.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+use reqwest::Method;
+use serde::Serialize;
+
+use crate::client::Client;
+use crate::context::Context;
+use crate::error::CliError;
+use crate::print::output;
+use crate::print::output::{Column, say, text};
+use crate::verbs::status;
+use sensorctl_shell::api::model::{AccessState, KeyRow, Status, WantedAccess};
+
+const TIMEOUT: Duration = Duration::from_secs(15);
+/// How long all gateways may take to follow.
+const EVERYWHERE_WITHIN: Duration = Duration::from_secs(15);
+/// Time between looks.
+const LOOK: Duration = Duration::from_millis(100);
+
+#[derive(Args)]
+pub struct SecureArgs {
+    #[command(subcommand)]
+    verb: SecureVerb,
+}
+
+#[derive(Subcommand)]
+enum SecureVerb {
+    /// Let only the gateways that there are now talk to each other; others need a token
+    Links {
+        /// Open them again
+        #[arg(long)]
+        undo: bool,
+    },
+    /// Let only clients on the gateways themselves, or with a token, use the API
+    Api {
+        /// Open it again
+        #[arg(long)]
+        undo: bool,
+        /// Shut out those who have used it without a token
+        #[arg(long)]
+        yes: bool,
+    },
+}
+
+#[derive(Serialize)]
+struct Secured {
+    schema: &'static str,
+    links_closed: bool,
+    api_closed: bool,
+    gateways: Vec<KeyRow>,
+}
+
+const COLUMNS: &[Column<KeyRow>] = &[
+    text("gateway", |row| row.id.clone()),
+    text("region", |row| row.region.clone()),
+    text("state", |row| row.liveness.clone()),
+    text("key", |row| row.key.map_or_else(|| "none: it needs a token".to_owned(), |key| key.to_string())),
+];
+
+pub async fn run(cx: &Context, args: SecureArgs) -> Result<(), CliError> {
+    let client = cx.client()?;
+    let status = status::ask(&client).await?;
+    let Some(now) = client.get_if_known::<AccessState>("/v1/access", TIMEOUT).await? else {
+        return Err(too_old(&BTreeSet::from([status.answered_by])));
+    };
+    let wanted = match args.verb {
+        SecureVerb::Links { undo: false } => {
+            let (gateways, keyless) = gateways(&client, &status, &now).await?;
+            if !keyless.is_empty() {
+                return Err(too_old(&keyless));
+            }
+            let wanted = WantedAccess { links_closed: true, api_closed: now.api_closed };
+            set(&client, &status, wanted).await?;
+            let secured = Secured {
+                schema: "sensorctl/secured/v1",
+                links_closed: true,
+                api_closed: now.api_closed,
+                gateways: gateways.into_values().collect(),
+            };
+            output::print(cx.format, &secured, &secured.gateways, COLUMNS)?;
+            say("links are closed: only these gateways talk to each other. Next: sensorctl secure api");
+            return Ok(());
+        }
+        SecureVerb::Links { undo: true } if now.api_closed => {
+            return Err(CliError::failed("the API is closed, and needs closed links")
+                .hint("open that first: sensorctl secure api --undo"));
+        }
+        SecureVerb::Links { undo: true } => WantedAccess { links_closed: false, api_closed: false },
+        SecureVerb::Api { undo: false, yes } => {
+            if !now.links_closed {
+                return Err(CliError::failed("links between gateways are open: whoever reaches those can still write")
+                    .hint("close them first: sensorctl secure links"));
+            }
+            let callers = if yes { BTreeMap::new() } else { callers(&client, &status).await };
+            if !callers.is_empty() {
+                return Err(used_by(&callers));
+            }
+            WantedAccess { links_closed: true, api_closed: true }
+        }
+        SecureVerb::Api { undo: true, .. } => WantedAccess { links_closed: now.links_closed, api_closed: false },
+    };
+    set(&client, &status, wanted).await?;
+    say(match (wanted.links_closed, wanted.api_closed) {
+        (true, true) => "the API is closed: clients on other machines need a token, see sensorctl token read",
+        (true, false) => "the API is open: whoever reaches it can read and write",
+        (false, _) => "the cluster is open: whoever reaches it belongs to it",
+    });
+    Ok(())
+}
+
+/// All gateways, and those alive without a key. A gateway knows those of its own region, so each region is asked.
+async fn gateways(
+    client: &Client,
+    status: &Status,
+    own: &AccessState,
+) -> Result<(BTreeMap<String, KeyRow>, BTreeSet<String>), CliError> {
+    let mut rows: Vec<KeyRow> = own.gateways.clone();
+    let answered = status.nodes.iter().find(|node| node.id == status.answered_by);
+    let regions: BTreeSet<&str> = status.nodes.iter().map(|node| node.region.as_str()).collect();
+    for region in regions.into_iter().filter(|region| answered.is_none_or(|node| node.region != *region)) {
+        let there = status.nodes.iter().filter(|node| node.region == region && node.liveness == "alive");
+        let addrs: Vec<String> = there.filter_map(|node| node.api.clone()).collect();
+        let asked: Result<AccessState, CliError> = client.asking(addrs).get("/v1/access", TIMEOUT).await;
+        let asked = asked.map_err(|error| {
+            CliError::failed(format!("no gateway of {region} says who belongs to it: {}", error.message))
+                .hint("upgrade the gateways there, or start one, and say it again")
+        })?;
+        rows.extend(asked.gateways.into_iter().filter(|row| row.region == region));
+    }
+    let keyless = rows.iter().filter(|row| row.key.is_none() && row.liveness == "alive");
+    let keyless = keyless.map(|row| row.id.clone()).collect();
+    Ok((rows.into_iter().map(|row| (row.id.clone(), row)).collect(), keyless))
+}
+
+fn too_old(keyless: &BTreeSet<String>) -> CliError {
+    let names: Vec<&str> = keyless.iter().map(String::as_str).collect();
+    CliError::failed(format!("these gateways run a version without keys, and would be shut out: {}", names.join(", ")))
+        .hint("restart them with this version, one after the other, and say it again")
+}
+
+/// Who has used the API of any gateway without a token: the address, and how long ago.
+async fn callers(client: &Client, status: &Status) -> BTreeMap<String, u64> {
+    let alive = status.nodes.iter().filter(|node| node.liveness == "alive");
+    let asked = alive.filter_map(|node| node.api.clone()).map(|addr| async move {
+        client.at(&addr).get::<AccessState>("/v1/access", TIMEOUT).await.map(|state| state.callers).unwrap_or_default()
+    });
+    let mut all: BTreeMap<String, u64> = BTreeMap::new();
+    for caller in futures_util::future::join_all(asked).await.into_iter().flatten() {
+        let last = all.entry(caller.addr).or_insert(caller.last_ms);
+        *last = caller.last_ms.min(*last);
+    }
+    all
+}
+
+fn used_by(callers: &BTreeMap<String, u64>) -> CliError {
+    let line = |(addr, last): (&String, &u64)| format!("  {addr}, {} ago", output::duration_ms(*last));
+    let lines: Vec<String> = callers.iter().map(line).collect();
+    CliError::failed(format!("these machines used the API within a day, and have no token:\n{}", lines.join("\n")))
+        .hint("give them one, see sensorctl token read; or shut them out: sensorctl secure api --yes")
+}
+
+/// Says what is to be closed, and waits until all gateways that are alive have heard it.
+async fn set(client: &Client, status: &Status, wanted: WantedAccess) -> Result<(), CliError> {
+    client.command::<serde_json::Value>(Method::PUT, "/v1/access", Some(&wanted), TIMEOUT).await?;
+    let alive = status.nodes.iter().filter(|node| node.liveness == "alive");
+    let mut missing: BTreeMap<&str, &String> = alive.filter_map(|node| Some((&*node.id, node.api.as_ref()?))).collect();
+    let deadline = tokio::time::Instant::now() + EVERYWHERE_WITHIN;
+    while !missing.is_empty() && tokio::time::Instant::now() < deadline {
+        let asked = missing.iter().map(|(id, addr)| async move {
+            let state = client.at(addr).get::<AccessState>("/v1/access", TIMEOUT).await;
+            let is = state.is_ok_and(|s| (s.links_closed, s.api_closed) == (wanted.links_closed, wanted.api_closed));
+            is.then_some(*id)
+        });
+        for id in futures_util::future::join_all(asked).await.into_iter().flatten() {
+            missing.remove(id);
+        }
+        if !missing.is_empty() {
+            tokio::time::sleep(LOOK).await;
+        }
+    }
+    if !missing.is_empty() {
+        let names: Vec<&str> = missing.into_keys().collect();
+        say(&format!("not heard from yet, they follow when they are reached: {}", names.join(", ")));
+    }
+    Ok(())
+}

@@ -1,0 +1,124 @@
+//! `sensorctl sensors`: the sources of one gateway, and which of them fail.
+
+use std::time::Duration;
+
+use clap::Args;
+use serde::Serialize;
+
+use crate::client::Client;
+use crate::context::Context;
+use crate::error::CliError;
+use crate::print::order::natural;
+use crate::print::output::{Column, duration_ms, number, or_dash, printable, text, wide};
+use crate::print::{fields, output, time};
+use sensorctl_shell::api::model::{NodeStatus, SourceStatus, Sources, Status};
+
+const TIMEOUT: Duration = Duration::from_secs(3);
+
+#[derive(Args)]
+pub struct SensorsArgs {
+    /// Show the sources of all gateways
+    #[arg(long)]
+    all: bool,
+}
+
+/// The sources of several gateways.
+#[derive(Serialize)]
+struct All {
+    schema: &'static str,
+    gateways: Vec<Sources>,
+}
+
+/// A source as a row of its own, for programs.
+#[derive(Serialize)]
+struct Placed<'a> {
+    #[serde(flatten)]
+    source: &'a SourceStatus,
+    node: &'a str,
+}
+
+pub async fn run(cx: &Context, args: SensorsArgs) -> Result<(), CliError> {
+    let client = cx.client()?;
+    if args.all {
+        return all(cx, &client).await;
+    }
+    let sources: Sources = client.get("/v1/sensors", TIMEOUT).await?;
+    output::print_rows(cx.format, &sources, (fields::SOURCE, &sources.sources), |wide| {
+        table(std::slice::from_ref(&sources), wide)
+    })?;
+    if cx.format.is_for_people() {
+        print_faults(&sources);
+    }
+    Ok(())
+}
+
+async fn all(cx: &Context, client: &Client) -> Result<(), CliError> {
+    let status: Status = client.get("/v1/status", TIMEOUT).await?;
+    let alive: Vec<&NodeStatus> = status.nodes.iter().filter(|node| node.liveness == "alive").collect();
+    let addrs = alive.iter().filter_map(|node| node.api.clone()).collect();
+    let mut gateways: Vec<Sources> = client.ask_all(addrs, "/v1/sensors", TIMEOUT).await;
+    gateways.sort_by(|a, b| natural(&a.node, &b.node));
+    let all = All { schema: "sensorctl/sensors-all/v1", gateways };
+    let fields = [fields::SOURCE, &["node"]].concat();
+    let rows: Vec<Placed<'_>> =
+        all.gateways.iter().flat_map(|of| of.sources.iter().map(|source| Placed { source, node: &of.node })).collect();
+    output::print_rows(cx.format, &all, (&fields, &rows), |wide| table(&all.gateways, wide))?;
+    if cx.format.is_for_people() {
+        all.gateways.iter().for_each(print_faults);
+    }
+    let silent = alive.iter().filter(|node| !all.gateways.iter().any(|of| of.node == node.id));
+    let silent: Vec<&str> = silent.map(|node| node.id.as_str()).collect();
+    match silent.is_empty() {
+        true => Ok(()),
+        false => Err(CliError::unreachable(format!("no answer from {}", silent.join(", ")))),
+    }
+}
+
+fn table(gateways: &[Sources], wide: bool) -> String {
+    let rows: Vec<Row<'_>> =
+        gateways.iter().flat_map(|of| of.sources.iter().map(|source| (of.node.as_str(), source))).collect();
+    output::table(&columns(), &rows, wide)
+}
+
+fn print_faults(of: &Sources) {
+    for fault in &of.faults {
+        let since = time::date_time(&fault.since);
+        let line = format!("{}:{} is faulty: {} since {since}", of.node, fault.channel, fault.fault);
+        println!("{}", printable(&line));
+    }
+}
+
+/// A source beside the gateway that has it.
+type Row<'a> = (&'a str, &'a SourceStatus);
+
+fn columns<'a>() -> [Column<Row<'a>>; 9] {
+    [
+        text("node", |(node, _)| (*node).to_owned()),
+        text("source", |(_, source)| source.name.clone()),
+        text("kind", |(_, source)| source.kind.clone()),
+        text("state", |(_, source)| if source.ok { "ok" } else { "failing" }.to_owned()),
+        number("readings", |(_, source)| source.readings.to_string()),
+        number("failures", |(_, source)| source.failures.to_string()),
+        number("last", |(_, source)| or_dash(source.last_reading_ms.map(duration_ms))),
+        wide(text("channels", |(_, source)| source.channels.join(" "))),
+        text("error", |(_, source)| source.error.clone().unwrap_or_default()),
+    ]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sources_of_several_gateways_stand_in_one_table() {
+        let of = |node: &str| -> Sources {
+            let source = r#"{"name":"boiler","kind":"exec","ok":false,"error":"no such device","readings":3,"failures":1,
+                "channels":["boiler/temp"],"last_reading_ms":1500}"#;
+            serde_json::from_str(&format!(r#"{{"schema":"","node":"{node}","sources":[{source}]}}"#)).unwrap()
+        };
+        let expected = "NODE  SOURCE  KIND  STATE    READINGS  FAILURES   LAST  ERROR\n\
+                        gw-1  boiler  exec  failing         3         1  1.5 s  no such device\n\
+                        gw-2  boiler  exec  failing         3         1  1.5 s  no such device";
+        assert_eq!(table(&[of("gw-1"), of("gw-2")], false), expected);
+    }
+}

@@ -1,0 +1,119 @@
+//! The user `sensorctl`, as which the gateway runs and to whom its data belongs.
+
+use std::os::unix::fs::chown;
+use std::path::Path;
+use std::process::{Command, Stdio};
+use std::{fs, io};
+
+use crate::error::CliError;
+use crate::verbs::setup::machine::{DATA_DIR, Machine};
+
+pub const USER: &str = "sensorctl";
+
+/// Whose files are written: the caller's own if the machine knows no users, as in containers and tests.
+#[derive(Clone, Copy)]
+pub struct Account(Option<(u32, u32)>);
+
+impl Account {
+    /// Whoever runs this program.
+    pub const CALLER: Self = Self(None);
+
+    /// The user, who is made if there is none.
+    pub fn find_or_make(machine: &Machine) -> Result<Self, CliError> {
+        let users = machine.path("etc/passwd");
+        if !users.exists() {
+            return Ok(Self::CALLER);
+        }
+        if let Some(found) = find(&users)? {
+            return Ok(Self(Some(found)));
+        }
+        make(machine)?;
+        let made = find(&users)?;
+        made.map(|made| Self(Some(made))).ok_or_else(|| {
+            CliError::failed(format!("{} has no user {USER}, though useradd has made it", users.display()))
+        })
+    }
+
+    /// Gives a file or folder to the user; `by_root` keeps it root's, and lets the user's group read it.
+    pub fn own(self, path: &Path, by_root: bool) -> io::Result<()> {
+        match self.0 {
+            Some((user, group)) => chown(path, Some(if by_root { 0 } else { user }), Some(group)),
+            None => Ok(()),
+        }
+    }
+
+    /// Does something with the rights of the user alone: whoever controls the gateway also controls its folder, and could
+    /// lead root astray there.
+    pub fn act<T>(self, act: impl FnOnce() -> T) -> io::Result<T> {
+        let Some((user, group)) = self.0 else { return Ok(act()) };
+        let _back = EffectiveUser::begin(user, group)?;
+        Ok(act())
+    }
+}
+
+/// The process has another's rights as long as this lives.
+struct EffectiveUser;
+
+impl EffectiveUser {
+    fn begin(user: u32, group: u32) -> io::Result<Self> {
+        let back = Self;
+        // SAFETY: these calls take numbers and touch no memory. If the second fails, `back` undoes the first.
+        let done = unsafe { libc::setegid(group) == 0 && libc::seteuid(user) == 0 };
+        if done { Ok(back) } else { Err(io::Error::last_os_error()) }
+    }
+}
+
+impl Drop for EffectiveUser {
+    fn drop(&mut self) {
+        // SAFETY: as above. The process was root's, and may always go back to that.
+        let back = unsafe { libc::seteuid(0) == 0 && libc::setegid(0) == 0 };
+        assert!(back, "the process was root's");
+    }
+}
+
+/// The ids of the user in this list of users.
+fn find(users: &Path) -> Result<Option<(u32, u32)>, CliError> {
+    let text = fs::read_to_string(users);
+    let text = text.map_err(|error| CliError::because(format!("cannot read {}", users.display()), &error))?;
+    Ok(text.lines().find_map(ids))
+}
+
+/// The ids in a line of `passwd(5)`, if it is that of the user.
+fn ids(line: &str) -> Option<(u32, u32)> {
+    let mut fields = line.split(':');
+    let is_meant = fields.next() == Some(USER);
+    let (user, group) = (fields.nth(1)?.parse().ok()?, fields.next()?.parse().ok()?);
+    is_meant.then_some((user, group))
+}
+
+fn make(machine: &Machine) -> Result<(), CliError> {
+    let mut command = Command::new("useradd");
+    command.args(["--system", "--user-group", "--no-create-home", "--home-dir", DATA_DIR]);
+    command.args(["--shell", "/usr/sbin/nologin", "--comment", "Sensor gateway"]);
+    if machine.is_elsewhere {
+        command.arg("--prefix").arg(machine.root());
+    }
+    let hint = format!("run it as root (sudo); or make a user {USER} yourself, and say it again");
+    let made = command.arg(USER).stdin(Stdio::null()).output();
+    let made = made.map_err(|error| CliError::because("useradd cannot be run", &error).hint(&hint))?;
+    match made.status.success() {
+        true => Ok(()),
+        false => {
+            let why = String::from_utf8_lossy(&made.stderr);
+            Err(CliError::failed(format!("user {USER} cannot be made: {}", why.trim())).hint(hint))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_user_is_found_by_its_whole_name() {
+        assert_eq!(ids("sensorctl:x:996:995:Sensor gateway:/var/lib/sensorctl:/usr/sbin/nologin"), Some((996, 995)));
+        for other in ["sensorctl2:x:1:1::/:", "root:x:0:0:root:/root:/bin/bash", "sensorctl:x:", "+::::::", ""] {
+            assert_eq!(ids(other), None, "{other}");
+        }
+    }
+}

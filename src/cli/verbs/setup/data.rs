@@ -1,0 +1,234 @@
+//! The data directory of the gateway, where it also learns who it is and to which cluster it belongs.
+//!
+//! Invariant: whoever is interrupted while a gateway moves to another cluster says `setup` again, and it goes on from there.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File, TryLockError};
+use std::io;
+use std::net::IpAddr;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+
+use crate::error::{CliError, chain};
+use crate::verbs::membership::join::refused;
+use crate::verbs::setup::account::Account;
+use crate::verbs::setup::machine::{DATA_DIR, Machine};
+use sensorctl_core::id::{NodeId, RegionId};
+use sensorctl_core::roster::{Assignment, Grant, Line, NotAdmitted, Welcome};
+use sensorctl_runtime::access::{Identity, Token, seed};
+use sensorctl_runtime::clock::Clock;
+use sensorctl_runtime::transport;
+use sensorctl_runtime::transport::JoinError;
+use sensorctl_shell::config::joined;
+
+/// The name of a cluster that a gateway begins by itself.
+const CLUSTER: &str = "sensors";
+/// The folder in it with the key of a gateway that is about to move to another cluster, and what it was told there.
+const JOINING: &str = "joining";
+/// What moves along: the readings of the time alone.
+const HISTORY: &str = "history";
+/// What stands in the way of two processes in one directory.
+const LOCK: &str = "lock";
+/// What a gateway was told, and its key: the last and the first of the files that move.
+const TOLD: &str = "joined.toml";
+const KEY: &str = "identity.pem";
+
+pub struct DataDir {
+    path: PathBuf,
+    account: Account,
+    is_elsewhere: bool,
+}
+
+impl DataDir {
+    /// The directory, which is made if there is none.
+    pub fn find_or_make(machine: &Machine, account: Account) -> Result<Self, CliError> {
+        let path = machine.path(DATA_DIR);
+        if !path.is_dir() {
+            let made = fs::create_dir_all(&path)
+                .and_then(|()| fs::set_permissions(&path, fs::Permissions::from_mode(0o750)))
+                .and_then(|()| account.own(&path, false));
+            made.map_err(|error| failed(&path, &error))?;
+        }
+        Ok(Self { path, account, is_elsewhere: machine.is_elsewhere })
+    }
+
+    pub fn path(&self) -> &Path {
+        &self.path
+    }
+
+    /// Whether the gateway belongs to a cluster.
+    pub fn is_founded(&self) -> bool {
+        self.path.join(TOLD).exists()
+    }
+
+    /// Begins a closed cluster of this gateway alone, if it belongs to none.
+    pub fn found(&self, machine: &Machine) -> Result<(), CliError> {
+        if self.is_founded() {
+            return Ok(());
+        }
+        let (node, region) = (machine.gateway_name(), RegionId::new("main").expect("it is a name"));
+        self.write(|| {
+            let identity = Identity::open(&self.path).map_err(|error| CliError::failed(chain(&error)))?;
+            let grant = Grant::Gateway(Assignment { node: node.clone(), region: None });
+            let line = Line::new(grant, &node, Clock::new(0).now().wall);
+            let welcome = Welcome {
+                cluster: CLUSTER.to_owned(),
+                node: node.clone(),
+                region: region.clone(),
+                peers: Vec::new(),
+                voters: BTreeMap::from([(region, vec![node])]),
+                roster: vec![(identity.key(), line)],
+            };
+            write_down(&self.path, welcome).map_err(|error| failed(&self.path, &error))
+        })
+    }
+
+    /// Asks the cluster of this token to let the gateway in, by this name if it may choose. Returns the address by which this
+    /// machine is reached from there.
+    pub async fn ask(&self, token: &Token, name: NodeId) -> Result<IpAddr, CliError> {
+        let nursery = self.path.join(JOINING);
+        let identity = self.write(|| Identity::open(&nursery).map_err(|error| CliError::failed(chain(&error))))?;
+        let joined = match transport::join(token, Some(name), None, &identity).await {
+            // The token says which name it is for.
+            Err(JoinError::NotAdmitted(NotAdmitted::Other(_))) => transport::join(token, None, None, &identity).await,
+            joined => joined,
+        };
+        let (welcome, _, from) = joined.map_err(|error| not_let_in(&error))?;
+        self.write(|| write_down(&nursery, welcome).map_err(|error| failed(&nursery, &error)))?;
+        Ok(from.ip())
+    }
+
+    /// Whether the gateway belongs to the cluster of this token.
+    pub fn is_in(&self, token: &Token) -> Result<bool, CliError> {
+        let roster = seed::read(&self.path).map_err(|error| failed(&self.path, &error))?;
+        Ok(roster.lines().any(|(key, line)| line.place().is_some() && token.is_of(key)))
+    }
+
+    /// Whether another cluster has let the gateway in, which has not moved there yet.
+    pub fn is_let_in(&self) -> bool {
+        self.path.join(JOINING).join(TOLD).exists()
+    }
+
+    /// Moves to the cluster that has let the gateway in. What it was before is kept in a folder, and its history moves along.
+    pub fn move_over(&self) -> Result<(), CliError> {
+        let _lock = self.lock()?;
+        self.write(|| move_over(&self.path).map_err(|error| failed(&self.path, &error)))
+    }
+
+    /// Makes sure that no gateway uses the directory.
+    fn lock(&self) -> Result<Option<File>, CliError> {
+        let lock = match File::open(self.path.join(LOCK)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+            lock => lock.map_err(|error| failed(&self.path, &error))?,
+        };
+        match lock.try_lock() {
+            Ok(()) => Ok(Some(lock)),
+            Err(TryLockError::Error(error)) => Err(failed(&self.path, &error)),
+            Err(TryLockError::WouldBlock) => {
+                Err(CliError::failed(format!("a gateway runs on {}", self.path.display()))
+                    .hint("stop it, and say `sensorctl setup` again: the cluster has let it in"))
+            }
+        }
+    }
+
+    /// Writes into the directory what belongs to the user of the gateway.
+    fn write<T>(&self, write: impl FnOnce() -> Result<T, CliError>) -> Result<T, CliError> {
+        if !self.is_elsewhere {
+            return self.account.act(write).map_err(|error| failed(&self.path, &error))?;
+        }
+        // The user may not reach the folder of an image, where nobody else is at work.
+        let done = write()?;
+        let own = |dir: &Path| -> io::Result<()> {
+            fs::read_dir(dir)?.try_for_each(|entry| self.account.own(&entry?.path(), false))
+        };
+        let nursery = self.path.join(JOINING);
+        let owned = own(&self.path).and_then(|()| if nursery.is_dir() { own(&nursery) } else { Ok(()) });
+        owned.map_err(|error| failed(&self.path, &error)).map(|()| done)
+    }
+}
+
+/// Writes down to which cluster a gateway belongs. It does once the last file is there.
+fn write_down(dir: &Path, mut welcome: Welcome) -> io::Result<()> {
+    let roster = std::mem::take(&mut welcome.roster);
+    seed::write(dir, &roster.into_iter().collect())?;
+    joined::write(dir, &welcome)
+}
+
+fn move_over(dir: &Path) -> io::Result<()> {
+    let nursery = dir.join(JOINING);
+    // The key moves first: without it there, all else in the directory is of the new cluster.
+    if nursery.join(KEY).exists() {
+        let aside =
+            (1..).map(|n| dir.join(format!("before-{n}"))).find(|path| !path.exists()).expect("some number is free");
+        for entry in fs::read_dir(dir)? {
+            let (name, path) = entry.map(|entry| (entry.file_name(), entry.path()))?;
+            let stays = [HISTORY, JOINING, LOCK].iter().any(|stays| name == *stays);
+            if !stays && !name.to_string_lossy().starts_with("before-") {
+                fs::create_dir_all(&aside)?;
+                fs::rename(path, aside.join(name))?;
+            }
+        }
+        fs::rename(nursery.join(KEY), dir.join(KEY))?;
+    }
+    let mut rest: Vec<_> =
+        fs::read_dir(&nursery)?.map(|entry| entry.map(|entry| entry.file_name())).collect::<Result<_, _>>()?;
+    rest.sort_by_key(|name| name == TOLD);
+    rest.iter().try_for_each(|name| fs::rename(nursery.join(name), dir.join(name)))?;
+    fs::remove_dir(nursery)?;
+    File::open(dir)?.sync_all()
+}
+
+fn not_let_in(error: &JoinError) -> CliError {
+    let said = refused(error);
+    match error {
+        JoinError::NotAdmitted(NotAdmitted::NameTaken(node)) => said.hint(format!(
+            "if this machine replaces it, run `sensorctl token gateway --name {node}` there, and take that token"
+        )),
+        JoinError::NotAdmitted(_) => {
+            said.hint("run `sensorctl token gateway` on any gateway of the cluster, and take the token that it prints")
+        }
+        _ => said,
+    }
+}
+
+fn failed(path: &Path, error: &io::Error) -> CliError {
+    let failed = CliError::because(format!("cannot write {}", path.display()), error);
+    match error.kind() {
+        io::ErrorKind::PermissionDenied => failed.hint("run it as root: sudo sensorctl setup"),
+        _ => failed,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_move_that_was_interrupted_goes_on() {
+        let dir = tempfile::tempdir().unwrap();
+        let dir = dir.path();
+        let write = |name: &str, text: &str| {
+            let path = dir.join(name);
+            fs::create_dir_all(path.parent().unwrap()).unwrap();
+            fs::write(path, text).unwrap();
+        };
+        let read = |name: &str| fs::read_to_string(dir.join(name)).unwrap_or_default();
+        for (name, text) in [(KEY, "old"), (TOLD, "old"), ("store.redb", "old"), ("history/blocks", "readings")] {
+            write(name, text);
+        }
+        let nursery = |name: &str| format!("{JOINING}/{name}");
+        for name in [KEY, "roster.json", TOLD] {
+            write(&nursery(name), "new");
+        }
+        // As if it had ended after the key.
+        move_over(dir).unwrap();
+        for name in ["roster.json", TOLD] {
+            fs::create_dir_all(dir.join(JOINING)).unwrap();
+            fs::rename(dir.join(name), dir.join(nursery(name))).unwrap();
+        }
+        move_over(dir).unwrap();
+        assert_eq!((read(KEY), read("roster.json"), read(TOLD)), ("new".into(), "new".into(), "new".into()));
+        assert_eq!((read("history/blocks"), read("before-1/store.redb")), ("readings".into(), "old".into()));
+        assert_eq!((read("store.redb"), dir.join("before-2").exists()), (String::new(), false));
+    }
+}

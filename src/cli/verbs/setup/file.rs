@@ -1,0 +1,238 @@
+//! `/etc/sensorctl/gateway.toml`: written once, and people's own from then on. What stands in it about addresses is all that
+//! `setup` changes later.
+
+use std::fs::{self, OpenOptions};
+use std::io::{self, Write as _};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
+use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use toml::Table;
+
+use crate::error::{CliError, Kind};
+use crate::verbs::membership::free_ports;
+use crate::verbs::setup::account::Account;
+use crate::verbs::setup::machine::{DATA_DIR, Machine};
+use sensorctl_shell::config::{NodeConfig, Overrides};
+
+const FOLDER: &str = "etc/sensorctl";
+const FILE: &str = "gateway.toml";
+/// Root writes it, and the gateway reads it: there may be passwords in it.
+const MODE: u32 = 0o640;
+
+pub struct ConfigFile {
+    path: PathBuf,
+    /// Lays the folder of an image over what the file says of its data directory.
+    overrides: Overrides,
+}
+
+impl ConfigFile {
+    /// The file, and whether it was written just now.
+    pub fn find_or_write(machine: &Machine, account: Account) -> Result<(Self, bool), CliError> {
+        let folder = machine.path(FOLDER);
+        let path = folder.join(FILE);
+        let mut overrides = Overrides::default();
+        if machine.is_elsewhere {
+            let dir = format!("node.data_dir={}", machine.path(DATA_DIR).display());
+            overrides.add_flag(&dir).map_err(|error| CliError::usage(error.to_string()))?;
+        }
+        let file = Self { path, overrides };
+        if file.path.exists() {
+            return Ok((file, false));
+        }
+        let (peers, api) = match machine.is_elsewhere {
+            true => (7401, 7501),
+            false => free_ports(Ipv4Addr::LOCALHOST.into(), None)?,
+        };
+        let write = || {
+            if !folder.is_dir() {
+                fs::create_dir_all(&folder)?;
+                // Whatever the caller's mask says: the gateway has to come in.
+                fs::set_permissions(&folder, fs::Permissions::from_mode(0o755))?;
+            }
+            file.replace(&first(peers, api), MODE, |new| account.own(new, true))
+        };
+        write().map_err(|error| file.failed("written", &error))?;
+        Ok((file, true))
+    }
+
+    /// Reads and checks it as the gateway will.
+    pub fn load(&self) -> Result<NodeConfig, CliError> {
+        let loaded = NodeConfig::load(&self.path, &self.overrides);
+        loaded.map_err(|error| CliError::new(Kind::Config, error.to_string()))
+    }
+
+    /// Becomes the gateway that it describes. Returns only why not.
+    pub fn run(&self) -> CliError {
+        let program = std::env::current_exe().unwrap_or_else(|_| "sensorctl".into());
+        let error = Command::new(&program).args(["node", "--config"]).arg(&self.path).exec();
+        CliError::because(format!("cannot run {}", program.display()), &error)
+    }
+
+    /// Whether somebody has written into it to which cluster the gateway belongs. Then that is theirs.
+    pub fn names_a_cluster(&self) -> Result<bool, CliError> {
+        let text = fs::read_to_string(&self.path).map_err(|error| self.failed("read", &error))?;
+        // What cannot be read is said where it is checked as a whole.
+        let Ok(table) = text.parse::<Table>() else { return Ok(true) };
+        let has_token = table.get("access").and_then(|access| access.get("token")).is_some();
+        Ok(table.contains_key("cluster") || has_token)
+    }
+
+    /// Why a gateway that was set up otherwise does not join by `setup`.
+    pub fn is_of_another_kind(&self) -> CliError {
+        let path = self.path.display();
+        CliError::failed(format!("{path} says itself to which cluster this gateway belongs"))
+            .hint("take [cluster] and access.token out of it, and say it again")
+    }
+
+    /// Lets other gateways in, which reach this one as `host`. Whether that is new.
+    pub fn listen_for_others(&self, host: &str) -> Result<bool, CliError> {
+        let config = self.load()?;
+        let port = config.listen.rsplit_once(':').map_or("7401", |(_, port)| port);
+        let ip = host.parse::<IpAddr>().ok();
+        let reached =
+            if ip.is_some_and(|ip| ip.is_ipv6()) { format!("[{host}]:{port}") } else { format!("{host}:{port}") };
+        let listen = match ip {
+            Some(ip) if ip.is_loopback() => reached.clone(),
+            _ if !is_loopback(&config.listen) => config.listen.clone(),
+            Some(IpAddr::V6(_)) => format!("[::]:{port}"),
+            _ => format!("0.0.0.0:{port}"),
+        };
+        if config.listen == listen && config.params.addr.to_string() == reached {
+            return Ok(false);
+        }
+        let failed = |error: &io::Error| self.failed("changed", error);
+        let text = fs::read_to_string(&self.path).map_err(|error| failed(&error))?;
+        let new = with_addresses(&text, &listen, &reached).ok_or_else(|| {
+            CliError::failed(format!("{} is written in a way that is not changed here", self.path.display()))
+                .hint(format!("write listen = \"{listen}\" and advertise = \"{reached}\" below [node]"))
+        })?;
+        let before = fs::metadata(&self.path).map_err(|error| failed(&error))?;
+        let own = |new: &Path| {
+            let new = OpenOptions::new().write(true).open(new)?;
+            fchown(new, Some(before.uid()), Some(before.gid()))
+        };
+        self.replace(&new, before.permissions().mode() & 0o777, own).map_err(|error| failed(&error))?;
+        Ok(true)
+    }
+
+    /// Replaces the file as a whole: there is the old one or the new one.
+    fn replace(&self, text: &str, mode: u32, own: impl FnOnce(&Path) -> io::Result<()>) -> io::Result<()> {
+        let fresh = self.path.with_extension("toml.new");
+        match fs::remove_file(&fresh) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+            _ => {}
+        }
+        let mut file = OpenOptions::new().write(true).create_new(true).mode(mode).open(&fresh)?;
+        file.write_all(text.as_bytes())?;
+        // The caller's mask may have taken something away.
+        file.set_permissions(fs::Permissions::from_mode(mode))?;
+        file.sync_all()?;
+        own(&fresh)?;
+        fs::rename(fresh, &self.path)
+    }
+
+    fn failed(&self, done: &str, error: &io::Error) -> CliError {
+        let failed = CliError::because(format!("{} cannot be {done}", self.path.display()), error);
+        if error.kind() == io::ErrorKind::PermissionDenied {
+            failed.hint("run it as root: sudo sensorctl setup")
+        } else {
+            failed
+        }
+    }
+}
+
+/// Whether only programs on the same machine reach this address.
+pub fn is_loopback(listen: &str) -> bool {
+    listen.parse::<SocketAddr>().is_ok_and(|addr| addr.ip().is_loopback()) || listen.starts_with("localhost:")
+}
+
+/// Reads the address of a machine, without a port.
+///
+/// # Errors
+/// What to write.
+pub fn host(text: &str) -> Result<String, String> {
+    let text = text.trim().trim_start_matches('[').trim_end_matches(']');
+    match text.parse::<IpAddr>() {
+        Ok(ip) if ip.is_unspecified() => Err("others cannot reach it there: say the address that they use".into()),
+        Ok(ip) => Ok(ip.to_string()),
+        Err(_) if !text.is_empty() && text.chars().all(|c| c.is_ascii_alphanumeric() || "-._".contains(c)) => {
+            Ok(text.to_owned())
+        }
+        Err(_) => Err("write an IP address or a name, without a port".into()),
+    }
+}
+
+fn first(peers: u16, api: u16) -> String {
+    format!(
+        "# This gateway. `sensorctl config example node` prints every setting with its default and what it does.
+# Its name, and the cluster that it belongs to, stand in joined.toml in its data directory.
+
+[node]
+# Where it listens for other gateways. `sensorctl setup --address ADDRESS` lets them reach it.
+listen = \"127.0.0.1:{peers}\"
+# Where it answers sensorctl, other programs and browsers.
+api = \"127.0.0.1:{api}\"
+data_dir = \"{DATA_DIR}\"
+
+# Its sensors. `sensorctl source try FILE` reads them once; afterwards: sudo systemctl restart sensorctl
+[[sources]]
+kind = \"system\"
+"
+    )
+}
+
+/// The text with these addresses in it, and all else as it is. Nothing if they stand where they are not found.
+fn with_addresses(text: &str, listen: &str, advertise: &str) -> Option<String> {
+    let mut lines: Vec<String> = text.lines().map(str::to_owned).collect();
+    let header = lines.iter().position(|line| line.split('#').next().is_some_and(|line| line.trim() == "[node]"))?;
+    for (key, value) in [("advertise", advertise), ("listen", listen)] {
+        let section = lines[header + 1..].iter().take_while(|line| !line.trim_start().starts_with('['));
+        let is_key = |line: &String| line.split_once('=').is_some_and(|(name, _)| name.trim() == key);
+        let place = section.into_iter().position(is_key).map(|place| header + 1 + place);
+        let line = format!("{key} = {}", toml::Value::from(value));
+        match place {
+            Some(place) => lines[place] = line,
+            None => lines.insert(header + 1, line),
+        }
+    }
+    let new = lines.join("\n") + "\n";
+    let (mut wanted, made) = (text.parse::<Table>().ok()?, new.parse::<Table>().ok()?);
+    let node = wanted.get_mut("node")?.as_table_mut()?;
+    node.insert("listen".to_owned(), listen.into());
+    node.insert("advertise".to_owned(), advertise.into());
+    (wanted == made).then_some(new)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn addresses_are_changed_and_nothing_else() {
+        let text = first(7401, 7501) + "# mine\ncommand = [\"listen = 1\"]\n";
+        let new = with_addresses(&text, "0.0.0.0:7401", "pi:7401").unwrap();
+        let changed: Vec<&str> = new.lines().filter(|line| !text.contains(line)).collect();
+        assert_eq!(changed, ["advertise = \"pi:7401\"", "listen = \"0.0.0.0:7401\""]);
+        assert_eq!(new.lines().count(), text.lines().count() + 1);
+        assert_eq!(with_addresses(&new, "0.0.0.0:7401", "pi:7401").as_deref(), Some(&*new));
+
+        for odd in
+            ["node = { listen = \"a:1\" }\n", "node.listen = \"a:1\"\n", "[node]\n\"listen\" = \"a:1\"\n", "[x]\n"]
+        {
+            assert_eq!(with_addresses(odd, "b:1", "b:1"), None, "{odd}");
+        }
+    }
+
+    #[test]
+    fn a_machine_is_named_without_a_port() {
+        for (text, read) in [("192.0.2.11", "192.0.2.11"), ("pi.local", "pi.local"), ("[2001:db8::1]", "2001:db8::1")] {
+            assert_eq!(host(text).as_deref(), Ok(read));
+        }
+        for wrong in ["0.0.0.0", "192.0.2.11:7401", "http://pi", "", "::"] {
+            assert!(host(wrong).is_err(), "{wrong}");
+        }
+    }
+}

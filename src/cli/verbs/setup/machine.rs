@@ -1,0 +1,87 @@
+//! The machine that is set up: this one, or one whose files stand in a folder.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use crate::error::CliError;
+use sensorctl_core::id::{Hash, NodeId};
+use sensorctl_runtime::entropy;
+
+/// Letters of a host name that become part of a gateway's name.
+const HOST_LENGTH_MAX: usize = 50;
+/// Digits that tell apart machines of one name.
+const DIGITS: usize = 4;
+
+pub struct Machine {
+    root: PathBuf,
+    /// Whether it is another than the one that this program runs on.
+    pub is_elsewhere: bool,
+    /// Whether its gateway is started, too.
+    pub is_started: bool,
+}
+
+impl Machine {
+    /// This machine; or the one whose files are in `root`, where nothing is started.
+    pub fn at(root: Option<PathBuf>) -> Result<Self, CliError> {
+        let Some(root) = root else { return Ok(Self { root: "/".into(), is_elsewhere: false, is_started: true }) };
+        let failed = |error| CliError::because(format!("cannot use {}", root.display()), &error);
+        fs::create_dir_all(&root).map_err(failed)?;
+        let root = root.canonicalize().map_err(failed)?;
+        Ok(Self { is_elsewhere: root != Path::new("/"), root, is_started: false })
+    }
+
+    /// Where a file of it is.
+    pub fn path(&self, path: &str) -> PathBuf {
+        self.root.join(path.trim_start_matches('/'))
+    }
+
+    /// The folder with all its files.
+    pub fn root(&self) -> &Path {
+        &self.root
+    }
+
+    /// A name that no other machine is likely to have: many are called `raspberrypi`.
+    pub fn gateway_name(&self) -> NodeId {
+        let host = if self.is_elsewhere { self.path("etc/hostname") } else { "/proc/sys/kernel/hostname".into() };
+        let host = fs::read_to_string(host).unwrap_or_default();
+        // machine-id(5): the id itself is nobody else's business, but what is made of it may be shown.
+        let id = fs::read_to_string(self.path("etc/machine-id")).ok();
+        let id =
+            id.filter(|id| id.trim().len() == 32).map(|id| Hash::of(format!("sensorctl {}", id.trim()).as_bytes()));
+        let digits = id.map_or_else(|| format!("{:016x}", entropy::seed()), |id| id.to_string());
+        named(&host, &digits)
+    }
+}
+
+fn named(host: &str, digits: &str) -> NodeId {
+    let first = host.trim().split('.').next().unwrap_or_default().to_ascii_lowercase();
+    let plain = |c: char| if c.is_ascii_alphanumeric() || c == '_' { c } else { '-' };
+    let host: String = first.chars().map(plain).take(HOST_LENGTH_MAX).collect();
+    let host = match host.trim_matches('-') {
+        "" => "gateway",
+        host => host,
+    };
+    NodeId::new(&format!("{host}-{}", &digits[..DIGITS])).expect("it is made of letters that names may have")
+}
+
+/// Where it is on every machine.
+pub const DATA_DIR: &str = "/var/lib/sensorctl";
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_gateway_is_named_after_its_host_whatever_that_is_called() {
+        for (host, name) in [
+            ("pi-kitchen\n", "pi-kitchen-603f"),
+            ("Werk 2.plant.example", "werk-2-603f"),
+            ("Küche", "k-che-603f"),
+            ("", "gateway-603f"),
+            ("---", "gateway-603f"),
+            (&"x".repeat(64), &format!("{}-603f", "x".repeat(50))),
+        ] {
+            assert_eq!(named(host, "603f1122").as_str(), name, "{host}");
+        }
+    }
+}

@@ -1,0 +1,143 @@
+//! `sensorctl setup`: makes this machine a gateway that a service manager runs.
+//!
+//! Invariant: each step looks first whether it is done, so that whoever is interrupted says it again, and whoever says it
+//! twice changes nothing.
+
+mod account;
+mod data;
+mod file;
+mod machine;
+mod service;
+
+use std::io::Write as _;
+use std::path::PathBuf;
+
+use clap::Args;
+
+use crate::client::DEFAULT_API;
+use crate::error::CliError;
+use crate::values;
+use sensorctl_runtime::access;
+use sensorctl_runtime::access::Token;
+use sensorctl_runtime::storage::Storage;
+use sensorctl_shell::config::NodeConfig;
+
+use account::Account;
+use data::DataDir;
+use file::ConfigFile;
+use machine::Machine;
+use service::Service;
+
+#[derive(Args)]
+pub struct SetupArgs {
+    /// Address under which other gateways reach this machine, without a port [default: they do not]
+    #[arg(long, value_name = "ADDRESS", value_parser = file::host)]
+    address: Option<String>,
+    /// Make it one of an existing cluster, with what `sensorctl token gateway` has printed there
+    #[arg(long, value_name = "TOKEN")]
+    join: Option<String>,
+    /// Write everything below this folder, and start nothing: for images
+    #[arg(long, value_name = "DIR", value_parser = values::path())]
+    root: Option<PathBuf>,
+    /// Run the gateway in the foreground afterwards, without a service manager: for containers
+    #[arg(long, conflicts_with_all = ["address", "join", "root"])]
+    run: bool,
+}
+
+pub async fn run(args: SetupArgs) -> Result<(), CliError> {
+    let token = args.join.as_deref().map(gateway_token).transpose()?;
+    let machine = Machine::at(args.root.or_else(|| args.run.then(|| "/".into())))?;
+    let account = if args.run { Account::CALLER } else { Account::find_or_make(&machine)? };
+    let (file, is_new) = ConfigFile::find_or_write(&machine, account)?;
+    let data = DataDir::find_or_make(&machine, account)?;
+    let service = Service::of(&machine);
+    // A gateway that is given a token joins with it when it starts.
+    let joins_itself = args.run && std::env::var_os("SENSORCTL_ACCESS_TOKEN").is_some();
+    let is_ours = !joins_itself && !file.names_a_cluster()?;
+
+    let mut reached = None;
+    if let Some(token) = token
+        && !data.is_in(&token)?
+    {
+        if !is_ours {
+            file.load()?;
+            return Err(file.is_of_another_kind());
+        }
+        let name = if data.is_founded() { file.load()?.params.node } else { machine.gateway_name() };
+        reached = Some(data.ask(&token, name).await?);
+    }
+    let mut changed = data.is_let_in();
+    if changed {
+        service.stop().await?;
+        data.move_over()?;
+    }
+    if is_ours {
+        data.found(&machine)?;
+    }
+    if let Some(host) = args.address {
+        changed |= file.listen_for_others(&host)?;
+    } else if let Some(ip) = reached.filter(|ip| !ip.is_loopback())
+        && file::is_loopback(&file.load()?.listen)
+    {
+        changed |= file.listen_for_others(&ip.to_string())?;
+    }
+    if args.run {
+        return Err(file.run());
+    }
+    if !machine.is_started && !machine.is_elsewhere {
+        // The unit says this before each start, and the gateway itself looks at its configuration next.
+        return Ok(());
+    }
+    let config = check(&file, &data)?;
+    if machine.is_elsewhere && !is_new && !changed {
+        return Ok(());
+    }
+    let runs = service.run(is_new, changed, config.api_listen.as_deref()).await?;
+    Ok(print_next_steps(&config, runs)?)
+}
+
+/// Reads the token, also out of the whole line that was printed with it.
+fn gateway_token(text: &str) -> Result<Token, CliError> {
+    let word = text.split_whitespace().last().unwrap_or_default();
+    let token: Token = word.parse().map_err(|error| CliError::usage(format!("--join: {error}")))?;
+    match token.kind {
+        access::Kind::Gateway => Ok(token),
+        _ => Err(CliError::usage("--join: this token is for clients of the API")
+            .hint("run `sensorctl token gateway` on a gateway of the cluster, and take what that prints")),
+    }
+}
+
+/// Whether this program can go on with what is there. What runs meanwhile goes on running if not.
+fn check(file: &ConfigFile, data: &DataDir) -> Result<NodeConfig, CliError> {
+    let left = "nothing was started or stopped; correct it, and say `sensorctl setup` again";
+    let config = file.load().map_err(|error| error.hint(left))?;
+    let store = Storage::check_layout(data.path());
+    store.map_err(|error| CliError::from(error).hint("nothing was started or stopped: what ran before still runs"))?;
+    Ok(config)
+}
+
+/// Says how it stands, and what comes next.
+fn print_next_steps(config: &NodeConfig, runs: bool) -> std::io::Result<()> {
+    let name = &config.params.node;
+    let (is, listens) = (if runs { "is running" } else { "is set up" }, &config.listen);
+    let alone = file::is_loopback(listens);
+    let node = match config.api_listen.as_deref() {
+        None | Some(DEFAULT_API) => String::new(),
+        Some(api) => format!(" --node {api}"),
+    };
+    let mut out = std::io::stdout().lock();
+    match alone {
+        true => writeln!(out, "sensorctl {is} as {name}, on this machine only.")?,
+        false => writeln!(out, "sensorctl {is} as {name}, and other gateways reach it at {}.", config.params.addr)?,
+    }
+    let mut line = |command: &str, what: &str| writeln!(out, "  {command:<42} {what}");
+    match runs {
+        true => line(&format!("sensorctl status{node}"), "look at it")?,
+        false => line("sudo systemctl enable --now sensorctl", "start it, where systemd runs")?,
+    }
+    match alone {
+        true => line("sudo sensorctl setup --address ADDRESS", "let other gateways reach it")?,
+        false => line(&format!("sensorctl token gateway{node}"), "let another gateway in")?,
+    }
+    line("sudo sensorctl setup --join TOKEN", "make it one of an existing cluster")
+}

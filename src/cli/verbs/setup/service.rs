@@ -1,0 +1,131 @@
+//! The unit `sensorctl.service`, where systemd runs.
+
+use std::fs;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+use std::process::{Output, Stdio};
+use std::time::Duration;
+
+use reqwest::Method;
+use tokio::process::Command;
+use tokio::time::timeout;
+
+use crate::client::{Client, Target};
+use crate::error::{CliError, Kind};
+use crate::verbs::restart::TURN_TIMEOUT;
+use crate::verbs::setup::machine::Machine;
+
+const UNIT: &str = "sensorctl.service";
+/// What it says, for machines to which no package has brought it.
+const TEXT: &str = include_str!("../../sensorctl.service");
+/// Where the program is that it starts.
+const PROGRAM: &str = "/usr/bin/sensorctl";
+/// Where people keep units of their own (`systemd.unit(5)`).
+const OWN_UNITS: &str = "/etc/systemd/system";
+/// There if and only if systemd runs (`sd_booted(3)`).
+const SYSTEMD_RUNS: &str = "/run/systemd/system";
+/// How long the gateway may take until it is ready.
+const READY_WITHIN: Duration = Duration::from_secs(10);
+
+/// The gateway as systemd knows it, if that runs here.
+pub struct Service {
+    has_systemd: bool,
+}
+
+impl Service {
+    pub fn of(machine: &Machine) -> Self {
+        Self { has_systemd: machine.is_started && Path::new(SYSTEMD_RUNS).is_dir() }
+    }
+
+    /// Ends the gateway, and waits for that.
+    pub async fn stop(&self) -> Result<(), CliError> {
+        if !self.has_systemd || self.shows("LoadState").await? == "not-found" {
+            return Ok(());
+        }
+        let stopped = systemctl(&["stop", UNIT]).await?;
+        if stopped.status.success() { Ok(()) } else { Err(failed("stopped", &stopped)) }
+    }
+
+    /// Starts the gateway if it does not run, and again if it runs as it was before: with another configuration, or by an
+    /// older program. A new one also starts with the machine. Whether it is ready; false if no systemd runs here.
+    pub async fn run(&self, is_new: bool, changed: bool, api: Option<&str>) -> Result<bool, CliError> {
+        if !self.has_systemd {
+            return Ok(false);
+        }
+        if self.shows("LoadState").await? == "not-found" {
+            write_unit()?;
+        }
+        systemctl(&["daemon-reload"]).await?;
+        if is_new {
+            let enabled = systemctl(&["enable", UNIT]).await?;
+            if !enabled.status.success() {
+                return Err(failed("enabled", &enabled));
+            }
+        }
+        let runs_another = is_another(&self.shows("MainPID").await?);
+        if let Some(api) = api.filter(|_| runs_another && !changed) {
+            await_turn(api).await?;
+        }
+        let verb = if changed || runs_another { "restart" } else { "start" };
+        // Its type is notify: this ends when the gateway is ready.
+        let look = "sudo journalctl -u sensorctl -n 20";
+        match timeout(READY_WITHIN, systemctl(&[verb, UNIT])).await {
+            Ok(done) => match done? {
+                done if done.status.success() => Ok(true),
+                done => {
+                    let why = failed("started", &done).message;
+                    Err(CliError::unreachable(why).hint(format!("its log says why: {look}")))
+                }
+            },
+            Err(_) => {
+                let why = self.shows("StatusText").await?;
+                let why = if why.is_empty() { "it has not said why".to_owned() } else { why };
+                let why = format!("the gateway is not ready after {} s: {why}", READY_WITHIN.as_secs());
+                Err(CliError::unreachable(why).hint(format!("it goes on trying; its log: {look}")))
+            }
+        }
+    }
+
+    async fn shows(&self, property: &str) -> Result<String, CliError> {
+        let shown = systemctl(&["show", "--property", property, "--value", UNIT]).await?;
+        Ok(String::from_utf8_lossy(&shown.stdout).trim().to_owned())
+    }
+}
+
+/// Waits until the others can do without the gateway, since their machines may be upgraded in the same minute. Programs that
+/// know no turns are not asked to wait.
+async fn await_turn(api: &str) -> Result<(), CliError> {
+    let client = Client::new(Target { addrs: vec![api.to_owned()], cluster: None });
+    match client.command::<serde_json::Value>(Method::POST, "/v1/turn", None::<&()>, TURN_TIMEOUT).await {
+        Err(error) if matches!(error.kind, Kind::Unhealthy) => {
+            Err(error.hint("the program from before runs on; when the cluster is healthy, say `sudo sensorctl setup`"))
+        }
+        _ => Ok(()),
+    }
+}
+
+async fn systemctl(args: &[&str]) -> Result<Output, CliError> {
+    let mut command = Command::new("systemctl");
+    command.args(args).stdin(Stdio::null()).kill_on_drop(true);
+    command.output().await.map_err(|error| CliError::because("systemctl cannot be run", &error))
+}
+
+fn failed(done: &str, output: &Output) -> CliError {
+    let why = String::from_utf8_lossy(&output.stderr);
+    CliError::failed(format!("{UNIT} cannot be {done}: {}", why.trim()))
+}
+
+/// Whether the process runs another program than this one: that of a package before the upgrade, for instance.
+fn is_another(pid: &str) -> bool {
+    let file = |path: String| fs::metadata(path).ok().map(|file| (file.dev(), file.ino()));
+    let running = file(format!("/proc/{pid}/exe"));
+    pid != "0" && running.is_some() && running != file("/proc/self/exe".to_owned())
+}
+
+/// Writes the unit for this program, wherever it lies.
+fn write_unit() -> Result<(), CliError> {
+    let program = std::env::current_exe()?;
+    let path = Path::new(OWN_UNITS).join(UNIT);
+    let text = TEXT.replace(PROGRAM, &program.display().to_string());
+    fs::write(&path, text).map_err(|error| CliError::because(format!("cannot write {}", path.display()), &error))
+}

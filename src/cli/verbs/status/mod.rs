@@ -1,0 +1,99 @@
+//! `sensorctl status`: what every node says of itself, and one line that says healthy or why not.
+
+mod show;
+
+use std::collections::BTreeMap;
+use std::io::{IsTerminal, Write as _};
+use std::time::Duration;
+
+use clap::Args;
+
+use crate::client::Client;
+use crate::context::Context;
+use crate::error::{CliError, Kind};
+use crate::print::output::say;
+use crate::values::seconds;
+use sensorctl_shell::api::model::{NodeStatus, Status};
+
+pub use show::print;
+
+/// How long one node may take to answer.
+const TIMEOUT: Duration = Duration::from_secs(3);
+/// How long the others may take to speak for themselves.
+const OWN_PART_TIMEOUT: Duration = Duration::from_secs(1);
+
+#[derive(Args)]
+pub struct StatusArgs {
+    /// Show it again and again
+    #[arg(short, long)]
+    watch: bool,
+    /// Time between looks with --watch, in seconds
+    #[arg(long, default_value = "1", value_parser = seconds, requires = "watch", value_name = "SECONDS")]
+    interval: f64,
+}
+
+pub async fn run(cx: &Context, args: StatusArgs) -> Result<(), CliError> {
+    let client = cx.client()?;
+    if !args.watch {
+        let status = ask(&client).await?;
+        print(cx.format, &status)?;
+        return if status.healthy { Ok(()) } else { Err(CliError::silent(Kind::Unhealthy)) };
+    }
+    if !(0.05..=3600.0).contains(&args.interval) {
+        return Err(CliError::usage(format!("--interval {} is not between 0.05 and 3600", args.interval)));
+    }
+    let mut ticks = tokio::time::interval(Duration::from_secs_f64(args.interval));
+    loop {
+        ticks.tick().await;
+        let shown = ask(&client).await;
+        if cx.format.is_for_people() && std::io::stdout().is_terminal() {
+            // Home, then clear to the end: less flicker than clearing first.
+            print!("\x1b[H\x1b[J");
+        }
+        match shown {
+            Ok(status) => print(cx.format, &status)?,
+            Err(error) => say(&error.message),
+        }
+        std::io::stdout().flush()?;
+    }
+}
+
+/// One node's view, with each node's own part filled in by itself.
+pub async fn ask(client: &Client) -> Result<Status, CliError> {
+    let mut status: Status = client.get("/v1/status", TIMEOUT).await?;
+    let others = status.nodes.iter().filter(|node| node.id != status.answered_by && node.liveness == "alive");
+    let addrs = others.filter_map(|node| node.api.clone()).collect();
+    let parts: Vec<NodeStatus> = client.ask_all(addrs, "/v1/node", OWN_PART_TIMEOUT).await;
+    let mut parts: BTreeMap<String, NodeStatus> = parts.into_iter().map(|part| (part.id.clone(), part)).collect();
+    for node in status.nodes.iter_mut().filter(|node| node.id != status.answered_by) {
+        let Some(part) = parts.remove(&node.id) else { continue };
+        // What it says now replaces what the answering gateway had heard of it.
+        let own = format!("{}: ", node.id);
+        status.reasons.retain(|reason| !reason.starts_with(&own));
+        status.reasons.extend(part.own.reasons.iter().map(|reason| format!("{}: {reason}", node.id)));
+        node.own = part.own;
+    }
+    for region in &mut status.regions {
+        let lags = status.nodes.iter().filter(|node| node.region == region.id).filter_map(|node| node.own.lag_ms);
+        region.lag_ms = lags.reduce(f64::max);
+    }
+    depose_the_silent(&mut status);
+    status.reasons.dedup();
+    status.healthy = status.reasons.is_empty();
+    Ok(status)
+}
+
+/// A leader that is gone, or says itself that it does not lead, leads no more, whatever others have heard last.
+fn depose_the_silent(status: &mut Status) {
+    let Some(leader) = status.leader.clone() else { return };
+    let hierarchical = status.mode == "hierarchical";
+    let leads =
+        |node: &NodeStatus| if hierarchical { node.own.leads_top } else { node.own.role.as_deref() == Some("leader") };
+    // One that is alive and did not answer in time may well lead.
+    let silent = |node: &NodeStatus| node.own.role.is_none() && node.liveness == "alive";
+    if !status.nodes.iter().any(|node| node.id == leader && (leads(node) || silent(node))) {
+        let whom = if hierarchical { "the regions have" } else { "the cluster has" };
+        status.reasons.push(format!("{whom} no leader since {leader} stopped leading; a new one is being elected"));
+        status.leader = None;
+    }
+}

@@ -1,0 +1,272 @@
+//! A status for people: within 80 columns, as long as names are short.
+
+use std::fmt::Write as _;
+use std::io::Write as _;
+
+use crate::error::CliError;
+use crate::print::order::natural;
+use crate::print::output::{Column, Format, duration_ms, number, or_dash, printable, size, text, until_full, wide};
+use crate::print::{fields, output, time, wrap};
+use sensorctl_shell::api::model::{NodeStatus, Status};
+
+/// Faulty sensors that are named; `sensorctl sensors` names all of a gateway.
+const FAULTS_SHOWN: usize = 8;
+/// Gateways of one region that are listed one by one; beyond, only its leader and those something is wrong with.
+const LISTED: usize = 12;
+/// Neighbours that are named; `-o json` names all.
+const NEIGHBOURS_SHOWN: usize = 8;
+
+/// A gateway, and whether it is the one that answered.
+type Row<'a> = (&'a NodeStatus, bool);
+
+fn columns<'a>() -> [Column<Row<'a>>; 17] {
+    [
+        text("node", |(node, _)| node.id.clone()),
+        wide(text("region", |(node, _)| node.region.clone())),
+        text("role", |(node, _)| or_dash(node.own.role.clone())),
+        wide(number("term", |(node, _)| or_dash(node.own.term))),
+        text("liveness", |(node, _)| node.liveness.clone()),
+        number("entries", |(node, _)| or_dash(node.own.entries)),
+        number("checkpoint", |(node, _)| or_dash(node.own.checkpoint_index)),
+        number("age", |(node, _)| or_dash(node.own.checkpoint_age_ms.map(duration_ms))),
+        number("lag", |(node, _)| or_dash(node.own.lag_ms.map(|lag| duration_ms(lag as u64)))),
+        number("heard", |(node, answered)| match answered {
+            true => "here".to_owned(),
+            false => or_dash(node.last_heard_ms.map(duration_ms)),
+        }),
+        number("clock", |(node, _)| or_dash(node.clock_offset_ms.map(|offset| format!("{offset:+} ms")))),
+        wide(text("voter", |(node, _)| if node.voter { "yes" } else { "no" }.to_owned())),
+        wide(text("peers at", |(node, _)| node.addr.clone())),
+        wide(text("api at", |(node, _)| or_dash(node.api.clone()))),
+        wide(number("pid", |(node, _)| or_dash(node.own.pid))),
+        wide(text("version", |(node, _)| node.version.clone())),
+        wide(text("neighbours", |(node, _)| or_dash(node.own.neighbours.as_deref().map(named)))),
+    ]
+}
+
+/// Prints a status.
+pub fn print(format: Format, status: &Status) -> Result<(), CliError> {
+    if !format.is_for_people() {
+        return output::print_rows(format, status, (fields::GATEWAY, &status.nodes), |_| {
+            unreachable!("people are shown more than a table")
+        });
+    }
+    let mut out = anstream::stdout().lock();
+    writeln!(out, "{}\n", summary(status))?;
+    if status.mode == "hierarchical" {
+        writeln!(out, "{}", tree(status, format == Format::Wide))?;
+    } else {
+        writeln!(out, "{}\n", table(status, &status.nodes, format == Format::Wide))?;
+    }
+    let width = wrap::width().unwrap_or(usize::MAX);
+    if let Some(faults) = faults(status) {
+        writeln!(out, "{}", wrap::folded(&faults, width).join("\n"))?;
+    }
+    for note in &status.notes {
+        writeln!(out, "{}", wrap::folded(&printable(note), width).join("\n"))?;
+    }
+    match status.healthy {
+        true => writeln!(out, "\x1b[32mhealthy\x1b[0m")?,
+        false => writeln!(out, "\x1b[1;31munhealthy\x1b[0m: {}", reasons(status, width))?,
+    }
+    Ok(())
+}
+
+/// What is wrong, each reason on a line of its own below the first.
+fn reasons(status: &Status, width: usize) -> String {
+    let margin = " ".repeat("unhealthy: ".len());
+    let width = width.saturating_sub(margin.len());
+    let lines = status.reasons.iter().flat_map(|reason| wrap::folded(&printable(reason), width));
+    lines.collect::<Vec<_>>().join(&format!("\n{margin}"))
+}
+
+fn faults(status: &Status) -> Option<String> {
+    let faults = status.nodes.iter().flat_map(|node| node.own.faults.iter().map(move |fault| (node, fault)));
+    let faults: Vec<String> = faults.map(|(node, f)| format!("{}:{} ({})", node.id, f.channel, f.fault)).collect();
+    let more = if faults.len() > FAULTS_SHOWN { ", …" } else { "" };
+    let shown = faults.iter().take(FAULTS_SHOWN).cloned().collect::<Vec<_>>().join(", ");
+    (!faults.is_empty()).then(|| printable(&format!("{} faulty sensors: {shown}{more}", faults.len())))
+}
+
+/// Regions with their leaders and newest checkpoints, and under each its gateways.
+fn tree(status: &Status, wide: bool) -> String {
+    let mut text = String::new();
+    for region in &status.regions {
+        let leader = match &region.leader {
+            Some(leader) => format!("leader \x1b[1m{leader}\x1b[0m"),
+            None => "\x1b[31mno leader\x1b[0m".to_owned(),
+        };
+        let checkpoint = region.checkpoint.as_ref().map_or_else(
+            || "no checkpoint".to_owned(),
+            |at| format!("checkpoint {} {} ago", at.index, duration_ms(at.age_ms)),
+        );
+        let observers = match region.observers_alive {
+            0 => String::new(),
+            count => format!(", observers {count}"),
+        };
+        let label = region.label.as_deref().filter(|_| wide).map(|label| format!(" ({})", printable(label)));
+        let _ = writeln!(
+            text,
+            "\x1b[1m{}\x1b[0m{}  {leader}, {checkpoint}, voters {}/{}{observers}",
+            region.id,
+            label.unwrap_or_default(),
+            region.voters_alive,
+            region.voters
+        );
+        let all: Vec<&NodeStatus> = status.nodes.iter().filter(|node| node.region == region.id).collect();
+        let notable = |node: &NodeStatus| Some(&node.id) == region.leader.as_ref() || node.liveness != "alive";
+        let shown: Vec<&NodeStatus> =
+            all.iter().filter(|node| wide || all.len() <= LISTED || notable(node)).copied().collect();
+        table(status, shown.iter().copied(), wide).lines().for_each(|line| {
+            let _ = writeln!(text, "  {line}");
+        });
+        if shown.len() < all.len() {
+            let _ = writeln!(text, "  … and {} more, all alive; `-o wide` lists them", all.len() - shown.len());
+        }
+        let _ = writeln!(text);
+    }
+    let placed = |region: &str| status.regions.iter().any(|known| known.id == region);
+    let mut others: Vec<&str> =
+        status.nodes.iter().map(|node| node.region.as_str()).filter(|region| !placed(region)).collect();
+    others.sort_unstable();
+    others.dedup();
+    for region in others {
+        let nodes = status.nodes.iter().filter(|node| node.region == region);
+        let _ = writeln!(text, "{region}  is no region of the cluster\n{}\n", table(status, nodes, wide));
+    }
+    text
+}
+
+/// Who leads, since when, and how far agreement and repair have come.
+fn summary(status: &Status) -> String {
+    let id = status.cluster.id.as_ref().map_or_else(|| "not formed yet".to_owned(), |id| short(id).to_owned());
+    let hierarchical = status.mode == "hierarchical";
+    let mut text = format!("cluster \x1b[1m{}\x1b[0m ({id}), ", printable(&status.cluster.name));
+    let what = if hierarchical { "top-level leader" } else { "flat, leader" };
+    let _ = match &status.leader {
+        Some(leader) => write!(text, "{what} \x1b[1m{leader}\x1b[0m in term {}", status.term),
+        None => write!(text, "\x1b[31mno leader\x1b[0m in term {}", status.term),
+    };
+    let checkpoint = status.checkpoint.as_ref().map(|checkpoint| {
+        let what = if hierarchical { "global checkpoint" } else { "checkpoint" };
+        format!("{what} {} ({}) {} ago", checkpoint.index, short(&checkpoint.hash), duration_ms(checkpoint.age_ms))
+    });
+    let converged = status.converged.map(|converged| format!("{:.0}% converged", converged * 100.0));
+    let second: Vec<String> = checkpoint.into_iter().chain(converged).collect();
+    if !second.is_empty() {
+        let _ = write!(text, "\n{}", second.join(", "));
+    }
+    if let Some((history, since)) = status.history.as_ref().and_then(|history| Some((history, history.since.as_ref()?)))
+    {
+        let full = history.full_in_days.map(|days| format!(", full {}", until_full(days))).unwrap_or_default();
+        let _ = write!(text, "\nhistory since {}, {}{full}", time::date_time(since), size(history.bytes));
+    }
+    text
+}
+
+fn short(hash: &str) -> &str {
+    hash.get(..12).unwrap_or(hash)
+}
+
+/// The table of these gateways.
+fn table<'a>(status: &'a Status, nodes: impl IntoIterator<Item = &'a NodeStatus>, wide: bool) -> String {
+    let mut rows: Vec<Row<'a>> = nodes.into_iter().map(|node| (node, node.id == status.answered_by)).collect();
+    rows.sort_by(|(a, _), (b, _)| natural(&a.id, &b.id));
+    output::table(&columns(), &rows, wide)
+}
+
+fn named(neighbours: &[String]) -> String {
+    let (shown, more) = neighbours.split_at(neighbours.len().min(NEIGHBOURS_SHOWN));
+    let more = if more.is_empty() { String::new() } else { format!(" and {} more", more.len()) };
+    format!("{}{more}", shown.join(" "))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use sensorctl_shell::api::model::{CheckpointAge, ClusterRef, OwnStatus, RegionStatus};
+
+    #[test]
+    fn few_neighbours_are_named_and_the_others_counted() {
+        let names = |n: usize| (1..=n).map(|n| format!("gw-{n}")).collect::<Vec<_>>();
+        assert_eq!(named(&names(0)), "");
+        assert_eq!(named(&names(2)), "gw-1 gw-2");
+        assert_eq!(named(&names(10)), "gw-1 gw-2 gw-3 gw-4 gw-5 gw-6 gw-7 gw-8 and 2 more");
+    }
+
+    /// A gateway whose every column is as wide as it usually gets.
+    fn gateway(id: &str, region: &str) -> NodeStatus {
+        NodeStatus {
+            id: id.into(),
+            region: region.into(),
+            liveness: "suspect".into(),
+            last_heard_ms: Some(1999),
+            clock_offset_ms: Some(-120),
+            own: OwnStatus {
+                role: Some("candidate".into()),
+                term: Some(12),
+                entries: Some(123_456),
+                checkpoint_index: Some(12_345_678),
+                checkpoint_age_ms: Some(59_999),
+                lag_ms: Some(999.0),
+                ..OwnStatus::default()
+            },
+            ..NodeStatus::default()
+        }
+    }
+
+    fn status(mode: &str) -> Status {
+        let region = |id: &str| RegionStatus {
+            id: id.into(),
+            label: Some("Europa, \u{1b}[31mNord".into()),
+            leader: Some("gw-11".into()),
+            term: 12,
+            checkpoint: Some(CheckpointAge { index: 12_345_678, hash: "c".repeat(64), age_ms: 4321 }),
+            alive: 5,
+            voters: 3,
+            voters_alive: 3,
+            observers_alive: 2,
+            lag_ms: None,
+        };
+        Status {
+            schema: String::new(),
+            healthy: true,
+            reasons: Vec::new(),
+            notes: Vec::new(),
+            cluster: ClusterRef { name: "greenhouse".into(), id: Some("a".repeat(64)) },
+            mode: mode.into(),
+            leader: Some("gw-11".into()),
+            term: 12,
+            checkpoint: Some(CheckpointAge { index: 12_345_678, hash: "b".repeat(64), age_ms: 4321 }),
+            nodes: vec![gateway("gw-11", "eu"), gateway("gw-12", "asia")],
+            regions: vec![region("eu")],
+            converged: Some(1.0),
+            answered_by: "gw-12".into(),
+            history: None,
+        }
+    }
+
+    #[test]
+    fn a_status_fits_80_columns() {
+        for mode in ["flat", "hierarchical"] {
+            let status = status(mode);
+            let text =
+                format!("{}\n{}\n{}", summary(&status), tree(&status, false), table(&status, &status.nodes, false));
+            for line in anstream::adapter::strip_str(&text).to_string().lines() {
+                assert!(line.chars().count() <= 80, "{} columns: {line}", line.chars().count());
+            }
+        }
+        assert!(tree(&status("hierarchical"), false).contains("asia  is no region of the cluster\nNODE "));
+    }
+
+    #[test]
+    fn reasons_stand_below_each_other_and_move_no_cursor() {
+        let reasons_of = |width| {
+            let all = ["gw-3 is dead", "gw-2: source a fails: \x1b[2J"].map(str::to_owned).to_vec();
+            reasons(&Status { reasons: all, ..status("flat") }, width)
+        };
+        let margin = " ".repeat(11);
+        assert_eq!(reasons_of(usize::MAX), format!("gw-3 is dead\n{margin}gw-2: source a fails: \\u{{1b}}[2J"));
+        assert_eq!(reasons_of(28), format!("gw-3 is dead\n{margin}gw-2: source a\n{margin}fails: \\u{{1b}}[2J"));
+    }
+}

@@ -1,0 +1,236 @@
+//! How `top` draws its screen.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use ratatui::Frame;
+use ratatui::layout::{Constraint, Layout, Rect};
+use ratatui::style::{Color, Modifier, Style, Stylize};
+use ratatui::text::{Line, Span, Text};
+use ratatui::widgets::{Block, Borders, Cell, Paragraph, Row, Sparkline, Table};
+
+use crate::print::output::{NONE, duration_ms, or_dash, value_text};
+use crate::print::wrap::folded;
+use crate::verbs::top::readings::Trend;
+use crate::verbs::top::{Focus, Top};
+use sensorctl_runtime::clock::machine_micros;
+use sensorctl_shell::api::model::NodeStatus;
+
+/// Lines for what is wrong.
+const REASONS_MAX: usize = 6;
+
+const GREY: Style = Style::new().fg(Color::DarkGray);
+const CHOSEN: Style = Style::new().add_modifier(Modifier::REVERSED);
+
+impl Top {
+    /// Draws all of it.
+    pub fn draw(&mut self, frame: &mut Frame<'_>) {
+        let reasons = self.reasons(frame.area().width.saturating_sub(2).into());
+        let gateways = (self.status.nodes.len() as u16 + 2).min(frame.area().height / 3);
+        let [head, wrong, table, body, foot] = Layout::vertical([
+            Constraint::Length(2),
+            Constraint::Length(reasons.len() as u16),
+            Constraint::Length(gateways),
+            Constraint::Min(3),
+            Constraint::Length(1),
+        ])
+        .areas(frame.area());
+        self.draw_head(frame, head);
+        frame.render_widget(Paragraph::new(reasons), wrong);
+        self.draw_gateways(frame, table);
+        self.draw_readings(frame, body);
+        frame.render_widget(self.foot(), foot);
+    }
+
+    fn foot(&self) -> Line<'static> {
+        if self.typing {
+            return Line::from(format!(" show only: {}▏  Enter keeps it, Esc shows all", self.readings.filter));
+        }
+        let other = if self.focus == Focus::Readings { "gateways" } else { "readings" };
+        Line::from(format!(" q quit   ↑ ↓ scroll   Tab {other}   / filter   s sort")).style(GREY)
+    }
+
+    /// What is wrong, in as many whole reasons as there is room for.
+    fn reasons(&self, width: usize) -> Vec<Line<'static>> {
+        let trouble = self.trouble.iter().map(|why| (why, Color::Red));
+        let all: Vec<_> = trouble.chain(self.status.reasons.iter().map(|why| (why, Color::Yellow))).collect();
+        let mut lines = Vec::new();
+        for (i, (why, color)) in all.iter().enumerate() {
+            let folded = folded(why, width);
+            if lines.len() + folded.len() + usize::from(i + 1 < all.len()) > REASONS_MAX && i > 0 {
+                lines.push(Line::from(format!(" {} more: `sensorctl status` shows all", all.len() - i)).fg(*color));
+                break;
+            }
+            lines.extend(folded.into_iter().map(|line| Line::from(format!(" {line}")).fg(*color)));
+        }
+        lines
+    }
+
+    fn draw_head(&self, frame: &mut Frame<'_>, area: Rect) {
+        let status = &self.status;
+        let mut words = vec![
+            Span::from(format!(" {} ", status.cluster.name)).bold(),
+            match (self.trouble.is_some(), status.healthy) {
+                (true, _) => Span::from("unreachable").fg(Color::Red).bold(),
+                (false, true) => Span::from("healthy").fg(Color::Green).bold(),
+                (false, false) => Span::from("unhealthy").fg(Color::Red).bold(),
+            },
+        ];
+        words.push(match &status.leader {
+            Some(leader) => format!("   {leader} leads").into(),
+            None => "   no leader".into(),
+        });
+        if let Some(checkpoint) = &status.checkpoint {
+            words.push(format!("   checkpoint {} {} ago", checkpoint.index, duration_ms(checkpoint.age_ms)).into());
+        }
+        let rate = format!("   {:.1} readings/s ", self.rate());
+        let width = words.iter().map(Span::width).sum::<usize>() + rate.chars().count();
+        words.push(rate.bold());
+        let [left, right] = Layout::horizontal([Constraint::Length(width as u16), Constraint::Min(0)])
+            .areas(Rect { height: 1, ..area });
+        frame.render_widget(Line::from(words), left);
+        let rates: Vec<u64> = self.rates.iter().rev().take(right.width as usize).rev().copied().collect();
+        frame.render_widget(Sparkline::default().data(&rates).style(Style::default().fg(Color::Cyan)), right);
+    }
+
+    fn draw_gateways(&mut self, frame: &mut Frame<'_>, area: Rect) {
+        let nodes = &self.status.nodes;
+        let name = widest(nodes.iter().map(|node| &*node.id), 4, 20);
+        let region = widest(nodes.iter().map(|node| &*node.region), 6, 12);
+        let widths = [name, region, 9, 8, 7, 10, 7, 7].map(Constraint::Length);
+        let names = ["NODE", "REGION", "ROLE", "LIVENESS", "ENTRIES", "CHECKPOINT", "AGE", "LAG"];
+        let table = Table::new(nodes.iter().map(gateway), widths).header(header(names, 4..8));
+        let table = if self.focus == Focus::Gateways { table.row_highlight_style(CHOSEN) } else { table };
+        frame.render_stateful_widget(table, area, &mut self.gateways_at);
+    }
+
+    fn draw_readings(&mut self, frame: &mut Frame<'_>, area: Rect) {
+        let mut shown = self.readings.shown();
+        // Those of the chosen gateway first.
+        let chosen = self.gateways_at.selected().filter(|_| self.focus == Focus::Gateways);
+        let chosen = chosen.and_then(|i| self.status.nodes.get(i)).map(|node| node.id.as_str());
+        shown.sort_by_key(|shown| Some(shown.row.node.as_str()) != chosen);
+        let lives: BTreeMap<&str, &str> =
+            self.status.nodes.iter().map(|node| (node.id.as_str(), node.liveness.as_str())).collect();
+        let now_us = machine_micros();
+        let rows: Vec<[String; 6]> = shown
+            .iter()
+            .map(|shown| texts(shown, lives.get(shown.row.node.as_str()).copied().unwrap_or("alive"), now_us))
+            .collect();
+        let width = |column: usize, least, most| widest(rows.iter().map(|row| &*row[column]), least, most);
+        let widths = [
+            Constraint::Length(width(0, 4, 18)),
+            Constraint::Length(width(1, 7, 28)),
+            Constraint::Length(width(2, 5, 18)),
+            Constraint::Length(width(3, 4, 8)),
+            Constraint::Length(width(4, 3, 8)),
+            Constraint::Length(width(5, 7, 9)),
+            Constraint::Fill(1),
+        ];
+        let title = match self.readings.filter.as_str() {
+            "" => format!(" {} readings by {} ", self.readings.len(), self.readings.sort.name()),
+            filter => format!(
+                " {} of {} readings, with {filter:?}, by {} ",
+                shown.len(),
+                self.readings.len(),
+                self.readings.sort.name()
+            ),
+        };
+        let names = ["NODE", "CHANNEL", "VALUE", "UNIT", "AGE", "QUALITY", "LATELY"];
+        let cells = rows.into_iter().zip(&shown).map(|(texts, shown)| reading(texts, shown));
+        let table = Table::new(cells, widths)
+            .header(header(names, [2, 4, 6]))
+            .block(Block::new().title(title).borders(Borders::TOP).border_style(GREY));
+        let table = if self.focus == Focus::Readings { table.row_highlight_style(CHOSEN) } else { table };
+        frame.render_stateful_widget(table, area, &mut self.readings_at);
+    }
+}
+
+/// Width of a column.
+fn widest<'a>(texts: impl Iterator<Item = &'a str>, least: u16, most: u16) -> u16 {
+    texts.map(|text| text.chars().count() as u16).max().unwrap_or(0).clamp(least, most)
+}
+
+/// Headings; those of numbers stand on the right, as the numbers do.
+fn header<const N: usize>(names: [&'static str; N], numbers: impl IntoIterator<Item = usize>) -> Row<'static> {
+    let numbers: Vec<usize> = numbers.into_iter().collect();
+    let cell = |(i, name)| if numbers.contains(&i) { right(name) } else { Cell::from(name) };
+    Row::new(names.into_iter().enumerate().map(cell)).style(GREY)
+}
+
+fn right(text: impl Into<Text<'static>>) -> Cell<'static> {
+    Cell::from(text.into().right_aligned())
+}
+
+fn gateway(node: &NodeStatus) -> Row<'static> {
+    let liveness = match node.liveness.as_str() {
+        "alive" => Style::default().fg(Color::Green),
+        "suspect" => Style::default().fg(Color::Yellow),
+        "left" => GREY,
+        _ => Style::default().fg(Color::Red),
+    };
+    let role = match node.own.role.as_deref() {
+        Some("leader") => Cell::from("leader").bold(),
+        role => Cell::from(or_dash(role)),
+    };
+    Row::new([
+        Cell::from(node.id.clone()),
+        Cell::from(node.region.clone()),
+        role,
+        Cell::from(node.liveness.clone()).style(liveness),
+        right(or_dash(node.own.entries)),
+        right(or_dash(node.own.checkpoint_index)),
+        right(or_dash(node.own.checkpoint_age_ms.map(duration_ms))),
+        right(or_dash(node.own.lag_ms.map(|lag| duration_ms(lag as u64)))),
+    ])
+}
+
+/// What stands in the columns of a reading. What a gateway that is not there said last is shown as such.
+fn texts(shown: &Trend, life: &str, now_us: u64) -> [String; 6] {
+    let row = &shown.row;
+    [
+        if life == "alive" { row.node.clone() } else { format!("{} ({life})", row.node) },
+        row.channel.clone(),
+        row.value.map_or_else(|| NONE.to_owned(), |value| value_text(value, row.sigma)),
+        row.unit.clone().unwrap_or_default(),
+        duration_ms(shown.age_ms(now_us)),
+        row.quality.clone(),
+    ]
+}
+
+fn reading([node, channel, value, unit, age, quality]: [String; 6], shown: &Trend) -> Row<'static> {
+    let gone = if node == shown.row.node { Style::default() } else { GREY };
+    let doubt = if quality == "good" { Style::default() } else { Style::default().fg(Color::Yellow) };
+    Row::new([
+        Cell::from(node).style(gone),
+        Cell::from(channel),
+        right(value).style(doubt),
+        Cell::from(unit),
+        right(age),
+        Cell::from(quality).style(doubt),
+        // Where it is cut, the newest values stay.
+        right(sparkline(&shown.values)).style(Style::default().fg(Color::Cyan)),
+    ])
+}
+
+/// Values as bars between their own smallest and largest.
+fn sparkline(values: &VecDeque<f64>) -> String {
+    const BARS: [char; 8] = ['▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
+    let low = values.iter().copied().fold(f64::INFINITY, f64::min);
+    let high = values.iter().copied().fold(f64::NEG_INFINITY, f64::max);
+    let bar = |value: &f64| match high - low {
+        width if width > 0.0 => BARS[(((value - low) / width) * 7.0).round().clamp(0.0, 7.0) as usize],
+        _ => BARS[3],
+    };
+    values.iter().map(bar).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_sparkline_spans_its_own_range() {
+        assert_eq!(sparkline(&VecDeque::from([1.0, 2.0, 8.0])), "▁▂█");
+        assert_eq!(sparkline(&VecDeque::from([5.0])), "▄");
+    }
+}

@@ -1,0 +1,334 @@
+//! `sensorctl top`: the cluster on one screen, as it changes: who is there, what is wrong, how fast readings come.
+
+mod draw;
+mod readings;
+
+use std::collections::VecDeque;
+use std::io::IsTerminal;
+use std::time::Duration;
+
+use clap::Args;
+use clap_complete::engine::ArgValueCompleter;
+use ratatui::crossterm::event::{self, KeyCode, KeyModifiers};
+use ratatui::widgets::TableState;
+use tokio::sync::mpsc;
+
+use crate::client::Client;
+use crate::complete;
+use crate::context::Context;
+use crate::error::CliError;
+use crate::values::seconds;
+use crate::verbs::status;
+use crate::verbs::top::readings::Readings;
+use crate::verbs::watch::{Events, WatchEvent};
+use sensorctl_shell::api::model::{ReadingRow, Status};
+
+/// Seconds whose readings are counted for the curve.
+const RATES_MAX: usize = 96;
+/// Time between two drawings.
+const FRAME: Duration = Duration::from_millis(200);
+/// Seconds over which the rate of readings is taken.
+const RATE_OVER: usize = 5;
+
+#[derive(Args)]
+pub struct TopArgs {
+    /// Which readings: [[REGION/]NODE:]CHANNEL, each part a glob
+    #[arg(add = ArgValueCompleter::new(complete::channels))]
+    #[arg(default_value = "**")]
+    pattern: String,
+    /// Time between looks at the nodes, in seconds
+    #[arg(long, default_value = "1", value_parser = seconds, value_name = "SECONDS")]
+    interval: f64,
+}
+
+pub async fn run(cx: &Context, args: TopArgs) -> Result<(), CliError> {
+    let dumb = std::env::var_os("TERM").is_none_or(|term| term == "dumb");
+    if dumb || !std::io::stdout().is_terminal() {
+        return Err(CliError::usage("top needs a terminal that can move its cursor")
+            .hint("`sensorctl status --watch` prints to anything"));
+    }
+    if !(0.1..=3600.0).contains(&args.interval) {
+        return Err(CliError::usage(format!("--interval {} is not between 0.1 and 3600", args.interval)));
+    }
+    let client = cx.client()?;
+    // What is wrong with the question is said before the screen is taken.
+    let first = status::ask(&client).await?;
+    let events = Events::open(&client, &args.pattern, true).await?;
+    let mut screen = ratatui::init();
+    let done = show(&mut screen, &client, &args, Top::new(first), events).await;
+    ratatui::restore();
+    done
+}
+
+async fn show(
+    screen: &mut ratatui::DefaultTerminal,
+    client: &Client,
+    args: &TopArgs,
+    mut top: Top,
+    events: Events,
+) -> Result<(), CliError> {
+    let mut keys = keys();
+    let mut events = Some(events);
+    let mut frames = tokio::time::interval(FRAME);
+    let mut looks = tokio::time::interval(Duration::from_secs_f64(args.interval));
+    let mut seconds = tokio::time::interval(Duration::from_secs(1));
+    loop {
+        tokio::select! {
+            key = keys.recv() => match key {
+                Some(key) if top.on_key(key) => {}
+                _ => return Ok(()),
+            },
+            event = next(&mut events) => match event {
+                Ok(WatchEvent::Reading(row)) => top.on_reading(*row),
+                Ok(WatchEvent::Missed(missed)) => top.arrived += missed,
+                Err(_) => events = None,
+            },
+            _ = looks.tick() => {
+                top.on_status(status::ask(client).await);
+                if events.is_none() {
+                    events = Events::open(client, &args.pattern, true).await.ok();
+                }
+            }
+            _ = seconds.tick() => top.on_second(),
+            _ = frames.tick() => {
+                screen.draw(|frame| top.draw(frame))?;
+            }
+        }
+    }
+}
+
+/// The next change; never, while the stream is broken.
+async fn next(events: &mut Option<Events>) -> Result<WatchEvent, CliError> {
+    match events {
+        Some(events) => events.next().await,
+        None => std::future::pending().await,
+    }
+}
+
+/// Keys as they are pressed, read by a thread of their own: reading the terminal blocks.
+fn keys() -> mpsc::UnboundedReceiver<event::KeyEvent> {
+    let (tell, told) = mpsc::unbounded_channel();
+    std::thread::spawn(move || {
+        while let Ok(event) = event::read() {
+            if let event::Event::Key(key) = event
+                && tell.send(key).is_err()
+            {
+                return;
+            }
+        }
+    });
+    told
+}
+
+/// What the screen shows.
+struct Top {
+    status: Status,
+    /// Why the last look failed.
+    trouble: Option<String>,
+    readings: Readings,
+    /// The table whose rows the arrow keys move.
+    focus: Focus,
+    gateways_at: TableState,
+    readings_at: TableState,
+    /// Keys go into the filter.
+    typing: bool,
+    /// Readings since the last second began.
+    arrived: u64,
+    /// Readings of the last seconds, newest last.
+    rates: VecDeque<u64>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Focus {
+    Gateways,
+    Readings,
+}
+
+/// Rows that a page key moves.
+const PAGE: u16 = 10;
+
+impl Top {
+    fn new(status: Status) -> Self {
+        let first = || TableState::default().with_selected(0);
+        Self {
+            status,
+            trouble: None,
+            readings: Readings::default(),
+            focus: Focus::Readings,
+            gateways_at: first(),
+            readings_at: first(),
+            typing: false,
+            arrived: 0,
+            rates: VecDeque::new(),
+        }
+    }
+
+    /// False if the key ends it.
+    fn on_key(&mut self, key: event::KeyEvent) -> bool {
+        if key.code == KeyCode::Char('c') && key.modifiers.contains(KeyModifiers::CONTROL) {
+            return false;
+        }
+        if self.typing {
+            self.type_filter(key.code);
+            return true;
+        }
+        let at = match self.focus {
+            Focus::Gateways => &mut self.gateways_at,
+            Focus::Readings => &mut self.readings_at,
+        };
+        match key.code {
+            KeyCode::Esc if !self.readings.filter.is_empty() => self.readings.filter.clear(),
+            KeyCode::Char('q') | KeyCode::Esc => return false,
+            KeyCode::Down | KeyCode::Char('j') => at.select_next(),
+            KeyCode::Up | KeyCode::Char('k') => at.select_previous(),
+            KeyCode::PageDown | KeyCode::Char(' ') => at.scroll_down_by(PAGE),
+            KeyCode::PageUp => at.scroll_up_by(PAGE),
+            KeyCode::Home => at.select_first(),
+            KeyCode::End => at.select_last(),
+            KeyCode::Tab => {
+                self.focus = if self.focus == Focus::Readings { Focus::Gateways } else { Focus::Readings };
+            }
+            KeyCode::Char('/') => self.typing = true,
+            KeyCode::Char('s') => self.readings.sort = self.readings.sort.next(),
+            _ => {}
+        }
+        true
+    }
+
+    fn type_filter(&mut self, key: KeyCode) {
+        match key {
+            KeyCode::Enter => self.typing = false,
+            KeyCode::Esc => {
+                self.typing = false;
+                self.readings.filter.clear();
+            }
+            KeyCode::Backspace => {
+                self.readings.filter.pop();
+            }
+            KeyCode::Char(c) => self.readings.filter.push(c),
+            _ => {}
+        }
+        self.readings_at.select_first();
+    }
+
+    fn on_reading(&mut self, row: ReadingRow) {
+        self.arrived += 1;
+        self.readings.add(row);
+    }
+
+    fn on_second(&mut self) {
+        self.rates.push_back(std::mem::take(&mut self.arrived));
+        if self.rates.len() > RATES_MAX {
+            self.rates.pop_front();
+        }
+    }
+
+    fn on_status(&mut self, status: Result<Status, CliError>) {
+        match status {
+            Ok(status) => (self.status, self.trouble) = (status, None),
+            Err(error) => self.trouble = Some(error.message),
+        }
+    }
+
+    fn rate(&self) -> f64 {
+        let last = self.rates.iter().rev().take(RATE_OVER);
+        last.clone().sum::<u64>() as f64 / (last.count().max(1)) as f64
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ratatui::Terminal;
+    use ratatui::backend::TestBackend;
+
+    use super::*;
+    use sensorctl_shell::api::model::{ClusterRef, NodeStatus, OwnStatus};
+
+    /// The screen as lines, as wide as most terminals.
+    fn screen(top: &mut Top) -> String {
+        let mut screen = Terminal::new(TestBackend::new(80, 24)).unwrap();
+        screen.draw(|frame| top.draw(frame)).unwrap();
+        let cells = screen.backend().buffer().content();
+        let lines = cells.chunks(80).map(|line| line.iter().map(|cell| cell.symbol()).collect::<String>());
+        lines.collect::<Vec<_>>().join("\n")
+    }
+
+    fn status() -> Status {
+        let node = NodeStatus {
+            id: "gw-1".into(),
+            region: "main".into(),
+            liveness: "alive".into(),
+            own: OwnStatus { role: Some("leader".into()), ..OwnStatus::default() },
+            ..NodeStatus::default()
+        };
+        Status {
+            schema: "sensorctl/status/v1".into(),
+            healthy: false,
+            reasons: vec!["voter gw-3 is dead".into()],
+            notes: Vec::new(),
+            cluster: ClusterRef { name: "lab".into(), id: None },
+            mode: "flat".into(),
+            leader: Some("gw-1".into()),
+            term: 4,
+            checkpoint: None,
+            nodes: vec![node],
+            regions: Vec::new(),
+            converged: Some(1.0),
+            answered_by: "gw-1".into(),
+            history: None,
+        }
+    }
+
+    fn reading(value: f64) -> ReadingRow {
+        let text = r#"{"node":"gw-1","region":"main","channel":"temp","value":1.5,"unit":"K","sigma":null,
+            "quality":"good","stamp":"0.0","time":"2026-01-01T00:00:00Z","age_ms":12}"#;
+        ReadingRow { value: Some(value), ..serde_json::from_str(text).unwrap() }
+    }
+
+    #[test]
+    fn the_screen_shows_gateways_readings_and_what_is_wrong() {
+        let mut top = Top::new(status());
+        (0..40).for_each(|i| top.on_reading(reading(f64::from(i))));
+        top.on_second();
+        let text = screen(&mut top);
+        for word in
+            ["lab", "unhealthy", "voter gw-3 is dead", "gw-1 leads", "40.0 readings/s", "CHECKPOINT", "temp", "39"]
+        {
+            assert!(text.contains(word), "{word} is not on the screen:\n{text}");
+        }
+    }
+
+    #[test]
+    fn what_a_dead_gateway_said_last_is_marked() {
+        let mut top = Top::new(status());
+        top.status.nodes[0].liveness = "dead".into();
+        top.on_reading(reading(1.5));
+        assert!(screen(&mut top).contains("gw-1 (dead)"));
+    }
+
+    #[test]
+    fn problems_that_have_no_room_are_counted() {
+        let mut top = Top::new(status());
+        top.status.reasons = (1..=9).map(|n| format!("voter gw-{n} is dead, {}", "and far away ".repeat(6))).collect();
+        let text = screen(&mut top);
+        assert!(text.contains("voter gw-2") && text.contains("7 more: `sensorctl status` shows all"), "{text}");
+    }
+
+    #[test]
+    fn keys_scroll_filter_sort_and_end_it() {
+        let mut top = Top::new(status());
+        for i in 0..100 {
+            top.on_reading(ReadingRow { channel: format!("room-{i}/temp"), ..reading(f64::from(i)) });
+        }
+        let keys = |top: &mut Top, keys: &str| keys.chars().all(|c| top.on_key(KeyCode::Char(c).into()));
+        assert!(!screen(&mut top).contains("room-99/temp"));
+        assert!(top.on_key(KeyCode::End.into()));
+        assert!(screen(&mut top).contains("room-99/temp"));
+        assert!(keys(&mut top, "/room-42"));
+        let text = screen(&mut top);
+        assert!(text.contains("room-42/temp") && !text.contains("room-41/temp"), "{text}");
+        assert!(top.on_key(KeyCode::Esc.into()) && keys(&mut top, "s"));
+        assert!(screen(&mut top).contains("by value"));
+        assert!(!keys(&mut top, "q"));
+    }
+}

@@ -1,0 +1,177 @@
+//! The readings that `top` has seen: which of them are shown, and in which order.
+
+use std::cmp::Ordering;
+use std::collections::{BTreeMap, VecDeque};
+
+use crate::print::order::natural;
+use sensorctl_runtime::clock::machine_micros;
+use sensorctl_shell::api::model::ReadingRow;
+
+/// Values remembered of each reading, one a column of its sparkline.
+pub const MEMORY: usize = 24;
+
+/// A reading and the values before it.
+pub struct Trend {
+    /// The newest.
+    pub row: ReadingRow,
+    /// When it came, by the machine's clock.
+    pub came_us: u64,
+    /// The last values, newest last.
+    pub values: VecDeque<f64>,
+}
+
+impl Trend {
+    /// How old the reading is now.
+    pub fn age_ms(&self, now_us: u64) -> u64 {
+        self.row.age_ms + now_us.saturating_sub(self.came_us) / 1000
+    }
+
+    fn name(&self) -> (&str, &str) {
+        (&self.row.node, &self.row.channel)
+    }
+}
+
+/// What readings are sorted by.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Sort {
+    /// Gateway and channel.
+    #[default]
+    Name,
+    /// Largest value first.
+    Value,
+    /// Oldest first.
+    Age,
+    /// What is not good first.
+    Quality,
+}
+
+impl Sort {
+    /// The next one, in a circle.
+    pub fn next(self) -> Self {
+        match self {
+            Self::Name => Self::Value,
+            Self::Value => Self::Age,
+            Self::Age => Self::Quality,
+            Self::Quality => Self::Name,
+        }
+    }
+
+    /// Its name.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Name => "name",
+            Self::Value => "value",
+            Self::Age => "age",
+            Self::Quality => "quality",
+        }
+    }
+}
+
+/// All readings by gateway and channel.
+#[derive(Default)]
+pub struct Readings {
+    all: BTreeMap<(String, String), Trend>,
+    /// Shown are those whose name contains this.
+    pub filter: String,
+    /// Their order.
+    pub sort: Sort,
+}
+
+impl Readings {
+    /// Takes a reading that has come.
+    pub fn add(&mut self, row: ReadingRow) {
+        let key = (row.node.clone(), row.channel.clone());
+        let fresh = || Trend { row: row.clone(), came_us: 0, values: VecDeque::new() };
+        let shown = self.all.entry(key).or_insert_with(fresh);
+        shown.values.extend(row.value);
+        if shown.values.len() > MEMORY {
+            shown.values.pop_front();
+        }
+        (shown.row, shown.came_us) = (row, machine_micros());
+    }
+
+    /// How many there are.
+    pub fn len(&self) -> usize {
+        self.all.len()
+    }
+
+    /// Those to show, in their order.
+    pub fn shown(&self) -> Vec<&Trend> {
+        let filter = self.filter.to_lowercase();
+        let matches =
+            |shown: &&Trend| format!("{}:{}", shown.row.node, shown.row.channel).to_lowercase().contains(&filter);
+        let mut shown: Vec<&Trend> = self.all.values().filter(matches).collect();
+        let now_us = machine_micros();
+        shown.sort_by(|a, b| {
+            let by_name = || natural(a.name().0, b.name().0).then_with(|| natural(a.name().1, b.name().1));
+            let first = match self.sort {
+                Sort::Name => Ordering::Equal,
+                Sort::Value => value(b).total_cmp(&value(a)),
+                Sort::Age => b.age_ms(now_us).cmp(&a.age_ms(now_us)),
+                Sort::Quality => (a.row.quality == "good").cmp(&(b.row.quality == "good")),
+            };
+            first.then_with(by_name)
+        });
+        shown
+    }
+}
+
+/// The value; a reading without one comes last.
+fn value(shown: &Trend) -> f64 {
+    shown.row.value.unwrap_or(f64::NEG_INFINITY)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn readings() -> Readings {
+        let mut readings = Readings::default();
+        for (node, channel, value, quality, age) in [
+            ("gw-10", "lobby/temp", 21.0, "good", 5000),
+            ("gw-2", "lobby/temp", 23.0, "bad", 10),
+            ("gw-2", "Freezer/temp", -19.5, "good", 100_000),
+        ] {
+            let text = format!(
+                r#"{{"node":"{node}","region":"main","channel":"{channel}","value":{value},"unit":"K","sigma":null,
+                    "quality":"{quality}","stamp":"0.0","time":"2026-01-01T00:00:00Z","age_ms":{age}}}"#
+            );
+            readings.add(serde_json::from_str(&text).unwrap());
+        }
+        readings
+    }
+
+    fn values(readings: &Readings) -> Vec<f64> {
+        readings.shown().iter().filter_map(|shown| shown.row.value).collect()
+    }
+
+    #[test]
+    fn readings_are_sorted_as_asked() {
+        let mut readings = readings();
+        let mut orders = Vec::new();
+        for _ in 0..4 {
+            orders.push((readings.sort.name(), values(&readings)));
+            readings.sort = readings.sort.next();
+        }
+        assert_eq!(
+            orders,
+            [
+                ("name", vec![-19.5, 23.0, 21.0]),
+                ("value", vec![23.0, 21.0, -19.5]),
+                ("age", vec![-19.5, 21.0, 23.0]),
+                ("quality", vec![23.0, -19.5, 21.0]),
+            ]
+        );
+        assert_eq!(readings.sort, Sort::Name);
+    }
+
+    #[test]
+    fn a_filter_is_part_of_the_name() {
+        let mut readings = readings();
+        for (filter, expected) in [("freezer", vec![-19.5]), ("gw-10:", vec![21.0]), ("nothing", vec![])] {
+            readings.filter = filter.into();
+            assert_eq!(values(&readings), expected);
+        }
+        assert_eq!(readings.len(), 3);
+    }
+}

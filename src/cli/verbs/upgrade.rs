@@ -1,0 +1,32 @@
+//! `sensorctl upgrade finish`: from then on stores have the newest layout, and no gateway can go back.
+
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+use reqwest::Method;
+
+use crate::context::Context;
+use crate::error::CliError;
+use crate::print::output::say;
+
+const TIMEOUT: Duration = Duration::from_secs(15);
+
+#[derive(Args)]
+pub struct UpgradeArgs {
+    #[command(subcommand)]
+    verb: Verb,
+}
+
+#[derive(Subcommand)]
+enum Verb {
+    /// Let all gateways write the newest layout of stores. The version before cannot open these
+    Finish,
+}
+
+pub async fn run(cx: &Context, args: UpgradeArgs) -> Result<(), CliError> {
+    let Verb::Finish = args.verb;
+    let client = cx.client()?;
+    client.command::<serde_json::Value>(Method::POST, "/v1/upgrade/finish", None::<&()>, TIMEOUT).await?;
+    say("the upgrade is finished: all gateways write the newest layout, also those that come back later");
+    Ok(())
+}

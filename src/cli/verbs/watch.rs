@@ -1,0 +1,250 @@
+//! `sensorctl watch`: readings as they change.
+
+use std::collections::HashMap;
+use std::io::Write as _;
+use std::time::Duration;
+
+use clap::Args;
+use clap_complete::engine::ArgValueCompleter;
+use futures_util::StreamExt;
+
+use crate::client::Client;
+use crate::client::retry::{Patience, is_away};
+use crate::complete;
+use crate::context::Context;
+use crate::error::CliError;
+use crate::print::output::{Format, json_line, or_dash, printable, say, value_text};
+use crate::print::{flat, time};
+use sensorctl_core::spelling::encode;
+use sensorctl_shell::api::model::{ReadingRow, Readings};
+
+/// How long the readings that are there may take.
+const TIMEOUT: Duration = Duration::from_secs(10);
+/// A gateway that is there says something every 5 seconds.
+const SILENT_MAX: Duration = Duration::from_secs(20);
+
+#[derive(Args)]
+pub struct WatchArgs {
+    /// Readings to show: [[REGION/]NODE:]CHANNEL, with * and ** for any text
+    #[arg(add = ArgValueCompleter::new(complete::channels))]
+    #[arg(default_value = "**")]
+    pattern: String,
+    /// Print the current readings first
+    #[arg(long)]
+    initial: bool,
+    /// End after this many readings
+    #[arg(long, value_name = "N")]
+    count: Option<u64>,
+}
+
+pub async fn run(cx: &Context, args: WatchArgs) -> Result<(), CliError> {
+    let client = cx.client()?;
+    let mut left = args.count.unwrap_or(u64::MAX);
+    let mut events = Events::open(&client, &args.pattern, args.initial).await?;
+    let mut shown = SeenStamps::default();
+    // Asked only once the stream is open, so that nothing changes unseen between the two.
+    let held = held(&client, &args.pattern).await?;
+    if cx.format.is_for_people() && held.is_empty() {
+        // A pattern that is wrong would be silent for ever.
+        say(&format!("no reading matches {} yet{}", args.pattern, deeper(&args.pattern).unwrap_or_default()));
+    }
+    for row in &held {
+        shown.note(row);
+    }
+    let mut out = std::io::stdout();
+    if cx.format == Format::Csv {
+        writeln!(out, "{}", FIELDS.join(","))?;
+    }
+    while left > 0 {
+        match events.next().await {
+            Ok(WatchEvent::Reading(row)) => {
+                if !shown.note(&row) && shown.is_again {
+                    continue;
+                }
+                write!(out, "{}", line(cx.format, &row))?;
+                out.flush()?;
+                left -= 1;
+            }
+            Ok(WatchEvent::Missed(missed)) => eprintln!("{missed} changes came too fast to be shown"),
+            Err(error) if is_away(&error) => {
+                // With all readings that are there: some have changed meanwhile.
+                let open = async || Events::open(&client, &args.pattern, true).await;
+                events = Patience::default().until_back(&error, open).await?;
+                shown.is_again = true;
+            }
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(())
+}
+
+/// What the gateway holds itself: `watch` shows no more.
+async fn held(client: &Client, pattern: &str) -> Result<Vec<ReadingRow>, CliError> {
+    let held: Readings = client.get(&format!("/v1/readings?here=true&pattern={}", encode(pattern)), TIMEOUT).await?;
+    Ok(held.readings)
+}
+
+/// The newest stamp of each channel that the user has seen, or that was there before.
+#[derive(Default)]
+struct SeenStamps {
+    stamps: HashMap<(String, String), (u64, u32)>,
+    /// Whether the gateway has come back, and says again what it has said.
+    is_again: bool,
+}
+
+impl SeenStamps {
+    /// Whether this is newer than what is known of its channel.
+    fn note(&mut self, row: &ReadingRow) -> bool {
+        // A stamp of a form that is not known here is new each time.
+        let Some(stamp) = stamp(&row.stamp) else { return true };
+        let known = self.stamps.entry((row.node.clone(), row.channel.clone())).or_default();
+        let is_new = stamp > *known;
+        *known = stamp.max(*known);
+        is_new
+    }
+}
+
+/// Milliseconds and counter.
+fn stamp(text: &str) -> Option<(u64, u32)> {
+    let (millis, counter) = text.split_once('.')?;
+    Some((millis.parse().ok()?, counter.parse().ok()?))
+}
+
+/// A pattern that also matches the channels of rooms, for one that does not.
+fn deeper(pattern: &str) -> Option<String> {
+    let channel = pattern.rsplit(':').next().unwrap_or(pattern);
+    let deeper = !channel.is_empty() && !channel.contains(['/', '*']);
+    deeper.then(|| format!("; '**/{channel}' also matches channels such as lobby/{channel}"))
+}
+
+/// Columns of `-o csv`: a stream cannot wait for what its rows will have.
+const FIELDS: &[&str] =
+    &["time", "node", "region", "channel", "value", "unit", "sigma", "quality", "note", "stamp", "age_ms"];
+
+fn line(format: Format, row: &ReadingRow) -> String {
+    match format {
+        Format::Json | Format::Ndjson => json_line("sensorctl/watch/v1", row) + "\n",
+        Format::Csv => flat::csv_row(FIELDS, row),
+        Format::Table | Format::Wide => {
+            let value = or_dash(row.value.map(|value| value_text(value, row.sigma)));
+            let clock = time::clock(&row.time);
+            let note = row.note.as_ref().map(|note| format!("  {}: {note}", row.quality)).unwrap_or_default();
+            let unit = row.unit.as_deref().unwrap_or_default();
+            let line = format!("{clock}  {:<8} {:<24} {value:>14} {unit}{note}", row.node, row.channel);
+            printable(&line) + "\n"
+        }
+    }
+}
+
+/// One event of the stream.
+pub enum WatchEvent {
+    /// A reading changed.
+    Reading(Box<ReadingRow>),
+    /// We were too slow for this many.
+    Missed(u64),
+}
+
+/// A node's changes, read from its event stream.
+pub struct Events {
+    bytes: std::pin::Pin<Box<dyn futures_util::Stream<Item = reqwest::Result<axum::body::Bytes>> + Send>>,
+    buffer: Vec<u8>,
+}
+
+impl Events {
+    /// Subscribes.
+    pub async fn open(client: &Client, pattern: &str, initial: bool) -> Result<Self, CliError> {
+        let path = format!("/v1/watch?pattern={}&initial={initial}", encode(pattern));
+        let response = client.stream(&path).await?;
+        Ok(Self { bytes: Box::pin(response.bytes_stream()), buffer: Vec::new() })
+    }
+
+    /// The next event.
+    ///
+    /// # Errors
+    /// When the node has gone (exit code 4).
+    pub async fn next(&mut self) -> Result<WatchEvent, CliError> {
+        loop {
+            // An event ends with an empty line.
+            if let Some(end) = self.buffer.windows(2).position(|pair| pair == b"\n\n") {
+                let event: Vec<u8> = self.buffer.drain(..end + 2).collect();
+                match parse(&String::from_utf8_lossy(&event)) {
+                    Some(watched) => return Ok(watched),
+                    None => continue,
+                }
+            }
+            let next = tokio::time::timeout(SILENT_MAX, self.bytes.next()).await;
+            match next.map_err(|_| CliError::unreachable("the gateway has fallen silent"))? {
+                Some(Ok(bytes)) => self.buffer.extend_from_slice(&bytes),
+                // The causes speak of chunks and bodies; what they come to is always the same.
+                Some(Err(_)) => {
+                    return Err(CliError::unreachable("the gateway has stopped, or cannot be reached any more"));
+                }
+                None => return Err(CliError::unreachable("the gateway has ended the stream")),
+            }
+        }
+    }
+}
+
+fn parse(event: &str) -> Option<WatchEvent> {
+    let field = |name: &str| event.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(": "));
+    let data = field("data")?;
+    match field("event")? {
+        "reading" => serde_json::from_str(data).ok().map(WatchEvent::Reading),
+        "missed" => data.parse().ok().map(WatchEvent::Missed),
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lines_for_programs_name_their_schema_and_hold_plain_values() {
+        let text = r#"{"node":"gw-1","region":"eu","channel":"temp","value":21.5,"unit":"a,b","sigma":null,
+            "quality":"good","stamp":"1.0","time":"2026-01-01T00:00:00.000Z","age_ms":1500}"#;
+        let row: ReadingRow = serde_json::from_str(text).unwrap();
+        let json = line(Format::Json, &row);
+        assert!(json.starts_with(r#"{"schema":"sensorctl/watch/v1","node":"gw-1","region":"eu","#), "{json}");
+        assert_eq!(json.lines().count(), 1);
+        assert_eq!(line(Format::Csv, &row), "2026-01-01T00:00:00.000Z,gw-1,eu,temp,21.5,\"a,b\",,good,,1.0,1500\n");
+    }
+
+    #[test]
+    fn a_line_for_people_moves_no_cursor() {
+        let text = r#"{"node":"gw-1","region":"eu","channel":"lobby/temp","value":21.5,"unit":"°C","sigma":null,
+            "quality":"bad","note":"a\u001b[2J","stamp":"1.0","time":"2026-01-01T00:00:00.000Z","age_ms":1500}"#;
+        let shown = line(Format::Table, &serde_json::from_str(text).unwrap());
+        let clock = time::clock("2026-01-01T00:00:00.000Z");
+        assert_eq!(
+            shown,
+            format!("{clock}  gw-1     lobby/temp                         21.5 °C  bad: a\\u{{1b}}[2J\n")
+        );
+    }
+
+    #[test]
+    fn a_gateway_that_has_come_back_shows_only_what_is_new() {
+        let row = |stamp: &str| -> ReadingRow {
+            let text = r#"{"node":"gw-1","region":"eu","channel":"temp","value":21.5,"unit":null,"sigma":null,
+                "quality":"good","stamp":"STAMP","time":"2026-01-01T00:00:00.000Z","age_ms":1500}"#;
+            serde_json::from_str(&text.replace("STAMP", stamp)).unwrap()
+        };
+        let mut shown = SeenStamps::default();
+        let new =
+            ["900.7", "900.7", "900.10", "1000.0", "900.11", "later", "later"].map(|stamp| shown.note(&row(stamp)));
+        assert_eq!(new, [true, false, true, true, false, true, true]);
+    }
+
+    #[test]
+    fn a_pattern_that_misses_rooms_is_explained() {
+        assert!(deeper("*:temp").unwrap().contains("'**/temp'"));
+        assert_eq!((deeper("**/temp"), deeper("gw-1:*"), deeper("lobby/temp")), (None, None, None));
+    }
+
+    #[test]
+    fn events_are_read_and_comments_are_not() {
+        assert!(matches!(parse("event: missed\ndata: 7\n\n"), Some(WatchEvent::Missed(7))));
+        assert!(parse(":\n\n").is_none());
+        assert!(parse("event: other\ndata: 7\n\n").is_none());
+    }
+}

@@ -1,0 +1,153 @@
+//! `sensorctl web`: the page for browsers.
+//!
+//! A browser has neither the token of a closed cluster nor the keys of its gateways. So where one is needed this command
+//! serves the page itself, on this machine alone, and passes its questions on as any other command asks them.
+
+mod peer;
+mod picture;
+
+use std::io::{self, IsTerminal as _};
+use std::net::{Ipv4Addr, SocketAddr};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use axum::body::Body;
+use axum::extract::{ConnectInfo, Request, State};
+use axum::http::header::CONTENT_TYPE;
+use axum::http::{Method, StatusCode};
+use axum::response::{IntoResponse, Response};
+use axum::{Json, Router};
+use clap::Args;
+use tokio::net::TcpListener;
+
+use crate::client::Client;
+use crate::context::Context;
+use crate::error::CliError;
+use crate::print::output::say;
+use crate::print::time;
+use sensorctl_shell::api::model::{ApiError, ApiErrorBody, Invitation};
+use sensorctl_shell::http::auth::origin::OriginCheck;
+use sensorctl_shell::http::page;
+
+/// How long a gateway may take to make a link.
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+#[derive(Args)]
+pub struct WebArgs {
+    /// Port of this machine for the page, if the gateway's own cannot be used [default: one that is free]
+    #[arg(long, default_value_t = 0, hide_default_value = true)]
+    port: u16,
+    /// Print a link that shows the page on a phone or another computer. It works once, within five minutes
+    #[arg(long, conflicts_with = "port")]
+    share: bool,
+}
+
+/// What the page is served with.
+#[derive(Clone)]
+struct Web {
+    client: Client,
+    gate: Arc<OriginCheck>,
+    /// The gateway that has answered last.
+    found: Arc<Mutex<Option<String>>>,
+}
+
+pub async fn run(cx: &Context, args: WebArgs) -> Result<(), CliError> {
+    let client = cx.client()?;
+    if args.share {
+        return share(&client).await;
+    }
+    if let Some(addr) = client.page().await? {
+        println!("http://{addr}/");
+        return Ok(());
+    }
+    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, args.port)).await.map_err(|error| {
+        CliError::failed(format!("port {} cannot be used: {error}", args.port))
+            .hint("leave --port out to get one that is free")
+    })?;
+    println!("http://{}/", listener.local_addr()?);
+    say("the page is there until you press Ctrl-C, for your own programs on this machine");
+    let web = Web { client, gate: Arc::new(OriginCheck::new(Vec::new(), Vec::new())), found: Arc::default() };
+    let service = Router::new().fallback(answer).with_state(web);
+    Ok(axum::serve(listener, service.into_make_service_with_connect_info::<SocketAddr>()).await?)
+}
+
+/// Prints a link for a browser on another machine.
+async fn share(client: &Client) -> Result<(), CliError> {
+    let made: Invitation = client.command(Method::POST, "/v1/invitations", None::<&()>, TIMEOUT).await?;
+    let api = made.api.ok_or_else(|| {
+        CliError::failed("this gateway has no address for others").hint("set `api` in [node] of its configuration")
+    })?;
+    if api.parse().is_ok_and(|api: SocketAddr| api.ip().is_loopback()) {
+        say(&format!("only this machine reaches {api}: for others set `api` in [node] of the gateway's configuration"));
+    }
+    let Some(until) = made.until_ms else {
+        println!("http://{api}{}", made.path);
+        return Ok(());
+    };
+    let link = format!("https://{api}{}", made.path);
+    if io::stderr().is_terminal() {
+        picture::show(&link);
+    }
+    println!("{link}");
+    say(&format!(
+        "it works once, until {}. The browser warns of the gateway's own certificate",
+        time::minute_at(until)
+    ));
+    say("it is then let in to read for 30 days; `sensorctl token ls` lists such browsers, and `token rm` removes one");
+    Ok(())
+}
+
+async fn answer(State(web): State<Web>, ConnectInfo(peer): ConnectInfo<SocketAddr>, request: Request) -> Response {
+    let (head, _) = request.into_parts();
+    if let Some(refusal) = web.gate.refusal(&head, peer.ip()) {
+        return refusal;
+    }
+    if !peer::is_own(peer) {
+        let why = "this page is for the user who runs `sensorctl web`";
+        return refuse(
+            StatusCode::FORBIDDEN,
+            "forbidden",
+            why,
+            Some("run it yourself, with a token of your own".to_owned()),
+        );
+    }
+    if let Some(file) = page::file(&head.method, head.uri.path(), &head.headers) {
+        return file;
+    }
+    if head.method != Method::GET {
+        return refuse(StatusCode::METHOD_NOT_ALLOWED, "bad_request", "`sensorctl web` only reads", None);
+    }
+    let path = head.uri.path_and_query().map_or("/", |path| path.as_str());
+    match web.ask(path).await {
+        Ok(answer) => pass_on(answer),
+        Err(error) => refuse(StatusCode::BAD_GATEWAY, "unreachable", &error.message, error.hint),
+    }
+}
+
+impl Web {
+    /// Asks the gateway that has answered last, and any other if that one is silent.
+    async fn ask(&self, path: &str) -> Result<reqwest::Response, CliError> {
+        let known = self.found.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        if let Some(addr) = known
+            && let Ok(answer) = self.client.at(&addr).ask(path).await
+        {
+            return Ok(answer);
+        }
+        let answer = self.client.ask(path).await?;
+        *self.found.lock().unwrap_or_else(PoisonError::into_inner) = Some(answer.url().authority().to_owned());
+        Ok(answer)
+    }
+}
+
+/// The gateway's answer, as it comes: some go on for ever.
+fn pass_on(answer: reqwest::Response) -> Response {
+    let (status, kind) = (answer.status(), answer.headers().get(CONTENT_TYPE).cloned());
+    let mut passed = (status, Body::from_stream(answer.bytes_stream())).into_response();
+    passed.headers_mut().extend(kind.map(|kind| (CONTENT_TYPE, kind)));
+    passed
+}
+
+fn refuse(status: StatusCode, kind: &str, message: &str, hint: Option<String>) -> Response {
+    let error = ApiError { kind: kind.to_owned(), message: message.to_owned(), hint, api: None };
+    (status, Json(ApiErrorBody { error })).into_response()
+}

@@ -1,0 +1,251 @@
+//! Knows which gateway leads which group, and measures how long it takes until another one leads and commits.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use crate::bench::mark::{Mark, TOP};
+
+/// What is killed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, clap::ValueEnum)]
+#[serde(rename_all = "kebab-case")]
+pub enum Victim {
+    /// The leader of a region; if there are several regions, one that does not lead the top
+    Leader,
+    /// The leader of the top
+    TopLeader,
+    /// All gateways of the region whose leader leads the top
+    Region,
+}
+
+impl Victim {
+    /// Name on the command line and in results.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Leader => "leader",
+            Self::TopLeader => "top-leader",
+            Self::Region => "region",
+        }
+    }
+}
+
+/// One failover: a leader was killed, and another gateway has taken over.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Failover {
+    /// What was killed.
+    pub victim: Victim,
+    /// Name of the gateway or region that was killed.
+    pub killed: String,
+    /// The group that lost its leader.
+    pub group: String,
+    /// The new leader of the group.
+    pub leader: String,
+    /// Index of the first checkpoint that the new leader committed.
+    pub index: u64,
+    /// Time from the kill until the new leader was elected.
+    pub elected_ms: f64,
+    /// Time from the kill until the new leader committed a checkpoint.
+    pub ms: f64,
+}
+
+/// The newest known leader and the newest committed index of each group.
+#[derive(Clone, Debug, Default)]
+pub struct Agreement {
+    groups: BTreeMap<String, Standing>,
+}
+
+#[derive(Clone, Debug, Default)]
+struct Standing {
+    leader: String,
+    term: u64,
+    index: u64,
+}
+
+impl Agreement {
+    /// Takes a mark into account, unless it is older than what is known. Gateways that restart receive old messages
+    /// again.
+    pub fn observe(&mut self, mark: &Mark) {
+        match mark {
+            Mark::Leads { group, node, term } => {
+                let standing = self.groups.entry(group.clone()).or_default();
+                if *term > standing.term {
+                    (standing.term, standing.leader) = (*term, node.clone());
+                }
+            }
+            Mark::Committed { group, node, index } => {
+                let standing = self.groups.entry(group.clone()).or_default();
+                if *index > standing.index {
+                    (standing.index, standing.leader) = (*index, node.clone());
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// The leader of a group.
+    pub fn leader(&self, group: &str) -> Option<&str> {
+        self.groups.get(group).map(|standing| standing.leader.as_str())
+    }
+
+    /// The newest committed index of a group.
+    pub fn index(&self, group: &str) -> u64 {
+        self.groups.get(group).map_or(0, |standing| standing.index)
+    }
+
+    /// The groups that these gateways lead, each with its newest committed index.
+    pub fn led_by(&self, nodes: &BTreeSet<String>) -> Vec<(String, u64)> {
+        let led = self.groups.iter().filter(|(_, standing)| nodes.contains(&standing.leader));
+        led.map(|(group, standing)| (group.clone(), standing.index)).collect()
+    }
+
+    /// True if each of these groups has committed a checkpoint.
+    pub fn has_committed<'a>(&self, groups: impl IntoIterator<Item = &'a String>) -> bool {
+        groups.into_iter().all(|group| self.groups.get(group).is_some_and(|standing| standing.index > 0))
+    }
+}
+
+/// Names of all groups in a cluster with these regions.
+pub fn groups(regions: &BTreeSet<String>) -> Vec<String> {
+    let top = (regions.len() > 1).then(|| TOP.to_owned());
+    regions.iter().cloned().chain(top).collect()
+}
+
+/// A failover that is being measured.
+pub struct Trial {
+    victim: Victim,
+    killed: String,
+    dead: BTreeSet<String>,
+    group: String,
+    before: Standing,
+    killed_at: u64,
+    elected: Option<u64>,
+}
+
+impl Trial {
+    /// Chooses the victims. `turn` counts up, so that the regions take turns, and `members` are the gateways of every
+    /// region. Returns `None` while the group has no leader. The measurement begins with [`Trial::begin`].
+    pub fn choose(
+        victim: Victim,
+        turn: usize,
+        agreement: &Agreement,
+        members: &BTreeMap<String, BTreeSet<String>>,
+    ) -> Option<Self> {
+        let home =
+            |node: &str| members.iter().find(|(_, nodes)| nodes.contains(node)).map(|(region, _)| region.clone());
+        let (killed, dead, group) = match victim {
+            Victim::Leader => {
+                let leading = agreement.leader(TOP).and_then(home);
+                let others: Vec<&String> = members.keys().filter(|region| Some(*region) != leading.as_ref()).collect();
+                let group = others.get(turn % others.len().max(1)).map_or_else(String::new, |region| (*region).clone());
+                let leader = agreement.leader(&group)?.to_owned();
+                (leader.clone(), BTreeSet::from([leader]), group)
+            }
+            Victim::TopLeader => {
+                let leader = agreement.leader(TOP)?.to_owned();
+                (leader.clone(), BTreeSet::from([leader]), TOP.to_owned())
+            }
+            Victim::Region => {
+                let region = home(agreement.leader(TOP)?)?;
+                (region.clone(), members[&region].clone(), TOP.to_owned())
+            }
+        };
+        let before = agreement.groups.get(&group)?.clone();
+        Some(Self { victim, killed, dead, group, before, killed_at: 0, elected: None })
+    }
+
+    /// The gateways to kill.
+    pub fn dead(&self) -> &BTreeSet<String> {
+        &self.dead
+    }
+
+    /// The victims have been killed at this time.
+    pub fn begin(&mut self, at_us: u64) {
+        self.killed_at = at_us;
+    }
+
+    /// Takes a mark into account. Returns the failover when that is complete.
+    pub fn observe(&mut self, at_us: u64, mark: &Mark) -> Option<Failover> {
+        let ms = |at: u64| at.saturating_sub(self.killed_at) as f64 / 1000.0;
+        match mark {
+            Mark::Leads { group, node, term } if *group == self.group && !self.dead.contains(node) => {
+                if *term > self.before.term {
+                    self.elected.get_or_insert(at_us);
+                }
+                None
+            }
+            Mark::Committed { group, node, index } => {
+                // Without an election it was not the leader that died.
+                let elected = self.elected?;
+                let over = *group == self.group && !self.dead.contains(node) && *index > self.before.index;
+                over.then(|| Failover {
+                    victim: self.victim,
+                    killed: self.killed.clone(),
+                    group: self.group.clone(),
+                    leader: node.clone(),
+                    index: *index,
+                    elected_ms: ms(elected),
+                    ms: ms(at_us),
+                })
+            }
+            _ => None,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn leads(group: &str, node: &str, term: u64) -> Mark {
+        Mark::Leads { group: group.into(), node: node.into(), term }
+    }
+
+    fn committed(group: &str, node: &str, index: u64) -> Mark {
+        Mark::Committed { group: group.into(), node: node.into(), index }
+    }
+
+    fn members() -> BTreeMap<String, BTreeSet<String>> {
+        let region = |name: &str, nodes: [&str; 2]| (name.to_owned(), nodes.map(str::to_owned).into());
+        [region("a", ["a1", "a2"]), region("b", ["b1", "b2"]), region("c", ["c1", "c2"])].into()
+    }
+
+    fn agreement() -> Agreement {
+        let mut agreement = Agreement::default();
+        for mark in [
+            leads("a", "a1", 3),
+            committed("a", "a1", 5),
+            leads("b", "b1", 1),
+            committed("b", "b1", 5),
+            committed("c", "c2", 4),
+            leads(TOP, "a1", 2),
+            committed(TOP, "a1", 7),
+            leads("a", "a2", 2),
+        ] {
+            agreement.observe(&mark);
+        }
+        agreement
+    }
+
+    #[test]
+    fn victims_are_who_leads_now_and_old_claims_change_nothing() {
+        let choose = |victim, turn| Trial::choose(victim, turn, &agreement(), &members()).unwrap();
+        assert_eq!(choose(Victim::Leader, 0).killed, "b1", "of a region that does not lead the top");
+        assert_eq!(choose(Victim::Leader, 1).killed, "c2");
+        assert_eq!(choose(Victim::TopLeader, 0).killed, "a1");
+        let region = choose(Victim::Region, 0);
+        assert_eq!((region.killed.as_str(), region.dead().len()), ("a", 2));
+        assert!(Trial::choose(Victim::Region, 0, &Agreement::default(), &members()).is_none());
+    }
+
+    #[test]
+    fn a_failover_is_over_when_somebody_else_has_committed_something_newer() {
+        let mut hunt = Trial::choose(Victim::Region, 0, &agreement(), &members()).unwrap();
+        hunt.begin(1_000_000);
+        assert_eq!(hunt.observe(1_001_000, &committed(TOP, "a1", 8)), None, "still under way from the dead one");
+        assert_eq!(hunt.observe(1_002_000, &leads(TOP, "b1", 2)), None);
+        assert_eq!(hunt.observe(4_000_000, &leads(TOP, "b1", 3)), None);
+        assert_eq!(hunt.observe(4_000_100, &committed(TOP, "b1", 7)), None);
+        let over = hunt.observe(4_500_000, &committed(TOP, "b1", 8)).unwrap();
+        assert_eq!((over.elected_ms, over.ms, over.leader.as_str()), (3000.0, 3500.0, "b1"));
+    }
+}

@@ -1,0 +1,164 @@
+//! Places for those that a gateway does not know yet, so that a crowd of strangers costs little and keeps nobody out.
+//!
+//! Whoever comes gets a place. If there is none left, the one that has been on its way for the longest time loses its own:
+//! a gateway that belongs here needs some milliseconds, and somebody who only takes up room needs it for long.
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv6Addr};
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use tokio::sync::Notify;
+use tokio::time::Instant;
+
+/// Addresses whose wrong tokens are remembered.
+const WRONG_ADDRS_MAX: usize = 1024;
+/// Wrong tokens that an address may send in [`WRONG_WINDOW`].
+const WRONG_MAX: u32 = 10;
+const WRONG_WINDOW: Duration = Duration::from_secs(60);
+
+/// Who shares limits: an IPv4 address, or the first half of one of IPv6, of which a single machine has any number.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Origin(IpAddr);
+
+/// Connections whose handshake is not done.
+pub struct HandshakeSlots {
+    /// Of all addresses together.
+    all_max: usize,
+    /// Of one address.
+    each_max: usize,
+    taken: Mutex<Occupied>,
+}
+
+#[derive(Default)]
+struct Occupied {
+    next: u64,
+    /// By number: whoever came first stands first.
+    held: BTreeMap<u64, (Origin, Arc<Notify>)>,
+}
+
+/// One of them. Dropping it makes room.
+pub struct HandshakeSlot {
+    places: Arc<HandshakeSlots>,
+    number: u64,
+    lost: Arc<Notify>,
+}
+
+impl From<IpAddr> for Origin {
+    fn from(addr: IpAddr) -> Self {
+        match addr.to_canonical() {
+            IpAddr::V6(v6) => Self(Ipv6Addr::from_bits(v6.to_bits() & (!0 << 64)).into()),
+            v4 => Self(v4),
+        }
+    }
+}
+
+impl HandshakeSlots {
+    /// So many in all, and of each address.
+    pub fn new(all_max: usize, each_max: usize) -> Arc<Self> {
+        Arc::new(Self { all_max, each_max, taken: Mutex::default() })
+    }
+
+    /// A place for somebody from `origin`. Another one may lose its own.
+    pub fn take(self: &Arc<Self>, origin: Origin) -> HandshakeSlot {
+        let mut taken = self.taken();
+        let of_origin = taken.held.iter().filter(|(_, (other, _))| *other == origin);
+        let oldest = match of_origin.clone().count() >= self.each_max {
+            true => of_origin.map(|(number, _)| *number).next(),
+            false if taken.held.len() >= self.all_max => taken.held.keys().next().copied(),
+            false => None,
+        };
+        if let Some((_, lost)) = oldest.and_then(|oldest| taken.held.remove(&oldest)) {
+            lost.notify_one();
+        }
+        let (number, lost) = (taken.next, Arc::new(Notify::new()));
+        taken.next += 1;
+        taken.held.insert(number, (origin, lost.clone()));
+        HandshakeSlot { places: self.clone(), number, lost }
+    }
+
+    fn taken(&self) -> MutexGuard<'_, Occupied> {
+        self.taken.lock().expect("no holder panics")
+    }
+}
+
+impl HandshakeSlot {
+    /// Resolves when somebody else has it.
+    pub async fn lost(&self) {
+        self.lost.notified().await;
+    }
+}
+
+impl Drop for HandshakeSlot {
+    fn drop(&mut self) {
+        self.places.taken().held.remove(&self.number);
+    }
+}
+
+/// The wrong tokens of the last minute, by address.
+#[derive(Default)]
+pub struct Wrong(Mutex<BTreeMap<Origin, (Instant, u32)>>);
+
+impl Wrong {
+    /// Takes note of a wrong token.
+    pub fn count(&self, origin: Origin, now: Instant) {
+        let mut seen = self.0.lock().expect("no holder panics");
+        seen.retain(|_, (since, _)| now < *since + WRONG_WINDOW);
+        if seen.len() < WRONG_ADDRS_MAX || seen.contains_key(&origin) {
+            seen.entry(origin).or_insert((now, 0)).1 += 1;
+        }
+    }
+
+    /// True if there were too many of late.
+    pub fn is_too_many(&self, origin: Origin, now: Instant) -> bool {
+        let seen = self.0.lock().expect("no holder panics");
+        seen.get(&origin).is_some_and(|(since, count)| *count >= WRONG_MAX && now < *since + WRONG_WINDOW)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn origin(addr: &str) -> Origin {
+        Origin::from(addr.parse::<IpAddr>().unwrap())
+    }
+
+    async fn is_lost(place: &HandshakeSlot) -> bool {
+        tokio::select! { biased; () = place.lost() => true, () = std::future::ready(()) => false }
+    }
+
+    #[tokio::test]
+    async fn the_oldest_of_the_same_address_goes_first_and_then_the_oldest_of_all() {
+        let places = HandshakeSlots::new(3, 2);
+        let (a, b) = (origin("10.0.0.1"), origin("10.0.0.2"));
+        let (a1, b1, b2) = (places.take(a), places.take(b), places.take(b));
+        let b3 = places.take(b);
+        assert!(!is_lost(&a1).await && is_lost(&b1).await && !is_lost(&b2).await);
+        let a2 = places.take(a);
+        assert!(is_lost(&a1).await && !is_lost(&b2).await);
+        drop((a2, b2));
+        let _a3 = places.take(a);
+        assert!(!is_lost(&b3).await, "there was room");
+    }
+
+    #[test]
+    fn a_machine_with_many_addresses_is_one_origin() {
+        assert_eq!(origin("fd00::1:2:3:4"), origin("fd00::5"));
+        assert_ne!(origin("fd00:0:0:1::5"), origin("fd00::5"));
+        assert_eq!(origin("::ffff:10.0.0.1"), origin("10.0.0.1"));
+        assert_ne!(origin("10.0.0.1"), origin("10.0.0.2"));
+    }
+
+    #[test]
+    fn ten_wrong_tokens_a_minute_are_too_many() {
+        let (wrong, start) = (Wrong::default(), Instant::now());
+        let (a, b) = (origin("10.0.0.1"), origin("10.0.0.2"));
+        for _ in 0..WRONG_MAX {
+            assert!(!wrong.is_too_many(a, start));
+            wrong.count(a, start);
+        }
+        assert!(wrong.is_too_many(a, start) && !wrong.is_too_many(b, start));
+        assert!(!wrong.is_too_many(a, start + WRONG_WINDOW));
+    }
+}

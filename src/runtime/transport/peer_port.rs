@@ -1,0 +1,209 @@
+//! Who comes in at the peer port.
+//!
+//! The first byte tells what somebody speaks: plain frames, or TLS. An open cluster takes both. A closed one takes only
+//! TLS, from keys on its roster and from newcomers with a token, and tells others nothing.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex};
+
+use rustls::ServerConfig;
+use rustls::server::Acceptor;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::{Instant, timeout, timeout_at};
+use tokio_rustls::LazyConfigAcceptor;
+use tokio_rustls::server::TlsStream;
+
+use crate::access::Keyring;
+use crate::transport::handshake_slots::{HandshakeSlot, HandshakeSlots, Origin, Wrong};
+use crate::transport::join::Request;
+use crate::transport::{HANGUP_TIMEOUT, HELLO_TIMEOUT, Sink, join, link, tls};
+use sensorctl_core::id::LinkId;
+
+/// Connections that others may have made to us at a time.
+const ACCEPTED_MAX: usize = 1024;
+/// Unfinished handshakes of strangers, in all and from one address.
+const STRANGERS: (usize, usize) = (64, 8);
+/// The same from addresses with which a link stands. Many gateways may share one.
+const NEIGHBOURS: (usize, usize) = (256, 64);
+/// Refusals are told without a link: there is none yet, and lines that are equal are written once.
+const NO_LINK: LinkId = LinkId(0);
+
+/// The door of one gateway.
+pub struct PeerPort<S> {
+    sink: Arc<S>,
+    links: Arc<Semaphore>,
+    keys: Option<Keys>,
+}
+
+/// What a gateway with a key needs to tell others apart.
+struct Keys {
+    keyring: Arc<Keyring>,
+    members: Arc<ServerConfig>,
+    newcomers: Arc<ServerConfig>,
+    strangers: Arc<HandshakeSlots>,
+    neighbours: Arc<HandshakeSlots>,
+    /// Links that stand, by address.
+    known: Arc<Mutex<BTreeMap<Origin, usize>>>,
+    wrong: Wrong,
+}
+
+/// Who has finished a handshake.
+enum Come {
+    Member(Box<TlsStream<TcpStream>>),
+    Newcomer(Box<TlsStream<TcpStream>>, Request),
+}
+
+impl<S: Sink> PeerPort<S> {
+    pub fn new(sink: Arc<S>) -> Self {
+        let keys = sink.keyring().map(|keyring| Keys {
+            keyring: keyring.clone(),
+            members: tls::server(keyring.identity(), tls::MEMBERS, tls::members(keyring)),
+            newcomers: tls::server(keyring.identity(), tls::NEWCOMERS, Box::new(|_| true)),
+            strangers: HandshakeSlots::new(STRANGERS.0, STRANGERS.1),
+            neighbours: HandshakeSlots::new(NEIGHBOURS.0, NEIGHBOURS.1),
+            known: Arc::default(),
+            wrong: Wrong::default(),
+        });
+        Self { sink, links: Arc::new(Semaphore::new(ACCEPTED_MAX)), keys }
+    }
+
+    /// Waits until one more may come. At a closed cluster's door anybody may: whoever belongs there is found out later.
+    pub async fn room(&self) -> Option<OwnedSemaphorePermit> {
+        if self.keys.as_ref().is_some_and(|keys| keys.keyring.is_closed()) {
+            return None;
+        }
+        Some(self.links.clone().acquire_owned().await.expect("the semaphore is never closed"))
+    }
+
+    /// Finds out who has come, and runs the link until it ends.
+    pub async fn open(&self, stream: TcpStream, from: SocketAddr, room: Option<OwnedSemaphorePermit>) {
+        let Some(keys) = &self.keys else { return link::run_tcp(stream, None, self.sink.clone()).await };
+        let is_open = room.is_some() && !keys.keyring.is_closed();
+        if is_open {
+            match timeout(HELLO_TIMEOUT, speaks_tls(&stream)).await {
+                Ok(Ok(true)) => {}
+                Ok(Ok(false)) => {
+                    // If the cluster is closed now, this neighbour calls again with its key, and many may share an address.
+                    let _known = LinkGuard::new(&keys.known, Origin::from(from.ip()));
+                    return link::run_tcp(stream, None, self.sink.clone()).await;
+                }
+                Ok(Err(_)) => return,
+                Err(_) => return self.refuse(from, "no frame within 5 s"),
+            }
+        }
+        // In a box, or the task of every plain link would have room for a handshake.
+        Box::pin(self.open_by_tls(keys, stream, from, room)).await;
+    }
+
+    async fn open_by_tls(&self, keys: &Keys, stream: TcpStream, from: SocketAddr, room: Option<OwnedSemaphorePermit>) {
+        let origin = Origin::from(from.ip());
+        let place = keys.place(origin);
+        let come = tokio::select! {
+            come = timeout(HELLO_TIMEOUT, keys.greet(stream, origin)) => come,
+            () = place.lost() => return self.refuse(from, "others have come since, and its handshake is not done"),
+            () = self.sink.stopped() => return,
+        };
+        drop(place);
+        match come {
+            Ok(Ok(Come::Member(stream))) => {
+                let room = room.or_else(|| self.links.clone().try_acquire_owned().ok());
+                let Some(_room) = room else { return self.refuse(from, "there are too many links") };
+                let _known = LinkGuard::new(&keys.known, origin);
+                let (stream, session) = stream.into_inner();
+                link::run_tls(stream, session.into(), None, self.sink.clone()).await;
+            }
+            Ok(Ok(Come::Newcomer(stream, request))) => {
+                let is_valid = tokio::select! {
+                    is_valid = join::answer(*stream, request, &*self.sink) => is_valid,
+                    () = self.sink.stopped() => return,
+                };
+                if !is_valid {
+                    keys.wrong.count(origin, Instant::now());
+                    self.refuse(from, "it has no valid token");
+                }
+            }
+            Ok(Err(why)) => self.refuse(from, &why),
+            Err(_) => self.refuse(from, "its handshake took longer than 5 s"),
+        }
+    }
+
+    fn refuse(&self, from: SocketAddr, why: &str) {
+        self.sink.reject(NO_LINK, format!("{} was turned away: {why}", from.ip().to_canonical()), false);
+    }
+}
+
+impl Keys {
+    fn place(&self, origin: Origin) -> HandshakeSlot {
+        let is_known = self.known.lock().expect("no holder panics").contains_key(&origin);
+        if is_known { self.neighbours.take(origin) } else { self.strangers.take(origin) }
+    }
+
+    /// The handshake, and what a newcomer wants.
+    async fn greet(&self, stream: TcpStream, origin: Origin) -> Result<Come, String> {
+        let words = |error: io::Error| error.to_string();
+        if !speaks_tls(&stream).await.map_err(words)? {
+            return Err("it speaks no TLS, and this cluster is closed".to_owned());
+        }
+        let hello = LazyConfigAcceptor::new(Acceptor::default(), stream).await.map_err(words)?;
+        let is_newcomer = hello.client_hello().alpn().is_some_and(|mut spoken| spoken.any(|one| one == tls::NEWCOMERS));
+        let config = if is_newcomer { &self.newcomers } else { &self.members };
+        let mut stream = match hello.into_stream(config.clone()).into_fallible().await {
+            Ok(stream) => Box::new(stream),
+            Err((error, stream)) => {
+                linger(stream).await;
+                let is_stranger = tls::is_stranger(&error);
+                return Err(if is_stranger { "its key is not on the roster".to_owned() } else { words(error) });
+            }
+        };
+        if !is_newcomer {
+            return Ok(Come::Member(stream));
+        }
+        if self.wrong.is_too_many(origin, Instant::now()) {
+            return Err("it has sent too many wrong tokens".to_owned());
+        }
+        let request = join::request(&mut stream).await.map_err(words)?;
+        Ok(Come::Newcomer(stream, request))
+    }
+}
+
+/// Whether the first byte is that of a handshake. It stays where it is.
+async fn speaks_tls(stream: &TcpStream) -> io::Result<bool> {
+    let mut first = [0];
+    match stream.peek(&mut first).await? {
+        0 => Err(io::ErrorKind::UnexpectedEof.into()),
+        _ => Ok(first[0] == tls::HANDSHAKE),
+    }
+}
+
+/// Lets the other end read why it is refused: a socket that is closed with something unread takes back what it has said.
+async fn linger(mut stream: TcpStream) {
+    let _ = stream.shutdown().await;
+    let (end, mut unread) = (Instant::now() + HANGUP_TIMEOUT, [0; 1024]);
+    while let Ok(Ok(1..)) = timeout_at(end, stream.read(&mut unread)).await {}
+}
+
+/// Counts a link as long as it stands.
+struct LinkGuard(Arc<Mutex<BTreeMap<Origin, usize>>>, Origin);
+
+impl LinkGuard {
+    fn new(known: &Arc<Mutex<BTreeMap<Origin, usize>>>, origin: Origin) -> Self {
+        *known.lock().expect("no holder panics").entry(origin).or_default() += 1;
+        Self(known.clone(), origin)
+    }
+}
+
+impl Drop for LinkGuard {
+    fn drop(&mut self) {
+        let mut known = self.0.lock().expect("no holder panics");
+        if let Some(links) = known.get_mut(&self.1) {
+            *links -= 1;
+            if *links == 0 {
+                known.remove(&self.1);
+            }
+        }
+    }
+}

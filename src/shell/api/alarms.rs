@@ -1,0 +1,70 @@
+//! The JSON of `GET /v1/alarms`.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use sensorctl_core::alarm::about::{About, Sight};
+use sensorctl_core::alarm::judge::State as Ring;
+
+/// `GET /v1/alarms`.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct AlarmList {
+    /// `sensorctl/alarms/v1`.
+    pub schema: String,
+    /// The gateway that answered.
+    pub answered_by: String,
+    /// Number of rules that count. Without any, nothing ever rings.
+    pub rules: usize,
+    /// What rings first, then what waits.
+    pub alarms: Vec<AlarmRow>,
+    /// Things that are wrong beside these, and have no room.
+    #[serde(default)]
+    pub omitted: u64,
+    /// Regions of which nobody answers.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub silent: Vec<String>,
+}
+
+/// One alarm.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct AlarmRow {
+    /// Its name for commands: the number, and before it the region if there are several. Null until it rings.
+    pub id: Option<String>,
+    /// Its number in its region.
+    pub number: Option<u64>,
+    /// The name of its rule.
+    pub name: String,
+    /// `waiting`, `ringing` or `over`.
+    pub state: Ring,
+    /// The region.
+    pub region: String,
+    /// What it is about: a group and its quantity, a sensor or a gateway.
+    #[serde(flatten)]
+    pub about: About,
+    /// What is known, and what is wrong.
+    #[serde(flatten)]
+    pub sight: Sight,
+    /// Since when something is wrong.
+    pub since: String,
+    /// When it began to ring.
+    pub rang: Option<String>,
+    /// When it was over.
+    pub over: Option<String>,
+    /// When somebody has seen it.
+    pub seen: Option<String>,
+    /// Who is told.
+    pub told: Vec<ToldRow>,
+}
+
+/// Somebody who is told of an alarm.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct ToldRow {
+    /// The name in `[[send]]`.
+    pub to: String,
+    /// The gateway that sends the message. Null if none can.
+    pub by: Option<String>,
+    /// When a message was sent last.
+    pub at: Option<String>,
+    /// Why no message could be sent.
+    pub failed: Option<String>,
+}

@@ -1,0 +1,47 @@
+//! The JSON of `GET /v1/events`.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// Something that happened.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Event {
+    /// Its number: later events of the same gateway have higher ones.
+    #[serde(default)]
+    pub id: u64,
+    /// When.
+    #[serde(default)]
+    pub time: String,
+    /// `bad`, `warn`, `good` or `info`.
+    pub level: String,
+    /// For programs: `gateway_lost`, `leader`, …
+    pub kind: String,
+    /// The region that it is about.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub region: Option<String>,
+    /// The group of sensors.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub room: Option<String>,
+    /// The gateway.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub gateway: Option<String>,
+    /// The sensor, a channel of that gateway.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub channel: Option<String>,
+    /// The alarm, as commands name it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub alarm: Option<String>,
+    /// What happened, for people.
+    pub text: String,
+}
+
+/// Its answer.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct EventList {
+    /// `sensorctl/events/v1`.
+    pub schema: String,
+    /// The node that answered. Each has its own events, with its own numbers.
+    pub answered_by: String,
+    /// Newest first; with `since`, oldest first.
+    pub events: Vec<Event>,
+}

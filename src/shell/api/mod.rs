@@ -1,0 +1,31 @@
+//! The JSON of the HTTP API and of `-o json`.
+
+pub mod alarms;
+pub mod events;
+pub mod model;
+pub mod overview;
+
+use jiff::Timestamp;
+use jiff::fmt::temporal::DateTimePrinter;
+use sensorctl_core::id::{Hash, Index};
+use sensorctl_core::time::Wall;
+
+/// RFC 3339 in UTC, to the millisecond.
+pub fn rfc3339(wall: Wall) -> String {
+    let millis = i64::try_from(wall.as_millis()).unwrap_or(i64::MAX);
+    match Timestamp::from_millisecond(millis) {
+        Ok(time) => DateTimePrinter::new().precision(Some(3)).timestamp_to_string(&time),
+        Err(_) => format!("{millis}ms"),
+    }
+}
+
+/// Reads the name of a checkpoint: its hash, or its index.
+///
+/// # Errors
+/// What would be accepted.
+pub fn hash_or_index(text: &str) -> Result<Result<Hash, Index>, String> {
+    if let Ok(index) = text.parse() {
+        return Ok(Err(Index(index)));
+    }
+    text.parse().map(Ok).map_err(|_| format!("{text:?} is neither an index nor a hash of 64 hexadecimal digits"))
+}

@@ -1,0 +1,159 @@
+//! The JSON of `GET /v1/overview`.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::api::events::Event;
+use crate::api::model::ClusterRef;
+
+/// `GET /v1/overview`: what the first screen of the page shows, as of one time.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct Overview {
+    /// `sensorctl/overview/v1`.
+    pub schema: String,
+    /// As of when.
+    pub time: String,
+    /// Name and id of the cluster.
+    pub cluster: ClusterRef,
+    /// The node that answered.
+    pub answered_by: String,
+    /// What is wrong, one sentence each, as in `/v1/status`; of the past, the events that were not over.
+    pub reasons: Vec<String>,
+    /// When the newest checkpoint was taken: that of the top level, if there is one. Null before the first.
+    pub saved: Option<String>,
+    /// Every region.
+    pub regions: Vec<RegionRow>,
+    /// All gateways that are known now.
+    pub gateways: Vec<GatewayRow>,
+    /// Estimates, by region and group.
+    pub rooms: Vec<RoomRow>,
+    /// Estimates beyond those in `rooms`.
+    #[serde(default)]
+    pub more_rooms: u64,
+    /// The 12 newest events, newest first.
+    #[serde(default)]
+    pub events: Vec<Event>,
+}
+
+/// A region in short.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct RegionRow {
+    /// Its name.
+    pub id: String,
+    /// What people call it, if a configuration says so.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub label: Option<String>,
+    /// Its leader.
+    pub leader: Option<String>,
+    /// Nodes that vote.
+    pub voters: u64,
+    /// Voters alive. More than half of the voters must be, or nothing is checkpointed.
+    pub voters_alive: u64,
+    /// `ok`, `no_leader`, `no_majority`, or `unreachable` if none of its gateways answers.
+    pub state: String,
+}
+
+/// A gateway in short.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct GatewayRow {
+    /// Its name.
+    pub id: String,
+    /// Its region.
+    pub region: String,
+    /// `alive`, `suspect`, `dead` or `left`.
+    pub liveness: String,
+    /// Time since the answering node last heard it directly.
+    pub last_heard_ms: Option<u64>,
+    /// Its software version.
+    pub version: String,
+    /// Its sensors, as far as the answering node holds their readings.
+    pub sensors: u64,
+    /// Its HTTP address.
+    pub api: Option<String>,
+}
+
+/// An estimate with the sensors behind it. Numbers are rounded to what their uncertainty gives a meaning.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct RoomRow {
+    /// The region whose sensors these are; null if there are several.
+    pub region: Option<String>,
+    /// A region, or the name that a rule gives the group.
+    pub group: String,
+    /// What people call that group, if its rule says so.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub label: Option<String>,
+    /// What is measured.
+    pub quantity: String,
+    /// `amount`, `direction`, `state`, `counter` or `alarm`.
+    pub kind: String,
+    /// Unit of all numbers.
+    pub unit: Option<String>,
+    /// The fused value; of states how many are on, of alarms the highest value. Null if there is none.
+    pub value: Option<f64>,
+    /// Standard uncertainty.
+    pub sigma: Option<f64>,
+    /// Holds the truth while no more than `spare` further sensors are wrong.
+    pub interval: Option<(f64, f64)>,
+    /// `ok`, `inconsistent` or `insufficient`.
+    pub status: String,
+    /// Sensors with a fresh reading.
+    pub n: u64,
+    /// Those that are part of `value`.
+    pub used: u64,
+    /// Sensors whose last reading is too old.
+    pub stale: u64,
+    /// How many of those that are believed may be wrong, too, without moving `interval` off the truth.
+    pub spare: u64,
+    /// Time since the newest reading that takes part.
+    pub newest_age_ms: Option<u64>,
+    /// Sensors that are part of `value`: at most 12, those that count most.
+    pub sensors: Vec<PartRow>,
+    /// Sensors with a fresh reading that are not: at most 12.
+    pub rejected: Vec<DoubtedRow>,
+    /// What it was before; null if the gateway keeps no history.
+    pub past: Option<Line>,
+}
+
+/// An estimate over time: 90 points, null where no sensor said anything.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct Line {
+    /// When the first point begins.
+    pub from: String,
+    /// Length of the time that each point is of.
+    pub step_ms: u64,
+    /// The value.
+    pub values: Vec<Option<f64>>,
+    /// The truth is above this and below `high` 19 times in 20; where sensors contradict each other, the lowest of them.
+    pub low: Vec<Option<f64>>,
+    /// The other end.
+    pub high: Vec<Option<f64>>,
+}
+
+/// A sensor that is part of an estimate.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct PartRow {
+    /// Its gateway.
+    pub node: String,
+    /// Its channel.
+    pub channel: String,
+    /// Its value in the group's unit.
+    pub value: Option<f64>,
+    /// Its share of the estimate, 0 to 1.
+    pub weight: f64,
+}
+
+/// A sensor that is not believed.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct DoubtedRow {
+    /// Its gateway.
+    pub node: String,
+    /// Its channel.
+    pub channel: String,
+    /// Its value in the group's unit.
+    pub value: Option<f64>,
+    /// How far that lies from the estimate.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub off: Option<f64>,
+    /// `outlier`, or what is wrong with it.
+    pub reason: String,
+}

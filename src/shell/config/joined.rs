@@ -1,0 +1,126 @@
+//! What a gateway was told when it came in by a token, for whatever its own file leaves out: `joined.toml` in its data
+//! directory.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::{fs, io};
+
+use toml::{Table, Value};
+
+use crate::config::error::ConfigError;
+use crate::config::raw::{RawCluster, RawIdentity, RawNode};
+use crate::config::{Overrides, text};
+use sensorctl_core::roster::Welcome;
+use sensorctl_runtime::access::seed;
+
+const TOLD_FILE: &str = "joined.toml";
+/// What may be told.
+const SETTINGS: [&str; 5] = ["node.id", "node.region", "cluster.name", "cluster.bootstrap", "cluster.voters"];
+
+/// Those of [`SETTINGS`] that the user has written.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct ExplicitSettings(Vec<&'static str>);
+
+impl ExplicitSettings {
+    /// What a file says that can be read, and what is laid over it.
+    pub fn new(file: &str, overrides: &Overrides) -> Self {
+        let table: Table = file.parse().unwrap_or_default();
+        let has = |path: &str| {
+            let (section, key) = path.split_once('.').expect("they are written above");
+            table.get(section).and_then(Value::as_table).is_some_and(|section| section.contains_key(key))
+        };
+        Self(SETTINGS.into_iter().filter(|path| has(path) || overrides.sets(path)).collect())
+    }
+
+    /// Whether the user has written this one.
+    pub fn has(&self, path: &str) -> bool {
+        self.0.contains(&path)
+    }
+}
+
+/// Fills in what the user has not said and the data directory knows.
+pub(super) fn fill(raw: &mut RawNode, said: &ExplicitSettings, dir: &Path) -> Result<(), ConfigError> {
+    let path = dir.join(TOLD_FILE);
+    let absent = [io::ErrorKind::NotFound, io::ErrorKind::NotADirectory, io::ErrorKind::PermissionDenied];
+    if fs::metadata(&path).is_err_and(|error| absent.contains(&error.kind())) {
+        return Ok(());
+    }
+    let told = text::read(&path)?.parse::<Table>().and_then(Table::try_into::<RawNode>).map_err(|error| {
+        let (path, why) = (path.display(), error.message());
+        ConfigError::new(format!("{path} is damaged: {why}. Delete it, and write {} yourself", SETTINGS.join(", ")))
+    })?;
+    let (node, cluster) = (&mut raw.node, &mut raw.cluster);
+    let RawCluster { name, bootstrap, voters } = told.cluster;
+    let RawIdentity { id, region, .. } = told.node;
+    for (path, place, told) in [
+        ("node.id", &mut node.id, id),
+        ("node.region", &mut node.region, region),
+        ("cluster.name", &mut cluster.name, name),
+    ] {
+        if !said.has(path) {
+            *place = told;
+        }
+    }
+    if !said.has("cluster.bootstrap") {
+        cluster.bootstrap = bootstrap;
+    }
+    if !said.has("cluster.voters") {
+        cluster.voters = voters;
+    }
+    Ok(())
+}
+
+/// Writes down what a gateway was told.
+///
+/// # Errors
+/// If the data directory cannot be written.
+pub fn write(dir: &Path, welcome: &Welcome) -> io::Result<()> {
+    let voters = welcome.voters.iter();
+    let voters = voters.map(|(region, nodes)| (region.to_string(), nodes.iter().map(ToString::to_string).collect()));
+    let voters: BTreeMap<String, Vec<String>> = voters.collect();
+    let node = Table::from_iter([
+        ("id".to_owned(), Value::from(welcome.node.to_string())),
+        ("region".to_owned(), Value::from(welcome.region.to_string())),
+    ]);
+    let cluster = RawCluster { name: welcome.cluster.clone(), bootstrap: welcome.peers.clone(), voters };
+    let cluster = Value::try_from(cluster).expect("our own types are TOML");
+    let all = Table::from_iter([("node".to_owned(), node.into()), ("cluster".to_owned(), cluster)]);
+    let text = format!("# What the cluster told this gateway. What its own file says comes first.\n\n{all}");
+    seed::replace(dir, TOLD_FILE, text.as_bytes())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::NodeConfig;
+    use sensorctl_core::id::{NodeId, RegionId};
+
+    fn welcome() -> Welcome {
+        let (node, region) = (NodeId::new("gw-4").unwrap(), RegionId::new("eu").unwrap());
+        let peers = vec!["127.0.0.1:7401".to_owned()];
+        let voters = BTreeMap::from([(region.clone(), vec![NodeId::new("gw-1").unwrap()])]);
+        Welcome { cluster: "greenhouse".to_owned(), node, region, peers, voters, roster: Vec::new() }
+    }
+
+    #[test]
+    fn what_a_gateway_was_told_counts_where_its_file_says_nothing() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("gw.toml");
+        let load = |text: &str| {
+            fs::write(&file, text).unwrap();
+            NodeConfig::load(&file, &Overrides::default())
+        };
+        assert!(load("").unwrap_err().to_string().contains("cluster.voters must list"));
+        write(&dir.path().join("data"), &welcome()).unwrap();
+        let params = load("").unwrap().params;
+        assert_eq!(
+            (params.node.as_str(), params.region.as_str(), params.cluster.as_str()),
+            ("gw-4", "eu", "greenhouse")
+        );
+        assert_eq!((params.bootstrap.len(), params.initial_voters.len()), (1, 1));
+        let params = load("[node]\nid = \"attic\"\n[cluster]\nbootstrap = [\"gw-9:1\", \"gw-8:1\"]\n").unwrap().params;
+        assert_eq!((params.node.as_str(), params.region.as_str(), params.bootstrap.len()), ("attic", "eu", 2));
+        fs::write(dir.path().join("data").join(TOLD_FILE), "[node").unwrap();
+        assert!(load("").unwrap_err().to_string().contains("joined.toml is damaged"));
+    }
+}

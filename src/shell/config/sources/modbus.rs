@@ -1,0 +1,210 @@
+//! What a file may say of a Modbus device.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use serde::{Deserialize, Serialize};
+
+use crate::config::Span;
+use crate::config::sources::{Finding, Setting, Source, channel, interval};
+use crate::formats::registers::{Order, Table, Type};
+
+/// The port of Modbus TCP.
+const PORT: u16 = 502;
+
+/// A device, and what is read of it.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct ModbusSource {
+    /// Shown in status.
+    pub name: String,
+    /// The device, or what it is connected to.
+    pub server: String,
+    /// The number of the device behind that server.
+    pub unit: u8,
+    /// Time between readings.
+    #[serde(alias = "every")]
+    pub interval: Span,
+    /// What is read.
+    pub read: Vec<Register>,
+}
+
+impl Default for ModbusSource {
+    fn default() -> Self {
+        Self { name: "modbus".into(), server: String::new(), unit: 1, interval: Span::secs(10), read: Vec::new() }
+    }
+}
+
+/// A number of a device. One of the first four says where it is.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Register {
+    /// A number that can only be read.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub input: Option<u32>,
+    /// A number that can be set.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub holding: Option<u32>,
+    /// A switch that can be set.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub coil: Option<u32>,
+    /// A switch that can only be read.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub discrete: Option<u32>,
+    /// The channel that it feeds.
+    pub channel: String,
+    /// Its unit.
+    pub unit: String,
+    /// How the device writes it.
+    #[serde(rename = "type")]
+    pub kind: Type,
+    /// In which order its bytes come.
+    pub order: Order,
+    /// By what the number is multiplied.
+    pub scale: f64,
+    /// What is then added.
+    pub offset: f64,
+    /// What the device writes if it has no value.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub none: Option<f64>,
+}
+
+impl Default for Register {
+    fn default() -> Self {
+        Self {
+            input: None,
+            holding: None,
+            coil: None,
+            discrete: None,
+            channel: String::new(),
+            unit: String::new(),
+            kind: Type::default(),
+            order: Order::default(),
+            scale: 1.0,
+            offset: 0.0,
+            none: None,
+        }
+    }
+}
+
+impl Register {
+    fn places(&self) -> impl Iterator<Item = (Table, u32)> {
+        let address = |table| match table {
+            Table::Coil => self.coil,
+            Table::Discrete => self.discrete,
+            Table::Holding => self.holding,
+            Table::Input => self.input,
+        };
+        Table::ALL.into_iter().filter_map(move |table| Some((table, address(table)?)))
+    }
+
+    /// Where it is.
+    pub fn place(&self) -> Option<(Table, u32)> {
+        self.places().next()
+    }
+
+    /// How many registers or switches it takes.
+    pub fn count(&self) -> usize {
+        self.kind.registers()
+    }
+
+    /// What is wrong with it, as words that follow its name.
+    fn wrong(&self) -> Option<String> {
+        if let Some((_, why)) = channel(&self.channel) {
+            return Some(match self.channel.is_empty() {
+                true => "an entry without a channel; write what the number is called here".to_owned(),
+                false => format!("a channel that {why}"),
+            });
+        }
+        let mut places = self.places();
+        let name = &self.channel;
+        let Some((table, first)) = places.next() else {
+            return Some(format!(
+                "{name} without its address; write input, holding, coil or discrete, as in input = 0"
+            ));
+        };
+        if let Some((other, _)) = places.next() {
+            return Some(format!("{name} with both {} and {}; write one of them", table.as_str(), other.as_str()));
+        }
+        if first as usize + self.count() > 1 << 16 {
+            let meant = meant(table, first).map(|meant| format!("; write {meant}")).unwrap_or_default();
+            return Some(format!("{name} at {} {first}, and the last address is 65535{meant}", table.as_str()));
+        }
+        if table.has_bits() && (self.kind, self.order) != (Type::default(), Order::default()) {
+            return Some(format!("{name}, a {} with a type or an order; it is 0 or 1", table.as_str()));
+        }
+        let is_odd = !self.scale.is_finite() || self.scale == 0.0 || !self.offset.is_finite();
+        is_odd.then(|| format!("{name}, whose value would always be the same: look at its scale and offset"))
+    }
+}
+
+impl Source for ModbusSource {
+    fn name(&self) -> &str {
+        &self.name
+    }
+
+    fn findings(&self) -> Vec<Finding> {
+        let missing = || ("read", "is missing; write [{ input = 0, channel = \"boiler/temp\", unit = \"°C\" }]".into());
+        let wrong = self.read.iter().find_map(Register::wrong).map(|why| ("read", format!("has {why}")));
+        let mut names = BTreeSet::new();
+        let twice = self.read.iter().find(|register| !names.insert(&register.channel));
+        let twice =
+            twice.map(|register| ("read", format!("has {} twice; each needs a channel of its own", register.channel)));
+        vec![
+            interval(self.interval),
+            server(&self.server).err().map(|why| ("server", why)),
+            self.read.is_empty().then(missing),
+            wrong.or(twice),
+        ]
+    }
+
+    fn doubts(&self, _folder: &Path) -> Vec<Setting> {
+        let doubt = |register: &Register| {
+            let (table, first) = register.place()?;
+            let why =
+                format!("has {} {first}; if the manual says {first}, write {}", table.as_str(), meant(table, first)?);
+            Some(("read", why))
+        };
+        self.read.iter().filter_map(doubt).collect()
+    }
+
+    fn channels(&self) -> Vec<(String, String)> {
+        let with_unit = self.read.iter().filter(|register| !register.unit.is_empty());
+        with_unit.map(|register| (register.channel.clone(), register.unit.clone())).collect()
+    }
+}
+
+/// What to write for a number of a manual, where 40001 is the first holding register, and 400001 too.
+pub fn meant(table: Table, number: u32) -> Option<String> {
+    let tables = [(1, Table::Discrete), (3, Table::Input), (4, Table::Holding)];
+    let mut tables = tables.into_iter().filter(|(_, other)| other.has_bits() == table.has_bits());
+    tables.find_map(|(digit, table)| {
+        let first = [(digit * 10_000, 9_999), (digit * 100_000, 65_536)]
+            .into_iter()
+            .find_map(|(start, count)| (start + 1..=start + count).contains(&number).then(|| number - start - 1));
+        Some(format!("{} = {}", table.as_str(), first?))
+    })
+}
+
+/// Reads `HOST[:PORT]`.
+pub fn server(text: &str) -> Result<(String, u16), String> {
+    let wrong = || format!("is {text:?}; write HOST or HOST:PORT, for instance \"127.0.0.1:{PORT}\"");
+    if text.is_empty() {
+        return Err("is missing; write the address of the device".to_owned());
+    }
+    let (host, port) = match text.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
+        Some((host, "")) => (host, None),
+        Some((host, port)) => (host, Some(port.strip_prefix(':').ok_or_else(wrong)?)),
+        None => match text.split_once(':') {
+            // An IPv6 address without brackets.
+            Some((_, port)) if port.contains(':') => (text, None),
+            Some((host, port)) => (host, Some(port)),
+            None => (text, None),
+        },
+    };
+    let port = port.map_or(Ok(PORT), |port| port.parse().map_err(|_| wrong()))?;
+    match host.is_empty() || port == 0 || host.contains(['/', ' ', '"', '@']) {
+        true => Err(wrong()),
+        false => Ok((host.to_owned(), port)),
+    }
+}

@@ -1,0 +1,307 @@
+//! Readings as InfluxDB's line protocol has them: `weather,room=attic temp=21.5,open=f 1700000000000000000`.
+//!
+//! What is one series with one field in InfluxDB is one channel here. So its name holds the database, and the measurement, all
+//! tags and the field: whoever keeps devices apart there keeps them apart here.
+
+use std::fmt::Write as _;
+
+use crate::formats::Readings;
+use crate::formats::json::PushReading;
+use crate::formats::names::composed;
+use sensorctl_core::id::Hash;
+use sensorctl_core::reading::DEVICE_BYTES_MAX;
+use sensorctl_core::spelling::{is_letter, spelled};
+use sensorctl_core::time::Wall;
+
+/// Characters of a line that a complaint about it repeats.
+const SHOWN_MAX: usize = 80;
+/// Lines whose fault is told.
+const NAMED_MAX: usize = 10;
+/// Numbers that are taken out of one line.
+const FIELDS_MAX: usize = 10_000;
+/// Longest name of a channel, in bytes. A longer one ends in a digest of the whole.
+const NAME_BYTES_MAX: usize = 200;
+const DIGEST_DIGITS: usize = 16;
+
+/// In what the times of a body are counted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Precision {
+    /// How many of them a millisecond has, or how many milliseconds one has.
+    ratio: i64,
+    is_finer: bool,
+}
+
+impl Precision {
+    /// Reads the `precision` of a request; without one, times are nanoseconds.
+    ///
+    /// # Errors
+    /// If it is none.
+    pub fn read(text: &str) -> Result<Self, String> {
+        let (ratio, is_finer) = match text {
+            "" | "n" | "ns" => (1_000_000, true),
+            "u" | "us" | "µ" | "µs" => (1_000, true),
+            "ms" => (1, true),
+            "s" => (1_000, false),
+            "m" => (60_000, false),
+            "h" => (3_600_000, false),
+            other => return Err(format!("invalid precision {other:?} (use ns, us, ms, s, m or h)")),
+        };
+        Ok(Self { ratio, is_finer })
+    }
+
+    fn millis(self, time: i64) -> Option<i64> {
+        if self.is_finer { Some(time.div_euclid(self.ratio)) } else { time.checked_mul(self.ratio) }
+    }
+}
+
+/// Reads a body piece by piece, so that a long one takes little memory.
+pub struct Lines<'a> {
+    rest: &'a str,
+    database: &'a str,
+    precision: Precision,
+    /// What is wrong with the first lines that were left out.
+    pub refused: Vec<String>,
+    /// How many were left out.
+    pub refused_count: usize,
+}
+
+impl<'a> Lines<'a> {
+    /// The lines that somebody writes to a database.
+    pub fn new(body: &'a str, database: &'a str, precision: Precision) -> Self {
+        Self { rest: body.trim_start_matches('\u{FEFF}'), database, precision, refused: Vec::new(), refused_count: 0 }
+    }
+
+    /// The readings of the next lines, until there are `enough`; none at the end.
+    pub fn next(&mut self, enough: usize, now: Wall) -> Readings {
+        let mut readings = Readings::new();
+        while !self.rest.is_empty() && readings.len() < enough {
+            let (line, rest) = self.rest.split_at(line_end(self.rest));
+            self.rest = rest.strip_prefix('\n').unwrap_or(rest);
+            let line = line.trim_matches([' ', '\t', '\r', '\0']);
+            if line.is_empty() || line.starts_with('#') {
+                continue;
+            }
+            match self.line(line, now) {
+                Ok(found) => readings.extend(found),
+                Err(_) if self.refused.len() == NAMED_MAX => self.refused_count += 1,
+                Err(why) => {
+                    self.refused_count += 1;
+                    let shown: String = line.chars().take(SHOWN_MAX).collect();
+                    self.refused.push(format!("unable to parse '{shown}': {why}"));
+                }
+            }
+        }
+        readings
+    }
+
+    /// All readings of a line, or none if something is wrong with it.
+    fn line(&self, line: &str, now: Wall) -> Result<Readings, String> {
+        let (series, rest) = cut(line, ' ');
+        let (fields, time) = cut_fields(rest.trim_start_matches(' '));
+        if fields.is_empty() {
+            return Err("missing fields".to_owned());
+        }
+        let time = self.time(time.trim_matches(' '))?;
+        let (measurement, mut rest) = cut(series, ',');
+        if measurement.is_empty() {
+            return Err("missing measurement".to_owned());
+        }
+        let mut tags = Vec::new();
+        while !rest.is_empty() {
+            let (tag, more) = cut(rest, ',');
+            rest = more;
+            match cut(tag, '=') {
+                ("", _) => return Err("missing tag key".to_owned()),
+                (_, "") => return Err("missing tag value".to_owned()),
+                (key, value) => tags.push((plain(key), plain(value))),
+            }
+        }
+        tags.sort();
+        if let Some(twice) = tags.windows(2).find(|two| two[0].0 == two[1].0) {
+            return Err(format!("duplicate tag {:?}", twice[0].0));
+        }
+        let mut name = format!("{}/{}", part(self.database), part(&plain(measurement)));
+        for (key, value) in &tags {
+            let _ = write!(name, "/{}/{}", part(key), part(value));
+        }
+        // There may be thousands of fields to a long name.
+        let name = short(&name, NAME_BYTES_MAX);
+        let unit = tags.iter().find(|(key, _)| key == "unit").map(|(_, unit)| unit.clone());
+        let mut readings = Readings::new();
+        let mut rest = fields;
+        while !rest.is_empty() {
+            let (field, value, more) = cut_field(rest)?;
+            rest = more;
+            let Some(value) = number(value)? else { continue };
+            if readings.len() == FIELDS_MAX {
+                return Err(format!("more than {FIELDS_MAX} fields"));
+            }
+            let channel = short(&format!("{name}/{}", part(&plain(field))), NAME_BYTES_MAX);
+            // A device that writes to one gateway now and to another then is one all the same, if tags tell it from others.
+            let device = (!tags.is_empty()).then(|| short(&channel, DEVICE_BYTES_MAX));
+            let pushed = PushReading {
+                channel,
+                value: Some(value.into()),
+                unit: unit.clone(),
+                sigma: None,
+                quality: None,
+                note: None,
+                time: time.clone(),
+                device,
+                recorded: false,
+            };
+            readings.push(pushed.check(now)?);
+        }
+        Ok(readings)
+    }
+
+    /// When a line was measured, as [`PushReading`] has it.
+    fn time(&self, text: &str) -> Result<Option<String>, String> {
+        if text.is_empty() {
+            return Ok(None);
+        }
+        let count: i64 = text.parse().map_err(|_| "bad timestamp".to_owned())?;
+        let time = self.precision.millis(count).and_then(|millis| jiff::Timestamp::from_millisecond(millis).ok());
+        time.map(|time| Some(time.to_string())).ok_or_else(|| "time outside range".to_owned())
+    }
+}
+
+/// Where the first line ends. A text between quotes may have several lines.
+fn line_end(text: &str) -> usize {
+    let first = text.find('\n').unwrap_or(text.len());
+    if !text[..first].contains('"') {
+        return first;
+    }
+    let (mut is_escaped, mut in_fields, mut in_text, mut before) = (false, false, false, ' ');
+    for (at, c) in text.char_indices() {
+        match c {
+            _ if is_escaped => is_escaped = false,
+            '\\' => is_escaped = true,
+            '"' if in_text => in_text = false,
+            '"' => in_text = in_fields && before == '=',
+            ' ' => in_fields = true,
+            '\n' if !in_text => return at,
+            _ => {}
+        }
+        before = c;
+    }
+    // A quote without an end costs its own line, and not all that follow.
+    if in_text { first } else { text.len() }
+}
+
+/// Cuts a text at the first such character that no backslash stands before. What follows is empty if there is none.
+fn cut(text: &str, at: char) -> (&str, &str) {
+    let mut is_escaped = false;
+    for (place, c) in text.char_indices() {
+        if c == at && !is_escaped {
+            return (&text[..place], &text[place + c.len_utf8()..]);
+        }
+        is_escaped = c == '\\';
+    }
+    (text, "")
+}
+
+/// Cuts the fields of a line from its time.
+fn cut_fields(text: &str) -> (&str, &str) {
+    let (mut is_escaped, mut in_text, mut before) = (false, false, ' ');
+    for (at, c) in text.char_indices() {
+        match c {
+            _ if is_escaped => is_escaped = false,
+            '\\' => is_escaped = true,
+            '"' => in_text = !in_text && before == '=',
+            ' ' if !in_text => return (&text[..at], &text[at + 1..]),
+            _ => {}
+        }
+        before = c;
+    }
+    (text, "")
+}
+
+/// The first field, its value, and those after it.
+fn cut_field(text: &str) -> Result<(&str, &str, &str), String> {
+    let (key, rest) = cut(text, '=');
+    let end = match rest.strip_prefix('"') {
+        Some(_) => {
+            let mut is_escaped = false;
+            let closes = |(_, c): &(usize, char)| {
+                let is_end = *c == '"' && !is_escaped;
+                is_escaped = *c == '\\' && !is_escaped;
+                is_end
+            };
+            rest.char_indices().skip(1).find(closes).map(|(at, _)| at + 1).ok_or("unbalanced quotes")?
+        }
+        None => rest.find(',').unwrap_or(rest.len()),
+    };
+    let (value, more) = rest.split_at(end);
+    match (key, value, more.strip_prefix(',')) {
+        ("", ..) => Err("missing field key".to_owned()),
+        (_, "", _) => Err(format!("missing field value of {key:?}")),
+        (_, _, None) if !more.is_empty() => Err(format!("something follows the text of {key:?}")),
+        (_, _, Some("")) => Err("missing field key".to_owned()),
+        (key, value, more) => Ok((key, value, more.unwrap_or_default())),
+    }
+}
+
+/// What a field says; `None` if it is a text.
+fn number(value: &str) -> Result<Option<f64>, String> {
+    let wrong = || format!("invalid number {:?}", value.chars().take(SHOWN_MAX).collect::<String>());
+    let number = match value {
+        "t" | "T" | "true" | "True" | "TRUE" => 1.0,
+        "f" | "F" | "false" | "False" | "FALSE" => 0.0,
+        text if text.starts_with('"') => return Ok(None),
+        text => match (text.strip_suffix('i'), text.strip_suffix('u')) {
+            (Some(whole), _) => whole.parse::<i64>().map_err(|_| wrong())? as f64,
+            (_, Some(whole)) => whole.parse::<u64>().map_err(|_| wrong())? as f64,
+            _ => text.parse::<f64>().ok().filter(|number| number.is_finite()).ok_or_else(wrong)?,
+        },
+    };
+    Ok(Some(number))
+}
+
+/// A name without the backslashes before characters that would end it.
+fn plain(text: &str) -> String {
+    let mut plain = String::with_capacity(text.len());
+    let mut rest = text.chars().peekable();
+    while let Some(c) = rest.next() {
+        let escaped = rest.next_if(|next| c == '\\' && [',', '=', ' '].contains(next));
+        plain.push(escaped.unwrap_or(c));
+    }
+    plain
+}
+
+/// A name as one part of a channel. No two become the same: a space is `+`, and what a channel cannot have is written as in a URL.
+fn part(name: &str) -> String {
+    let mut part = String::with_capacity(name.len());
+    for c in composed(name).chars() {
+        match c {
+            ' ' => part.push('+'),
+            c if c.is_ascii_alphanumeric() || "._-()".contains(c) || is_letter(c) => part.push(c),
+            c => c.encode_utf8(&mut [0; 4]).bytes().for_each(|byte| {
+                let _ = write!(part, "%{byte:02X}");
+            }),
+        }
+    }
+    part
+}
+
+/// A name of at most so many bytes. The end of a longer one is a digest, so that it stays apart from others that begin like it.
+fn short(name: &str, bytes_max: usize) -> String {
+    let bytes = |text: &str| spelled(text).len();
+    if bytes(name) <= bytes_max {
+        return name.to_owned();
+    }
+    let digest = Hash::of(name.as_bytes()).to_string();
+    let mut short = String::new();
+    let mut room = bytes_max - DIGEST_DIGITS - 1;
+    for c in name.chars() {
+        match room.checked_sub(bytes(c.encode_utf8(&mut [0; 4]))) {
+            Some(left) => room = left,
+            None => break,
+        }
+        short.push(c);
+    }
+    format!("{short}-{}", &digest[..DIGEST_DIGITS])
+}
+
+#[cfg(test)]
+mod tests;

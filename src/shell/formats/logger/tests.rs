@@ -1,0 +1,151 @@
+use std::fs;
+
+use jiff::{Timestamp, ToSpan};
+
+use super::*;
+use sensorctl_core::rng::Rng;
+
+struct Parsed {
+    /// Channel, time, value and unit of each reading.
+    readings: Vec<(String, String, f64, Option<String>)>,
+    refused: Vec<String>,
+    left_out: Vec<String>,
+}
+
+fn berlin() -> Settings {
+    Settings { zone: Some(times::zone_named("Europe/Berlin").unwrap()), ..Settings::default() }
+}
+
+fn told(table: &str, settings: Settings) -> Result<Parsed, String> {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    fs::write(file.path(), table).unwrap();
+    let mut logger = Logger::open(file.path(), settings)?;
+    let (mut readings, mut refused) = (Vec::new(), Vec::new());
+    logger.read(|reading| {
+        match reading {
+            Ok(r) => {
+                let time = Timestamp::from_millisecond(r.time_ms).unwrap().strftime("%d %H:%M").to_string();
+                readings.push((r.channel.to_string(), time, r.value, r.unit));
+            }
+            Err(why) => refused.push(why),
+        }
+        true
+    })?;
+    let left_out = logger.left_out().into_iter().map(|left| left.name).collect();
+    Ok(Parsed { readings, refused, left_out })
+}
+
+fn shown(told: &Parsed) -> Vec<String> {
+    let one = |(channel, time, value, unit): &(String, String, f64, Option<String>)| {
+        format!("{channel} {time} {value}{}", unit.as_deref().unwrap_or_default())
+    };
+    told.readings.iter().map(one).collect()
+}
+
+#[test]
+fn each_column_of_a_wide_table_is_a_channel() {
+    let table = "\u{FEFF}Lobby, exported\n\nTime;Inside (°C);Outside temp [°F];RH %;Remark\n\
+        2024-03-04 12:00;21,5;--;40;ok\n2024-03-04 12:10;1.234,5;70;null;\n;;;;\nTime;Inside (°C);Outside temp [°F];RH %;Remark\n\
+        04.03.2024 12:20;21,25;70,5;;\nsoon;1;2;3;\n";
+    let told = told(table, Settings { prefix: "lobby/".into(), ..berlin() }).unwrap();
+    assert_eq!(
+        shown(&told),
+        [
+            "lobby/Inside 04 11:00 21.5°C",
+            "lobby/RH 04 11:00 40%",
+            "lobby/Outside_temp 04 11:10 70°F",
+            "lobby/Inside 04 11:20 21.25°C",
+            "lobby/Outside_temp 04 11:20 70.5°F",
+        ]
+    );
+    assert_eq!(told.left_out, ["Remark"]);
+    assert!(told.refused[0].starts_with("line 5: Inside (°C): ") && told.refused[1].contains("line 9: \"soon\""));
+    assert_eq!(told.refused.len(), 2, "{:?}", told.refused);
+}
+
+#[test]
+fn a_long_table_names_the_sensor_of_each_row() {
+    let table = "datetime\tdevice\tmetric\treading\tunit\n1709550000\tlobby\ttemp\t21,5\tC\n\
+        1709550000\tlobby\tdoor\topen\t\n1709550060000\tlobby\ttemp\t21,125\tC\n1709550060\t\t\t1\t\n";
+    let told = told(table, Settings::default()).unwrap();
+    assert_eq!(shown(&told), ["lobby/temp 04 11:00 21.5C", "lobby/temp 04 11:01 21.125C"]);
+    assert_eq!(
+        (told.left_out, told.refused),
+        (vec!["lobby door".to_owned()], vec!["line 5: it names no sensor".to_owned()])
+    );
+}
+
+#[test]
+fn names_and_units_may_stand_in_many_places() {
+    let of = |table: &str| shown(&told(table, berlin()).unwrap());
+    let toa5 = "TIMESTAMP,RECORD,AirTC\nTS,RN,Deg C\n2024-03-04 12:00:00,1,21.5\n";
+    assert_eq!(of(toa5), ["AirTC 04 11:00 21.5°C"]);
+    assert_eq!(of("ts,device,temp\n2024-03-04,a,1.5\n2024-03-04,b,2\n"), ["a/temp 03 23:00 1.5", "b/temp 03 23:00 2"]);
+    assert_eq!(of("time,sensor,light\n2024-03-04,20.5,7\n"), ["light 03 23:00 7", "sensor 03 23:00 20.5"]);
+    assert_eq!(of("Datum;Uhrzeit;a;a\n4.3.24;7:05;1;2\n"), ["a 04 06:05 1", "a.2 04 06:05 2"]);
+    assert_eq!(of("Time (UTC),a\n2024-03-04 12:00,21.5 °C\n"), ["a 04 11:00 21.5°C"], "what the user says counts");
+    let asked = Settings { times: vec!["when".into()], ..Settings::default() };
+    assert_eq!(shown(&told("When,a\n2024-03-04T12:00Z,1\n", asked).unwrap()), ["a 04 12:00 1"]);
+}
+
+#[test]
+fn what_may_mean_something_else_is_refused_as_a_whole_and_names_the_way_out() {
+    let why = |table: &str| told(table, berlin()).err().unwrap();
+    assert!(why("when,a\n2024-03-04,1\n").contains("--time COLUMN"));
+    assert!(why("time,a\n03/04/2024,1\n04/04/2024,1\n").contains("--date-order"));
+    assert!(why("time,a\n2024-03-31 02:30,1\n").contains("line 2: 2024-03-31 02:30 was skipped"));
+    assert!(why("time,a\n").contains("no rows"));
+    let broken = told("Date,Time,a\n2024-03-04,noon,1\n2024-03-04,12:00,2\n", berlin()).unwrap();
+    assert_eq!((shown(&broken), broken.refused.len()), (vec!["a 04 11:00 2".to_owned()], 1));
+    let many: String = (0..=CHANNELS_MAX).map(|i| format!("2024-03-04,x{i},1\n")).collect();
+    assert!(why(&format!("time,name,value\n{many}")).contains("name would make more than"));
+    assert_eq!(told("time,a\n03/04/2024,1\n13/04/2024,1\n", berlin()).unwrap().readings.len(), 2);
+}
+
+/// Whatever a logger writes around the night in which clocks are set back is read as what it was.
+#[test]
+fn a_table_in_any_style_gives_the_readings_that_were_written() {
+    let zone = times::zone_named("Europe/Berlin").unwrap();
+    let begin: Timestamp = "2024-10-26T22:00:00Z".parse().unwrap();
+    for seed in 0..40 {
+        let mut rng = Rng::new(seed);
+        let mut draw = |of: &[&'static str]| of[rng.below(of.len())];
+        let format = draw(&["%Y-%m-%d %H:%M", "%d.%m.%Y %H:%M", "%m/%d/%Y %I:%M %p", "%d/%m/%y %H:%M", "%Y%m%d%H%M"]);
+        let (delimiter, mark, step) = (draw(&[";", "\t", "|"]), draw(&[",", "."]), draw(&["5", "10", "30", "60"]));
+        let (shape, order, end) = (draw(&["wide", "long"]), draw(&["oldest", "newest"]), draw(&["\n", "\r\n"]));
+        let step: i64 = step.parse().unwrap();
+        let mut rows: Vec<(Timestamp, f64)> =
+            (0..300 / step).map(|i| (begin + (i * step).minutes(), (i * 7 % 40) as f64 + 0.25)).collect();
+        if order == "newest" {
+            rows.reverse();
+        }
+        let mut table =
+            if shape == "wide" { vec!["time", "a", "b"] } else { vec!["time", "sensor", "value"] }.join(delimiter);
+        table += end;
+        let mut expected = Vec::new();
+        for sensor in if shape == "wide" { &["both"][..] } else { &["a", "b"] } {
+            for (time, value) in &rows {
+                let local = time.to_zoned(zone.clone()).strftime(format).to_string();
+                let text = value.to_string().replace('.', mark);
+                let cells = if shape == "wide" { [&*local, &text, &text] } else { [&*local, sensor, &text] };
+                table += &(cells.join(delimiter) + end);
+                let sensors = if shape == "wide" { &["a", "b"][..] } else { std::slice::from_ref(sensor) };
+                expected.extend(sensors.iter().map(|sensor| (sensor.to_string(), time.as_millisecond(), *value)));
+            }
+        }
+        let file = tempfile::NamedTempFile::new().unwrap();
+        fs::write(file.path(), &table).unwrap();
+        // `26/10/24` may also be a day in 2026.
+        let order = (format == "%d/%m/%y %H:%M").then_some(Order::Dmy);
+        let mut logger = Logger::open(file.path(), Settings { order, ..berlin() }).unwrap();
+        let mut read = Vec::new();
+        logger
+            .read(|reading| {
+                let reading = reading.unwrap();
+                read.push((reading.channel.to_string(), reading.time_ms, reading.value));
+                true
+            })
+            .unwrap();
+        assert_eq!(read, expected, "seed {seed}: {table}");
+    }
+}

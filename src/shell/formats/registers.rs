@@ -1,0 +1,213 @@
+//! Numbers in the registers of Modbus devices. A register has 16 bits, and a number one, two or four of them.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+/// How a device writes a number.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Type {
+    /// 16 bits.
+    #[default]
+    U16,
+    /// 16 bits with a sign.
+    I16,
+    /// 32 bits.
+    U32,
+    /// 32 bits with a sign.
+    I32,
+    /// 64 bits.
+    U64,
+    /// 64 bits with a sign.
+    I64,
+    /// A number with decimals in 32 bits.
+    F32,
+    /// A number with decimals in 64 bits.
+    F64,
+}
+
+impl Type {
+    /// All types, the shortest first.
+    pub const ALL: [Self; 8] = [Self::U16, Self::I16, Self::U32, Self::I32, Self::F32, Self::U64, Self::I64, Self::F64];
+
+    /// How many registers it takes.
+    pub const fn registers(self) -> usize {
+        match self {
+            Self::U16 | Self::I16 => 1,
+            Self::U32 | Self::I32 | Self::F32 => 2,
+            Self::U64 | Self::I64 | Self::F64 => 4,
+        }
+    }
+
+    /// Its name in the configuration.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::U16 => "u16",
+            Self::I16 => "i16",
+            Self::U32 => "u32",
+            Self::I32 => "i32",
+            Self::U64 => "u64",
+            Self::I64 => "i64",
+            Self::F32 => "f32",
+            Self::F64 => "f64",
+        }
+    }
+}
+
+/// In which order a device sends the bytes of a number, of which `a` counts most.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Order {
+    /// As the specification has it.
+    #[default]
+    Abcd,
+    /// The last register first.
+    Cdab,
+    /// The bytes of each register swapped.
+    Badc,
+    /// Both.
+    Dcba,
+}
+
+impl Order {
+    /// All orders, the usual one first.
+    pub const ALL: [Self; 4] = [Self::Abcd, Self::Cdab, Self::Badc, Self::Dcba];
+
+    /// Its name in the configuration.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Abcd => "abcd",
+            Self::Cdab => "cdab",
+            Self::Badc => "badc",
+            Self::Dcba => "dcba",
+        }
+    }
+}
+
+impl fmt::Display for Type {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.as_str())
+    }
+}
+
+impl fmt::Display for Order {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.as_str())
+    }
+}
+
+/// The number in these registers, which may be no number at all.
+pub fn number(words: &[u16], of: Type, order: Order) -> f64 {
+    let bits = bits(words, order);
+    match of {
+        Type::U16 | Type::U32 | Type::U64 => bits as f64,
+        Type::I16 => f64::from(bits as u16 as i16),
+        Type::I32 => f64::from(bits as u32 as i32),
+        Type::I64 => bits as i64 as f64,
+        Type::F32 => f64::from(f32::from_bits(bits as u32)),
+        Type::F64 => f64::from_bits(bits),
+    }
+}
+
+/// Whether these registers hold what a device writes if it has no value: `none`, with a sign or without.
+pub fn is_none(words: &[u16], of: Type, order: Order, none: f64) -> bool {
+    let number = number(words, of, order);
+    match of {
+        Type::F32 => number as f32 == none as f32,
+        Type::F64 => number == none,
+        _ => number == none || bits(words, order) as f64 == none,
+    }
+}
+
+fn bits(words: &[u16], order: Order) -> u64 {
+    let add = |bits: u64, word: &u16| {
+        let word = if matches!(order, Order::Badc | Order::Dcba) { word.swap_bytes() } else { *word };
+        bits << 16 | u64::from(word)
+    };
+    match order {
+        Order::Abcd | Order::Badc => words.iter().fold(0, add),
+        Order::Cdab | Order::Dcba => words.iter().rev().fold(0, add),
+    }
+}
+
+/// The four tables of a device.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Table {
+    /// Switches that can be set.
+    Coil,
+    /// Switches that can only be read.
+    Discrete,
+    /// Numbers that can be set.
+    Holding,
+    /// Numbers that can only be read.
+    Input,
+}
+
+impl Table {
+    /// All tables, in the order of their functions.
+    pub const ALL: [Self; 4] = [Self::Coil, Self::Discrete, Self::Holding, Self::Input];
+
+    /// Its name in the configuration.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Coil => "coil",
+            Self::Discrete => "discrete",
+            Self::Holding => "holding",
+            Self::Input => "input",
+        }
+    }
+
+    /// Whether it holds switches.
+    pub const fn has_bits(self) -> bool {
+        matches!(self, Self::Coil | Self::Discrete)
+    }
+
+    /// How much one request may ask for.
+    pub const fn count_max(self) -> usize {
+        if self.has_bits() { 2000 } else { 125 }
+    }
+
+    pub const fn function(self) -> u8 {
+        match self {
+            Self::Coil => 1,
+            Self::Discrete => 2,
+            Self::Holding => 3,
+            Self::Input => 4,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn numbers_are_read_in_every_type_and_order() {
+        // 21.5 is 0x41AC0000.
+        for (order, words) in [
+            (Order::Abcd, [0x41AC, 0x0000]),
+            (Order::Cdab, [0x0000, 0x41AC]),
+            (Order::Badc, [0xAC41, 0x0000]),
+            (Order::Dcba, [0x0000, 0xAC41]),
+        ] {
+            assert_eq!(number(&words, Type::F32, order), 21.5, "{order}");
+        }
+        let long = 21.5_f64.to_bits();
+        let long = [48, 32, 16, 0].map(|shift| (long >> shift) as u16);
+        assert_eq!(number(&long, Type::F64, Order::Abcd), 21.5);
+        assert_eq!(number(&[0xFFFF, 0xFFFE], Type::I32, Order::Abcd), -2.0);
+        assert_eq!(number(&[0xFFFF, 0xFFFE], Type::U32, Order::Abcd), 4_294_967_294.0);
+        assert_eq!(number(&[0xFF9C], Type::I16, Order::Abcd), -100.0);
+        assert_eq!(number(&[0xFFFF; 4], Type::I64, Order::Abcd), -1.0);
+    }
+
+    #[test]
+    fn no_value_may_be_written_with_a_sign_or_without() {
+        let is = |word, none| is_none(&[word], Type::I16, Order::Abcd, none);
+        assert!(is(0x8000, 32768.0) && is(0x8000, -32768.0) && !is(0x7FFF, 32768.0));
+        assert!(is_none(&[0xFFFF; 4], Type::U64, Order::Abcd, u64::MAX as f64));
+        let odd = (-999.9_f32).to_bits();
+        assert!(is_none(&[(odd >> 16) as u16, odd as u16], Type::F32, Order::Abcd, -999.9));
+    }
+}

@@ -1,0 +1,169 @@
+//! Numbers as people and programs write them: `21.5`, `21,5`, `-5.5 °C`, `45%`, `temp=42.8'C`.
+//!
+//! A text that can be read in two ways is refused: a wrong value that looks right is worse than none.
+
+/// What a text says.
+#[derive(Clone, Debug, PartialEq)]
+pub enum ParsedValue {
+    /// A number, and its unit if one stands behind it.
+    Value(f64, Option<String>),
+    /// That there is no value, in this word.
+    Nothing(String),
+}
+
+/// Words that say that a sensor gave no value, in small letters.
+const NOTHING: &[&str] = &[
+    "",
+    "-",
+    "--",
+    "---",
+    "n/a",
+    "na",
+    "nan",
+    "-nan",
+    "inf",
+    "-inf",
+    "infinity",
+    "-infinity",
+    "nil",
+    "none",
+    "null",
+    "unavailable",
+    "unknown",
+    "offline",
+];
+
+/// Reads a text that is one number, with or without a name before it and a unit behind it.
+///
+/// # Errors
+/// Why it is none.
+pub fn read(text: &str) -> Result<ParsedValue, String> {
+    let text = text.trim();
+    if NOTHING.contains(&text.to_lowercase().as_str()) {
+        return Ok(ParsedValue::Nothing(text.to_owned()));
+    }
+    let is_name = |name: &str| name.trim().chars().all(|c| c.is_alphanumeric() || "_-.".contains(c));
+    let text = match text.split_once('=') {
+        Some((name, rest)) if is_name(name) => rest.trim_start(),
+        _ => text,
+    };
+    let end = number_end(text);
+    let (number, unit) = (&text[..end], text[end..].trim());
+    let value = number_of(number)?.ok_or_else(|| "it is not a number".to_owned())?;
+    if !(unit.is_empty() || is_unit(unit)) || (number == "0" && unit.starts_with(['x', 'X'])) {
+        return Err("it is more than a number and its unit".to_owned());
+    }
+    let unit = match unit {
+        // Programs that print plain ASCII have no degree sign.
+        "'C" => "°C",
+        "'F" => "°F",
+        other => other,
+    };
+    Ok(ParsedValue::Value(value, Some(unit.to_owned()).filter(|unit| !unit.is_empty())))
+}
+
+/// Whether this may be a unit: one word that begins with no digit, and has digits for powers alone, as in `kg/m3`.
+fn is_unit(text: &str) -> bool {
+    let is_part = |c: char| c.is_alphanumeric() || "%‰°˚℃℉'/·*^-".contains(c);
+    let has_number =
+        text.chars().zip(text.chars().skip(1)).any(|(c, next)| c.is_ascii_digit() && next.is_alphanumeric());
+    text.chars().all(is_part) && !has_number && !text.starts_with(|c: char| c.is_numeric() || "-/*^".contains(c))
+}
+
+/// Where the number ends that a text begins with.
+fn number_end(text: &str) -> usize {
+    let is_sign = |c: char| "+-−".contains(c);
+    let mut end = 0;
+    let mut before = None;
+    for (i, c) in text.char_indices() {
+        let follows_exponent = matches!(before, Some('e' | 'E'));
+        let is_exponent = matches!(c, 'e' | 'E') && i > 0 && {
+            let rest = text[i + 1..].trim_start_matches(is_sign);
+            rest.starts_with(|c: char| c.is_ascii_digit())
+        };
+        if !(c.is_ascii_digit() || ".,".contains(c) || is_exponent || is_sign(c) && (i == 0 || follows_exponent)) {
+            break;
+        }
+        end = i + c.len_utf8();
+        before = Some(c);
+    }
+    end
+}
+
+/// The number, `None` if it is none.
+///
+/// # Errors
+/// If its comma may stand before decimals or between thousands.
+fn number_of(text: &str) -> Result<Option<f64>, String> {
+    let text = text.replace('−', "-");
+    let value = |text: &str| text.parse::<f64>().ok().filter(|value| value.is_finite());
+    let Some((whole, decimals)) = text.split_once(',') else { return Ok(value(&text)) };
+    let digits = whole.trim_start_matches(['+', '-']);
+    if decimals.contains([',', '.']) || whole.contains('.') {
+        return Err("it has more than one comma or point: write 1234.5, with nothing between thousands".to_owned());
+    }
+    if decimals.len() == 3 && !digits.is_empty() && !digits.starts_with('0') {
+        return Err(format!("{text} may mean {whole}.{decimals} or {whole}{decimals}: write it without a comma"));
+    }
+    Ok(value(&format!("{whole}.{decimals}")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn numbers_are_read_as_they_are_written() {
+        for (text, value, unit) in [
+            ("21.5\n", 21.5, None),
+            ("-5,5", -5.5, None),
+            ("−5", -5.0, None),
+            ("0,125", 0.125, None),
+            ("4.2e-10 A", 4.2e-10, Some("A")),
+            ("1e3", 1000.0, None),
+            ("45%", 45.0, Some("%")),
+            ("21.5°C", 21.5, Some("°C")),
+            ("21.5 C", 21.5, Some("C")),
+            ("temp=42.8'C", 42.8, Some("°C")),
+            ("3eV", 3.0, Some("eV")),
+            ("12 µg/m³", 12.0, Some("µg/m³")),
+            (".5", 0.5, None),
+        ] {
+            assert_eq!(read(text), Ok(ParsedValue::Value(value, unit.map(Into::into))), "{text}");
+        }
+    }
+
+    #[test]
+    fn what_may_mean_something_else_is_refused() {
+        for text in [
+            "1 234.5 W",
+            "1\u{202F}234,5",
+            "3 sensors found",
+            "1709510400 21.5",
+            "0.20 0.18 0.12 1/80 11206",
+            "72 01 4b 46 7f ff 0e 10 57 : crc=57 YES\n72 01 4b 46 7f ff 0e 10 57 t=23125",
+            "1,234",
+            "1,234.5",
+            "1.234,5",
+            "1.2.3",
+            "12:30",
+            "2024-03-04",
+            "1/80",
+            "warm",
+            "1e999",
+            "0x1F",
+            "0xFF",
+            "12h30",
+            "21.5;",
+        ] {
+            assert!(read(text).is_err(), "{text}: {:?}", read(text));
+        }
+    }
+
+    #[test]
+    fn no_value_is_said_in_many_words() {
+        for text in ["", "NaN", "N/A", "unavailable", "null", "---"] {
+            assert_eq!(read(text), Ok(ParsedValue::Nothing(text.to_owned())));
+        }
+    }
+}

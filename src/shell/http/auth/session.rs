@@ -1,0 +1,54 @@
+//! Login links and session cookies of browsers.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
+use axum::http::HeaderMap;
+use axum::http::header::COOKIE;
+
+use sensorctl_core::id::Hash;
+use sensorctl_core::time::Mono;
+use sensorctl_runtime::access::Token;
+
+/// How long a link works.
+pub const LINK_VALID: Duration = Duration::from_secs(5 * 60);
+
+/// Links that work at a time.
+pub const LINKS_MAX: usize = 1000;
+
+/// Links that nobody has used yet: hashes of their secrets, and until when they work.
+#[derive(Debug, Default)]
+pub(crate) struct Links(Mutex<BTreeMap<Hash, Mono>>);
+
+impl Links {
+    /// False if there are too many.
+    pub fn add(&self, link: Hash, now: Mono) -> bool {
+        let mut links = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        links.retain(|_, until| now < *until);
+        let has_room = links.len() < LINKS_MAX;
+        if has_room {
+            links.insert(link, now + LINK_VALID);
+        }
+        has_room
+    }
+
+    /// True once for each link that works.
+    pub fn take(&self, link: &Hash, now: Mono) -> bool {
+        let mut links = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        links.remove(link).is_some_and(|until| now < until)
+    }
+}
+
+/// The cookie's name. Browsers send cookies to all ports of a machine, where gateways of several clusters may be. The prefix
+/// keeps other machines of the same domain from setting it.
+pub(crate) fn cookie_of(cluster: &str) -> String {
+    format!("__Host-sensorctl-{}", Hash::of(cluster.as_bytes()).short())
+}
+
+/// The token of the session that a browser goes on with.
+pub(crate) fn session_of(headers: &HeaderMap, cookie: &str) -> Option<Token> {
+    let cookies = headers.get_all(COOKIE).iter().filter_map(|value| value.to_str().ok()).flat_map(|all| all.split(';'));
+    let mut values = cookies.filter_map(|one| one.trim().split_once('=')).filter(|(name, _)| *name == cookie);
+    values.find_map(|(_, value)| value.parse().ok())
+}

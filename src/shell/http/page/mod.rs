@@ -1,0 +1,186 @@
+//! The page that browsers get at `/`: files inside this program, for everybody. They hold nothing about the cluster, and ask
+//! the API for that as any client does.
+//!
+//! Readings may carry names and units that somebody else has chosen. The policy sent with each file lets no text become
+//! markup or a script, and lets nothing come from or go to another site.
+
+mod bundle;
+
+use std::collections::BTreeMap;
+use std::sync::LazyLock;
+
+use axum::body::Bytes;
+use axum::http::header::{
+    ACCEPT, CACHE_CONTROL, CONTENT_ENCODING, CONTENT_SECURITY_POLICY, CONTENT_TYPE, ETAG, IF_NONE_MATCH,
+    REFERRER_POLICY, VARY, X_CONTENT_TYPE_OPTIONS,
+};
+use axum::http::{HeaderMap, Method, StatusCode, Uri};
+use axum::response::{IntoResponse, Response};
+use base64::prelude::{BASE64_STANDARD, Engine};
+use flate2::Compression;
+
+use crate::http::compress::{gzip, takes_gzip};
+use crate::http::error::{Failure, no_such_path};
+use sensorctl_core::id::Hash;
+
+/// What the page may do. Its style is known by its hash.
+static POLICY: LazyLock<String> = LazyLock::new(|| {
+    let style = BASE64_STANDARD.encode(Hash::of(STYLE.as_bytes()).as_bytes());
+    format!(
+        "default-src 'none'; script-src 'self'; style-src 'sha256-{style}'; connect-src 'self'; img-src data:; \
+         base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'"
+    )
+});
+
+const HTML: &str = "text/html; charset=utf-8";
+
+/// One file of the page.
+#[derive(Debug)]
+struct File {
+    path: &'static str,
+    kind: &'static str,
+    text: String,
+}
+
+const INDEX: &str = include_str!("index.html");
+const STYLE: &str = include_str!("page.css");
+/// Where the style stands in [`INDEX`]. It is sent inside of the page, which saves the browser a question.
+const STYLE_LINK: &str = "<link rel=\"stylesheet\" href=\"/page/page.css\">";
+
+macro_rules! modules {
+    ($($name:literal)*) => { &[$(($name, include_str!(concat!("", $name)))),*] };
+}
+
+/// All scripts. The browser gets them as one.
+const MODULES: &[(&str, &str)] = modules! {
+    "alarms.js" "ask.js" "chart.js" "closed.js" "dom.js" "dots.js" "events.js" "gateways.js" "limit.js" "line.js" "login.js" "marks.js"
+    "names.js" "needs.js" "now.js" "page.js" "place.js" "room.js" "sensors.js" "spark.js" "table.js" "time.js" "top.js"
+    "words.js"
+};
+
+static FILES: LazyLock<[File; 3]> = LazyLock::new(|| {
+    let script = bundle::bundle(MODULES, "page.js");
+    let index = INDEX.replace(STYLE_LINK, &format!("<style>{STYLE}</style>"));
+    [
+        File { path: "/", kind: HTML, text: index.clone() },
+        File { path: "/login", kind: HTML, text: index },
+        File { path: "/page/page.js", kind: "text/javascript; charset=utf-8", text: script },
+    ]
+});
+
+/// The files as gzip, by path: compressed once, when the first browser asks.
+static PACKED: LazyLock<BTreeMap<&str, Bytes>> = LazyLock::new(|| {
+    FILES.iter().map(|file| (file.path, gzip(file.text.as_bytes(), Compression::best()).into())).collect()
+});
+
+/// Answers what no route does: with a file of the page, or that there is nothing.
+pub(super) async fn or_no_such_path(method: Method, uri: Uri, headers: HeaderMap) -> Result<Response, Failure> {
+    match file(&method, uri.path(), &headers) {
+        Some(file) => Ok(file),
+        None => Err(no_such_path().await),
+    }
+}
+
+/// The file of the page that a browser asks for. Programs that do not ask for HTML get none where a browser gets HTML.
+pub fn file(method: &Method, path: &str, headers: &HeaderMap) -> Option<Response> {
+    let is_asked = matches!(*method, Method::GET | Method::HEAD);
+    let file = FILES.iter().find(|file| is_asked && file.path == path)?;
+    if file.kind == HTML && !wants_html(headers) {
+        return None;
+    }
+    // Browsers ask each time whether a file is still the same, so that they never mix those of two versions.
+    let packed = takes_gzip(headers).then(|| PACKED[file.path].clone());
+    let coding = if packed.is_some() { "-gzip" } else { "" };
+    let tag = format!("\"{}{coding}\"", Hash::of(file.text.as_bytes()).short());
+    let is_known = headers.get_all(IF_NONE_MATCH).iter().any(|known| known.as_bytes() == tag.as_bytes());
+    let about = [
+        (CONTENT_TYPE, file.kind),
+        (CONTENT_SECURITY_POLICY, POLICY.as_str()),
+        (X_CONTENT_TYPE_OPTIONS, "nosniff"),
+        (REFERRER_POLICY, "no-referrer"),
+        (CACHE_CONTROL, "no-cache"),
+        (VARY, "accept, accept-encoding"),
+        (ETAG, &tag),
+    ];
+    Some(match packed {
+        _ if is_known => (StatusCode::NOT_MODIFIED, about).into_response(),
+        Some(packed) => (about, [(CONTENT_ENCODING, "gzip")], packed).into_response(),
+        None => (about, file.text.as_str()).into_response(),
+    })
+}
+
+fn wants_html(headers: &HeaderMap) -> bool {
+    let kinds =
+        headers.get_all(ACCEPT).iter().filter_map(|value| value.to_str().ok()).flat_map(|value| value.split(','));
+    kinds
+        .map(|kind| kind.split(';').next().unwrap_or_default())
+        .any(|kind| kind.trim().eq_ignore_ascii_case("text/html"))
+}
+
+#[cfg(test)]
+mod tests {
+    use axum::http::HeaderValue;
+
+    use super::*;
+
+    const BROWSER: &str = "text/html,application/xhtml+xml,application/xml;q=0.9,*/*;q=0.8";
+
+    fn ask(method: Method, path: &str, headers: &[(axum::http::HeaderName, &str)]) -> Option<Response> {
+        let headers = headers.iter().map(|(name, value)| (name.clone(), HeaderValue::from_str(value).unwrap()));
+        file(&method, path, &headers.collect())
+    }
+
+    #[test]
+    fn a_browser_gets_the_page_and_a_program_what_it_always_got() {
+        assert!(ask(Method::GET, "/", &[(ACCEPT, BROWSER)]).is_some());
+        for accept in ["*/*", "application/json", "text/*", ""] {
+            assert!(ask(Method::GET, "/", &[(ACCEPT, accept)]).is_none(), "{accept}");
+        }
+        assert!(ask(Method::GET, "/", &[]).is_none());
+        assert!(ask(Method::POST, "/", &[(ACCEPT, BROWSER)]).is_none());
+        assert!(ask(Method::GET, "/v1", &[(ACCEPT, BROWSER)]).is_none());
+    }
+
+    #[test]
+    fn a_browser_that_has_a_file_is_told_so() {
+        let first = ask(Method::GET, "/page/page.js", &[]).unwrap();
+        let tag = first.headers()[ETAG].to_str().unwrap();
+        let again = ask(Method::GET, "/page/page.js", &[(IF_NONE_MATCH, tag)]).unwrap();
+        assert_eq!(again.status(), StatusCode::NOT_MODIFIED);
+        let other = ask(Method::GET, "/", &[(ACCEPT, BROWSER), (IF_NONE_MATCH, tag)]).unwrap();
+        assert_eq!(other.status(), StatusCode::OK);
+    }
+
+    #[test]
+    fn a_browser_that_takes_gzip_gets_it() {
+        let [plain, packed] = ["identity", "gzip, br"]
+            .map(|coding| ask(Method::GET, "/page/page.js", &[(axum::http::header::ACCEPT_ENCODING, coding)]).unwrap());
+        assert_eq!(
+            (plain.headers().get(CONTENT_ENCODING), &packed.headers()[CONTENT_ENCODING]),
+            (None, &"gzip".parse().unwrap())
+        );
+        assert_ne!(plain.headers()[ETAG], packed.headers()[ETAG]);
+    }
+
+    #[test]
+    fn each_file_that_the_page_names_is_there_and_each_module_is_part_of_it() {
+        let named: Vec<&str> = FILES[0].text.split('"').filter(|text| text.starts_with("/page/")).collect();
+        assert_eq!(named, ["/page/page.js"]);
+        assert!(ask(Method::GET, named[0], &[]).is_some() && FILES[0].text.contains(STYLE));
+        let script = &FILES[2].text;
+        let is_in = |name: &str| script.contains(&format!("const ${} = ", name.trim_end_matches(".js")));
+        let unused: Vec<&str> = MODULES.iter().map(|(name, _)| *name).filter(|name| !is_in(name)).collect();
+        assert!(unused.is_empty(), "nobody imports {unused:?}");
+    }
+
+    #[test]
+    fn the_page_makes_no_markup_of_text() {
+        for file in FILES.iter() {
+            for way in
+                ["innerHTML", "outerHTML", "insertAdjacentHTML", "document.write", "eval(", "style=\"", "onclick"]
+            {
+                assert!(!file.text.contains(way), "{} has {way}", file.path);
+            }
+        }
+    }
+}

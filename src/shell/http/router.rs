@@ -1,0 +1,135 @@
+//! Builds the router. Each route needs a role: a route without one cannot be written down.
+
+use axum::Router;
+use axum::extract::{Request, State};
+use axum::handler::Handler;
+use axum::http::Method;
+use axum::middleware::{self, Next};
+use axum::response::{IntoResponse, Response};
+use axum::routing::{MethodFilter, MethodRouter, on};
+
+use crate::http::openapi::Route;
+use crate::http::signature::Signature;
+use crate::http::state::Api;
+use crate::http::stream_limit::StreamLimit;
+use crate::http::{body, error, page, stream_limit};
+use sensorctl_core::roster::Role;
+
+/// Routes with the roles that they need. Only these become the API's router, and its description.
+#[derive(Default)]
+pub(super) struct Routes(Vec<(Route, Streaming, MethodRouter<Api>)>);
+
+/// Which side of an exchange may go on for days.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Streaming {
+    Neither,
+    Response,
+    Request,
+}
+
+/// What happens to a request of one route before its handler.
+#[derive(Clone)]
+struct Guard {
+    api: Api,
+    role: Option<Role>,
+    streaming: Streaming,
+    streams: StreamLimit,
+}
+
+impl Routes {
+    /// A `GET` for everybody, which tells nothing but that the gateway runs.
+    pub fn open<H: Handler<T, Api> + Signature<T>, T: 'static>(self, path: &'static str, handler: H) -> Self {
+        self.add(Method::GET, path, None, Streaming::Neither, handler)
+    }
+
+    /// The `POST` by which a client without a role logs in.
+    pub fn enter<H: Handler<T, Api> + Signature<T>, T: 'static>(self, path: &'static str, handler: H) -> Self {
+        self.add(Method::POST, path, None, Streaming::Neither, handler)
+    }
+
+    /// A `GET` for the role `read`.
+    pub fn read<H: Handler<T, Api> + Signature<T>, T: 'static>(self, path: &'static str, handler: H) -> Self {
+        self.add(Method::GET, path, Some(Role::Read), Streaming::Neither, handler)
+    }
+
+    /// A `GET` for the role `read` whose answer may go on for days.
+    pub fn watch<H: Handler<T, Api> + Signature<T>, T: 'static>(self, path: &'static str, handler: H) -> Self {
+        self.add(Method::GET, path, Some(Role::Read), Streaming::Response, handler)
+    }
+
+    /// A `POST` of readings, for the role `write`.
+    pub fn write<H: Handler<T, Api> + Signature<T>, T: 'static>(self, path: &'static str, handler: H) -> Self {
+        self.add(Method::POST, path, Some(Role::Write), Streaming::Neither, handler)
+    }
+
+    /// A `POST` of readings whose body may go on for days.
+    pub fn write_stream<H: Handler<T, Api> + Signature<T>, T: 'static>(self, path: &'static str, handler: H) -> Self {
+        self.add(Method::POST, path, Some(Role::Write), Streaming::Request, handler)
+    }
+
+    /// A command for administrators.
+    pub fn admin<H: Handler<T, Api> + Signature<T>, T: 'static>(
+        self,
+        method: Method,
+        path: &'static str,
+        handler: H,
+    ) -> Self {
+        self.add(method, path, Some(Role::Admin), Streaming::Neither, handler)
+    }
+
+    /// The handler gets no layer here: a layer on a handler is compiled once for each handler.
+    fn add<H: Handler<T, Api> + Signature<T>, T: 'static>(
+        mut self,
+        method: Method,
+        path: &'static str,
+        role: Option<Role>,
+        streaming: Streaming,
+        handler: H,
+    ) -> Self {
+        let filter = MethodFilter::try_from(method.clone()).expect("a method that axum routes");
+        self.0.push((Route { method, path, role, describe: H::describe }, streaming, on(filter, handler)));
+        self
+    }
+
+    /// All routes, without their handlers.
+    pub fn into_listed(self) -> Vec<Route> {
+        self.0.into_iter().map(|(route, ..)| route).collect()
+    }
+
+    /// The router of all routes. Other paths get the page for browsers, or an error.
+    pub fn into_router(self, api: Api) -> Router {
+        let streams = StreamLimit::default();
+        let guard = |role, streaming| {
+            middleware::from_fn_with_state(Guard { api: api.clone(), role, streaming, streams: streams.clone() }, guard)
+        };
+        let router = self.0.into_iter().fold(Router::new(), |router, (route, streaming, handler)| {
+            router.route(route.path, handler.route_layer(guard(route.role, streaming)))
+        });
+        router
+            .fallback(page::or_no_such_path.layer(guard(None, Streaming::Neither)))
+            .method_not_allowed_fallback(error::no_such_method.layer(guard(None, Streaming::Neither)))
+            .with_state(api)
+    }
+}
+
+/// Checks access, reads the body unless it is a stream, and counts streams against their limit.
+async fn guard(State(Guard { api, role, streaming, streams }): State<Guard>, request: Request, next: Next) -> Response {
+    let (mut head, body) = request.into_parts();
+    let connection = head.extensions.get().copied().unwrap_or_default();
+    let (caller, mut body) = match api.authorize(connection, &head, role, body) {
+        Ok(admitted) => admitted,
+        Err(refusal) => return *refusal,
+    };
+    head.extensions.insert(caller);
+    if streaming != Streaming::Request {
+        body = match body::bytes_of(&head.headers, body).await {
+            Ok(bytes) => bytes.into(),
+            Err(failure) => return failure.into_response(),
+        };
+    }
+    let request = Request::from_parts(head, body);
+    match streaming {
+        Streaming::Neither => next.run(request).await,
+        Streaming::Response | Streaming::Request => stream_limit::run(&streams, request, next).await,
+    }
+}

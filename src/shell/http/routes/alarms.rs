@@ -1,0 +1,129 @@
+//! `GET /v1/alarms`: what waits and rings in all regions. `POST /v1/alarms/{id}/seen`: somebody has seen it.
+
+use std::time::Duration;
+
+use axum::Json;
+use axum::extract::rejection::QueryRejection;
+use axum::extract::{Path, Query, State};
+use futures_util::future::join_all;
+use schemars::JsonSchema;
+use serde::Deserialize;
+use serde_json::Value;
+
+use crate::api::alarms::{AlarmList, AlarmRow, ToldRow};
+use crate::api::rfc3339;
+use crate::http::error::Failure;
+use crate::http::routes::checkpoints::redirect;
+use crate::http::routes::commands;
+use crate::http::state::Api;
+use sensorctl_core::alarm::judge::{Alarm, Delivery, State as Ring};
+use sensorctl_core::event::Command;
+use sensorctl_core::id::{NodeId, RegionId};
+use sensorctl_core::view::View;
+
+const TIMEOUT: Duration = Duration::from_secs(5);
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct AlarmsQuery {
+    /// Only the region of this gateway.
+    #[serde(default)]
+    here: bool,
+}
+
+pub(super) async fn list(
+    State(api): State<Api>,
+    query: Result<Query<AlarmsQuery>, QueryRejection>,
+) -> Result<Json<AlarmList>, Failure> {
+    let Query(AlarmsQuery { here }) = query.map_err(|error| Failure::bad_request(error.body_text()))?;
+    let view = api.node.view().await?;
+    let region = api.node.params().region.clone();
+    let is_alone = view.regions.len() < 2;
+    let known = api.node.inspect(|node, _| node.alarms().cloned()).await?.unwrap_or_default();
+    let mut list = AlarmList {
+        schema: "sensorctl/alarms/v1".to_owned(),
+        answered_by: api.node.params().node.to_string(),
+        rules: known.rules().len(),
+        alarms: known.alarms.iter().map(|alarm| row(alarm, &region, is_alone)).collect(),
+        omitted: known.omitted,
+        silent: Vec::new(),
+    };
+    if !here {
+        // Only its leader knows how a region's values are at this moment.
+        let leads = leader_of(&view, &region).is_some_and(|leader| leader == api.node.params().node);
+        let others = view.regions.iter().map(|other| &other.id).filter(|other| !leads || **other != region);
+        let answers = join_all(others.map(|other| {
+            let asked = ask(&api, &view, other);
+            async move { (other, asked.await) }
+        }))
+        .await;
+        for (other, answer) in answers {
+            match answer {
+                Some(theirs) => {
+                    list.alarms.retain(|alarm| alarm.region != other.as_str());
+                    list.alarms.extend(theirs.alarms);
+                    list.omitted += theirs.omitted;
+                    list.omitted -= if *other == region { known.omitted } else { 0 };
+                }
+                // What was agreed on last is known here.
+                None if *other == region => {}
+                None => list.silent.push(other.to_string()),
+            }
+        }
+    }
+    list.alarms.sort_by_key(|alarm| (alarm.state != Ring::Ringing, alarm.since.clone()));
+    Ok(Json(list))
+}
+
+/// What a gateway of another region says, its leader if possible.
+async fn ask(api: &Api, view: &View, region: &RegionId) -> Option<AlarmList> {
+    let leader = leader_of(view, region);
+    let mut there: Vec<_> = view.members.iter().filter(|member| member.region == *region).collect();
+    there.sort_by_key(|member| Some(&member.node) != leader.as_ref());
+    let addr = there.into_iter().filter(|member| member.node != api.node.params().node);
+    let addr = addr.into_iter().find_map(|member| member.api.clone())?;
+    let answer = api.get(&format!("{addr}/v1/alarms?here=true")).timeout(TIMEOUT).send().await.ok()?;
+    answer.error_for_status().ok()?.json().await.ok()
+}
+
+fn leader_of(view: &View, region: &RegionId) -> Option<NodeId> {
+    view.regions.iter().find(|known| known.id == *region)?.leader.clone()
+}
+
+fn row(alarm: &Alarm, region: &RegionId, is_alone: bool) -> AlarmRow {
+    let id = |number: u64| if is_alone { number.to_string() } else { format!("{region}:{number}") };
+    let told = |(to, told): (&String, &Delivery)| ToldRow {
+        to: to.clone(),
+        by: told.by.as_ref().map(ToString::to_string),
+        at: told.at.map(rfc3339),
+        failed: told.failed.clone(),
+    };
+    AlarmRow {
+        id: alarm.number.map(id),
+        number: alarm.number,
+        name: alarm.rule.clone(),
+        state: alarm.state,
+        region: region.to_string(),
+        about: alarm.about.clone(),
+        sight: alarm.sight.clone(),
+        since: rfc3339(alarm.since),
+        rang: alarm.rang.map(rfc3339),
+        over: alarm.over.map(rfc3339),
+        seen: alarm.seen.map(rfc3339),
+        told: alarm.told.iter().map(told).collect(),
+    }
+}
+
+/// Somebody has seen the alarm `NUMBER` of this region, or `REGION:NUMBER`.
+pub(super) async fn seen(State(api): State<Api>, Path(id): Path<String>) -> Result<Json<Value>, Failure> {
+    let (region, number) = id.rsplit_once(':').map_or((None, id.as_str()), |(region, number)| (Some(region), number));
+    let wrong = || Failure::bad_request(format!("{id:?} is no alarm; write its number, as in `sensorctl alarms`"));
+    let number = number.parse().map_err(|_| wrong())?;
+    if let Some(region) = region.filter(|region| *region != api.node.params().region.as_str()) {
+        let region = commands::parse_region(region)?;
+        let leader = leader_of(&api.node.view().await?, &region);
+        let leader = leader.ok_or_else(|| Failure::not_found(format!("nobody is known to lead a region {region}")))?;
+        return Err(redirect(&api, leader).await?);
+    }
+    commands::run(&api, Command::SeeAlarm { number }, TIMEOUT).await
+}

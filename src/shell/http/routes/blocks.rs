@@ -1,0 +1,207 @@
+//! `GET /v1/history/blocks…`: the sealed blocks that a history is made of, for those who check that nobody changed them.
+//!
+//! Headers and payloads are handed out as they stand on disk. Those of chains that are not held here come from gateways
+//! that hold them.
+
+use std::time::Duration;
+
+use axum::Json;
+use axum::body::Bytes;
+use axum::extract::rejection::QueryRejection;
+use axum::extract::{Path, Query, State};
+use axum::http::{StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use schemars::JsonSchema;
+use serde::Deserialize;
+
+use crate::api::model::{BlockChains, BlockHeaders};
+use crate::http::error::Failure;
+use crate::http::state::Api;
+use crate::regions::Regions;
+use sensorctl_core::id::{NodeId, StoreId, Voter};
+use sensorctl_core::node::Node;
+use sensorctl_core::state::entry::Key;
+use sensorctl_core::system;
+use sensorctl_core::system::{Chain, Chains, NodeInfo};
+
+/// Headers of one answer, unless told otherwise and at most.
+const LIMIT: u64 = 1000;
+const LIMIT_MAX: u64 = 10_000;
+/// How long another gateway may take.
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// `GET /v1/history/blocks`: the chains of this region, each as far as any gateway has it.
+pub(super) async fn chains(State(api): State<Api>) -> Result<Json<BlockChains>, Failure> {
+    let held = api.node.inspect(|node, _| held(node)).await?;
+    let mut chains: Vec<Chain> = Vec::new();
+    for (_, chain) in held {
+        match chains.iter_mut().find(|known| (&known.node, known.store) == (&chain.node, chain.store)) {
+            Some(known) if known.number < chain.number => *known = chain,
+            Some(_) => {}
+            None => chains.push(chain),
+        }
+    }
+    chains.sort_by(|a, b| (&a.node, a.store).cmp(&(&b.node, b.store)));
+    let answered_by = api.node.params().node.to_string();
+    Ok(Json(BlockChains { schema: "sensorctl/history-chains/v1".to_owned(), answered_by, chains }))
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct HeadersQuery {
+    /// The number before the first that is wanted.
+    #[serde(default)]
+    after: u64,
+    limit: Option<u64>,
+    /// Only what this gateway holds itself.
+    #[serde(default)]
+    here: bool,
+}
+
+/// `GET /v1/history/blocks/{node}/{store}`: headers of a chain, by number.
+pub(super) async fn headers(
+    State(api): State<Api>,
+    Path((node, store)): Path<(String, String)>,
+    query: Result<Query<HeadersQuery>, QueryRejection>,
+) -> Result<Json<BlockHeaders>, Failure> {
+    let Query(HeadersQuery { after, limit, here }) = query.map_err(|error| Failure::bad_request(error.body_text()))?;
+    let chain = chain(&node, &store)?;
+    let limit = limit.unwrap_or(LIMIT).clamp(1, LIMIT_MAX);
+    let mut holders = holders(&api, &chain, here).await?;
+    // Whoever has most of it; this gateway, if it has as much.
+    holders.sort_by_key(|holder| std::cmp::Reverse((holder.number, holder.api.is_none())));
+    for Holder { number: newest, api: addr } in holders {
+        let Some(addr) = addr else {
+            let to = after.saturating_add(limit).min(newest);
+            let (history, wanted) = (api.node.history().clone(), after.saturating_add(1)..=to);
+            let blocks = read(move || history.headers(&chain, wanted)).await?;
+            let schema = "sensorctl/history-blocks/v1".to_owned();
+            return Ok(Json(BlockHeaders { schema, blocks, next: (to < newest).then_some(to) }));
+        };
+        let question =
+            format!("{addr}/v1/history/blocks/{chain}?after={after}&limit={limit}&here=true", chain = path(&chain));
+        if let Ok(answer) = ask(&api, &question).await
+            && let Ok(answer) = answer.json().await
+        {
+            return Ok(Json(answer));
+        }
+    }
+    Err(silent(&chain))
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct PayloadQuery {
+    #[serde(default)]
+    here: bool,
+}
+
+/// `GET /v1/history/blocks/{node}/{store}/{number}`: the payload of a block, in exact bytes.
+pub(super) async fn payload(
+    State(api): State<Api>,
+    Path((node, store, number)): Path<(String, String, String)>,
+    query: Result<Query<PayloadQuery>, QueryRejection>,
+) -> Result<Response, Failure> {
+    let Query(PayloadQuery { here }) = query.map_err(|error| Failure::bad_request(error.body_text()))?;
+    let chain = chain(&node, &store)?;
+    let number: u64 =
+        number.parse().map_err(|_| Failure::bad_request(format!("{number:?} is no number of a block")))?;
+    let mut holders = holders(&api, &chain, here).await?;
+    holders.retain(|holder| holder.number >= number);
+    if holders.is_empty() || number == 0 {
+        return Err(Failure::not_found(format!("nobody holds a block {number} of {node}/{store}")));
+    }
+    holders.sort_by_key(|holder| holder.api.is_some());
+    let mut is_gone = false;
+    for Holder { api: addr, .. } in holders {
+        let found: Option<Bytes> = match addr {
+            None => {
+                let (history, chain) = (api.node.history().clone(), chain.clone());
+                let held = read(move || history.payload(&chain, number)).await?;
+                is_gone |= held.is_none();
+                held.map(Bytes::from)
+            }
+            Some(addr) => {
+                match ask(&api, &format!("{addr}/v1/history/blocks/{}/{number}?here=true", path(&chain))).await {
+                    Ok(answer) => answer.bytes().await.ok(),
+                    Err(error) => {
+                        is_gone |= error.status() == Some(StatusCode::GONE);
+                        None
+                    }
+                }
+            }
+        };
+        if let Some(bytes) = found {
+            return Ok(([(header::CONTENT_TYPE, "application/octet-stream")], bytes).into_response());
+        }
+    }
+    match is_gone {
+        true => Err(Failure::gone(format!("the readings of block {number} of {node} are no longer kept"))),
+        false => Err(silent(&chain)),
+    }
+}
+
+/// A gateway that holds a chain.
+struct Holder {
+    /// The newest block that it has.
+    number: u64,
+    /// Its address; `None` for this gateway itself.
+    api: Option<String>,
+}
+
+/// Who of this region holds which chains, as they say.
+fn held(node: &Node) -> Vec<(NodeId, Chain)> {
+    let (regions, home) = (Regions::known_to(node), &node.params().region);
+    let said = node.replica().of_channel(system::HISTORY);
+    let here = said.filter(|(holder, _)| regions.get(holder).is_none_or(|region| region == home));
+    let chains = here.filter_map(|(holder, entry)| Some((holder, entry.value.read::<Chains>().ok()?.chains)));
+    chains.flat_map(|(holder, chains)| chains.into_iter().map(|chain| (holder.clone(), chain))).collect()
+}
+
+async fn holders(api: &Api, chain: &Voter, here: bool) -> Result<Vec<Holder>, Failure> {
+    let (wanted, me) = (chain.clone(), api.node.params().node.clone());
+    let look = move |node: &Node| {
+        let addr = |of: &NodeId| {
+            let said = node.replica().get(&Key::new(of.clone(), system::node_channel()))?;
+            said.value.read::<NodeInfo>().ok()?.api.map(|api| api.to_string())
+        };
+        let holders =
+            held(node).into_iter().filter(|(_, chain)| (&chain.node, chain.store) == (&wanted.node, wanted.store));
+        let holders = holders.filter_map(|(holder, Chain { number, .. })| match holder == me {
+            true => Some(Holder { number, api: None }),
+            false => addr(&holder).filter(|_| !here).map(|api| Holder { number, api: Some(api) }),
+        });
+        holders.collect::<Vec<_>>()
+    };
+    let holders = api.node.inspect(move |node, _| look(node)).await?;
+    if holders.is_empty() {
+        let message = format!("nobody is known to hold the chain {}/{}", chain.node, chain.store);
+        return Err(Failure::not_found(message).hint("GET /v1/history/blocks lists all chains"));
+    }
+    Ok(holders)
+}
+
+fn chain(node: &str, store: &str) -> Result<Voter, Failure> {
+    let node = NodeId::new(node).map_err(|error| Failure::bad_request(error.to_string()))?;
+    let store: StoreId = store.parse().map_err(|_| Failure::bad_request(format!("{store:?} is no id of a store")))?;
+    Ok(Voter { node, store })
+}
+
+fn path(chain: &Voter) -> String {
+    format!("{}/{}", chain.node, chain.store)
+}
+
+fn silent(chain: &Voter) -> Failure {
+    let message = format!("nobody who holds the blocks of {} answers", chain.node);
+    Failure::new(StatusCode::GATEWAY_TIMEOUT, "timeout", message)
+}
+
+async fn ask(api: &Api, what: &str) -> reqwest::Result<reqwest::Response> {
+    api.get(what).timeout(TIMEOUT).send().await?.error_for_status()
+}
+
+/// Reads from the disk without keeping others waiting.
+async fn read<T: Send + 'static>(read: impl FnOnce() -> T + Send + 'static) -> Result<T, Failure> {
+    let done = tokio::task::spawn_blocking(read).await;
+    done.map_err(|error| Failure::new(StatusCode::INTERNAL_SERVER_ERROR, "store", error.to_string()))
+}

@@ -1,0 +1,113 @@
+//! Commands of operators: forget a node or a channel, remove a voter, add and remove regions, leave.
+
+use std::time::Duration;
+
+use axum::Json;
+use axum::extract::rejection::JsonRejection;
+use axum::extract::{Path, State};
+use schemars::JsonSchema;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use crate::config::did_you_mean;
+use crate::http::error::Failure;
+use crate::http::routes::checkpoints::redirect;
+use crate::http::state::Api;
+use sensorctl_core::event::{Command, RefusedCommand, Reply};
+use sensorctl_core::id::{Channel, NodeId, RegionId};
+use sensorctl_core::node::Node;
+use sensorctl_core::state::entry::Key;
+
+/// How long the change of voters may take to be committed.
+const VOTERS_TIMEOUT: Duration = Duration::from_secs(60);
+const FORGET_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Forgets a gateway, `NODE`, or one of its channels, `NODE:CHANNEL`.
+///
+/// Both are one part of the path. So a gateway of an older version refuses the second, and never takes it for the first.
+pub(super) async fn forget(State(api): State<Api>, Path(what): Path<String>) -> Result<Json<Value>, Failure> {
+    let Some((node, channel)) = what.split_once(':') else {
+        return run(&api, Command::Forget { node: parse(&what)? }, FORGET_TIMEOUT).await;
+    };
+    let channel = Channel::new(channel).map_err(|error| Failure::bad_request(error.to_string()))?;
+    let key = Key::new(parse(node)?, channel);
+    match api.node.ask(Command::ForgetChannel { key: key.clone() }, FORGET_TIMEOUT).await? {
+        Reply::Refused { why: why @ RefusedCommand::UnknownChannel(_) } => {
+            Err(Failure::from(why).adding(&nearest(&api, key).await?))
+        }
+        reply => answer(&api, reply).await,
+    }
+}
+
+/// Which channel of the same gateway was probably meant.
+async fn nearest(api: &Api, key: Key) -> Result<String, Failure> {
+    let channels = move |node: &Node, _| {
+        let held = node.replica().of_origin(&key.origin).filter(|(held, _)| !held.channel.is_system());
+        let names: Vec<_> = held.map(|(held, _)| held.channel.written()).collect();
+        did_you_mean(&key.channel.written(), &names.iter().map(|name| &**name).collect::<Vec<_>>())
+    };
+    Ok(api.node.inspect(channels).await?)
+}
+
+pub(super) async fn remove_voter(State(api): State<Api>, Path(node): Path<String>) -> Result<Json<Value>, Failure> {
+    let node = parse(&node)?;
+    run(&api, Command::RemoveVoter { node }, VOTERS_TIMEOUT).await
+}
+
+pub(super) async fn allow_voter(State(api): State<Api>, Path(node): Path<String>) -> Result<Json<Value>, Failure> {
+    let node = parse(&node)?;
+    run(&api, Command::AllowVoter { node }, VOTERS_TIMEOUT).await
+}
+
+pub(super) async fn grow(State(api): State<Api>) -> Result<Json<Value>, Failure> {
+    run(&api, Command::Grow, VOTERS_TIMEOUT).await
+}
+
+/// The first voters of a region that is added.
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct AddRegion {
+    voters: Vec<String>,
+}
+
+pub(super) async fn add_region(
+    State(api): State<Api>,
+    Path(region): Path<String>,
+    body: Result<Json<AddRegion>, JsonRejection>,
+) -> Result<Json<Value>, Failure> {
+    let Json(AddRegion { voters }) = body.map_err(|error| Failure::bad_request(error.body_text()))?;
+    let voters = voters.iter().map(|voter| parse(voter)).collect::<Result<_, _>>()?;
+    run(&api, Command::AddRegion { region: parse_region(&region)?, voters }, VOTERS_TIMEOUT).await
+}
+
+pub(super) async fn remove_region(State(api): State<Api>, Path(region): Path<String>) -> Result<Json<Value>, Failure> {
+    run(&api, Command::RemoveRegion { region: parse_region(&region)? }, VOTERS_TIMEOUT).await
+}
+
+pub(super) fn parse_region(name: &str) -> Result<RegionId, Failure> {
+    RegionId::new(name).map_err(|error| Failure::bad_request(error.to_string()))
+}
+
+pub(super) async fn leave(State(api): State<Api>) -> Json<Value> {
+    api.node.leave().await;
+    Json(json!({ "ok": true }))
+}
+
+pub(super) fn parse(name: &str) -> Result<NodeId, Failure> {
+    NodeId::new(name).map_err(|error| Failure::bad_request(error.to_string()))
+}
+
+pub(super) async fn run(api: &Api, command: Command, timeout: Duration) -> Result<Json<Value>, Failure> {
+    answer(api, api.node.ask(command, timeout).await?).await
+}
+
+async fn answer(api: &Api, reply: Reply) -> Result<Json<Value>, Failure> {
+    match reply {
+        Reply::Done => Ok(Json(json!({ "ok": true }))),
+        Reply::Redirect { leader } => Err(redirect(api, leader).await?),
+        Reply::Refused { why } => Err(why.into()),
+        Reply::Put { .. } | Reply::Latest { .. } | Reply::Admitted(_) => {
+            unreachable!("an operator's command is done or refused")
+        }
+    }
+}

@@ -1,0 +1,72 @@
+//! `/v1/disk`: what this gateway writes to its disk, and how large its ledger will become.
+
+use std::fs;
+
+use axum::Json;
+use axum::extract::State;
+
+use crate::api::model::{DiskUse, HistoryUse};
+use crate::api::rfc3339;
+use crate::http::error::Failure;
+use crate::http::state::Api;
+use sensorctl_core::hard_state::Position;
+use sensorctl_core::id::{GroupId, Index};
+use sensorctl_core::node::Node;
+use sensorctl_core::time::{Mono, Now};
+use sensorctl_runtime::history::Usage;
+
+/// Newest documents by which the ledger's growth is judged.
+const SAMPLE: u64 = 20;
+
+pub(super) async fn disk(State(api): State<Api>) -> Result<Json<DiskUse>, Failure> {
+    let params = api.node.params();
+    let storage = api.node.storage();
+    let (mut ledger_bytes, mut ledger_bytes_a_year) = (0, 0);
+    for group in [GroupId::Region(params.region.clone()), GroupId::Top] {
+        let Some(newest) = storage.newest(&group)? else { continue };
+        let from = Index(newest.index.get().saturating_sub(SAMPLE).max(1));
+        let mut sample = Vec::new();
+        for Position { hash, .. } in storage.positions(&group, from, newest.index)? {
+            sample.extend(storage.document(&hash)?);
+        }
+        let taken_ms = |place: Option<&sensorctl_core::ledger::document::Document>| {
+            place.map_or(0, |document| document.header().taken_at.time.wall().as_millis())
+        };
+        let took_ms = taken_ms(sample.last()).saturating_sub(taken_ms(sample.first())).max(1);
+        let each =
+            sample.iter().map(|document| document.bytes().len() as u64).sum::<u64>() / sample.len().max(1) as u64;
+        let kept_ms = params.consensus.documents_kept.as_millis() as u64;
+        ledger_bytes += each * (sample.len() as u64).saturating_sub(1) * kept_ms / took_ms;
+        ledger_bytes_a_year += each * 365;
+    }
+    Ok(Json(DiskUse {
+        schema: "sensorctl/disk/v1".to_owned(),
+        node: params.node.to_string(),
+        uptime_ms: api.node.clock().now().mono.since(Mono::ZERO).as_millis() as u64,
+        written_bytes: written_bytes(),
+        free_bytes: storage.free_bytes(),
+        ledger_bytes,
+        ledger_bytes_a_year,
+        history: history(&api).await?,
+    }))
+}
+
+const DAY_MS: u64 = 24 * 3_600_000;
+
+/// What this gateway keeps of the past, if it keeps a history.
+pub(super) async fn history(api: &Api) -> Result<Option<HistoryUse>, Failure> {
+    let keeps = |node: &Node, now: Now| node.history().is_some().then_some(now.wall);
+    let Some(now) = api.node.inspect(keeps).await? else { return Ok(None) };
+    let Usage { bytes, size_max, earliest, summed_up, written } = api.node.history().usage();
+    let [minutes_since, hours_since] = summed_up.map(|since| since.map(rfc3339));
+    let days = earliest.map_or(0, |since| now.millis_after(since).max(0) as u64 / DAY_MS);
+    let full_in_days = (days > 0).then(|| size_max.saturating_sub(bytes) / (bytes / days).max(1));
+    let since = earliest.map(rfc3339);
+    Ok(Some(HistoryUse { bytes, size_max, written_bytes: written, since, minutes_since, hours_since, full_in_days }))
+}
+
+/// Bytes that this process has had written to disks, as the kernel counts them: see proc(5) on `/proc/pid/io`.
+fn written_bytes() -> Option<u64> {
+    let io = fs::read_to_string("/proc/self/io").ok()?;
+    io.lines().find_map(|line| line.strip_prefix("write_bytes: "))?.parse().ok()
+}

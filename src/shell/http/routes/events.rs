@@ -1,0 +1,57 @@
+//! `GET /v1/events`: what happened in the cluster, as the gateway that answers saw it.
+
+use axum::Json;
+use axum::extract::rejection::QueryRejection;
+use axum::extract::{Query, State};
+use schemars::JsonSchema;
+use serde::Deserialize;
+
+use crate::api::events::{Event, EventList};
+use crate::http::error::Failure;
+use crate::http::routes::history::moment;
+use crate::http::state::Api;
+use sensorctl_core::time::Wall;
+
+/// Events of one answer, unless told otherwise and at most.
+const LIMIT: usize = 100;
+const LIMIT_MAX: usize = 5000;
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct EventsQuery {
+    /// Only those after this one.
+    since: Option<u64>,
+    from: Option<String>,
+    to: Option<String>,
+    limit: Option<usize>,
+}
+
+pub(super) async fn events(
+    State(api): State<Api>,
+    query: Result<Query<EventsQuery>, QueryRejection>,
+) -> Result<Json<EventList>, Failure> {
+    let Query(query) = query.map_err(|error| Failure::bad_request(error.body_text()))?;
+    let now = api.node.clock().now().wall;
+    let time = |name: &str, text: Option<String>| -> Result<Option<Wall>, Failure> {
+        let Some(text) = text else { return Ok(None) };
+        let wrong = || format!("{name}={text:?} is no time; write 1h, 7d or 2026-01-31T12:00:00Z");
+        moment(&text, now).map(Some).ok_or_else(|| Failure::bad_request(wrong()))
+    };
+    let (from, to) = (time("from", query.from)?, time("to", query.to)?);
+    let is_meant = |event: &Event| {
+        let at = moment(&event.time, now);
+        query.since.is_none_or(|since| event.id > since)
+            && from.is_none_or(|from| at >= Some(from))
+            && to.is_none_or(|to| at < Some(to))
+    };
+    let limit = query.limit.unwrap_or(LIMIT).clamp(1, LIMIT_MAX);
+    let events = match query.since {
+        None => api.events.newest(limit, is_meant),
+        Some(_) => api.events.list(is_meant).into_iter().take(limit).collect(),
+    };
+    Ok(Json(EventList {
+        schema: "sensorctl/events/v1".into(),
+        answered_by: api.node.params().node.to_string(),
+        events,
+    }))
+}

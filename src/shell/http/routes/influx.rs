@@ -1,0 +1,216 @@
+//! What programs ask that write to InfluxDB: `POST /write` of version 1, `POST /api/v2/write` of version 2, and what their
+//! clients ask before.
+//!
+//! [`translate`] lets them say who they are as they are used to, and tells them in InfluxDB's way what is wrong. Behind it the
+//! same rules hold as for all who write readings.
+
+use std::io::Read;
+use std::time::Duration;
+
+use axum::Json;
+use axum::body::{Bytes, to_bytes};
+use axum::extract::{Query, Request, State};
+use axum::http::header::{AUTHORIZATION, CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, HeaderName};
+use axum::http::{HeaderMap, HeaderValue, StatusCode};
+use axum::middleware::Next;
+use axum::response::{IntoResponse, Response};
+use base64::prelude::{BASE64_STANDARD, Engine};
+use flate2::read::MultiGzDecoder;
+use schemars::JsonSchema;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use crate::api::model::ApiErrorBody;
+use crate::formats::json::BATCH_MAX;
+use crate::formats::line_protocol::{Lines, Precision};
+use crate::http::error::Failure;
+use crate::http::state::Api;
+use sensorctl_core::event::{Ack, Reply};
+use sensorctl_runtime::runner::answer;
+
+/// The version of InfluxDB whose way of writing this is. Clients ask for it.
+const VERSION: &str = "1.8.10";
+const VERSION_HEADER: HeaderName = HeaderName::from_static("x-influxdb-version");
+const ERROR_HEADER: HeaderName = HeaderName::from_static("x-influxdb-error");
+/// Longest body after unpacking, in bytes.
+const UNPACKED_MAX: u64 = 32 << 20;
+/// Longest answer with an error.
+const ERROR_BYTES_MAX: usize = 64 << 10;
+/// How long the node may take for a part of the readings.
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// What a request to write says in its address. Clients of both versions say more, which means nothing here.
+#[derive(Default, Deserialize, JsonSchema)]
+pub(crate) struct WriteQuery {
+    db: Option<String>,
+    bucket: Option<String>,
+    #[serde(default)]
+    precision: String,
+}
+
+pub(crate) async fn write(
+    State(api): State<Api>,
+    Query(query): Query<WriteQuery>,
+    headers: HeaderMap,
+    body: Bytes,
+) -> Result<StatusCode, Failure> {
+    let database = query.db.or(query.bucket).filter(|name| !name.is_empty());
+    let database = database.ok_or_else(|| Failure::bad_request("database is required: name it by db= or bucket="))?;
+    let precision = Precision::read(&query.precision).map_err(Failure::bad_request)?;
+    let body = unpacked(&headers, body)?;
+    let text = std::str::from_utf8(&body).map_err(|error| Failure::bad_request(format!("not UTF-8 text: {error}")))?;
+    let mut lines = Lines::new(text, &database, precision);
+    let mut is_any_taken = false;
+    loop {
+        let readings = lines.next(BATCH_MAX, api.node.clock().now().wall);
+        if readings.is_empty() {
+            break;
+        }
+        if let Reply::Refused { why } = answer(api.intake.put(readings, Ack::Memory).await?, TIMEOUT).await? {
+            return Err(why.into());
+        }
+        is_any_taken = true;
+    }
+    match lines.refused_count {
+        0 => Ok(StatusCode::NO_CONTENT),
+        count => {
+            let named = lines.refused.join("\n");
+            // Clients know by the first words that the other lines are there, and do not send all again.
+            let why = if is_any_taken { format!("partial write: {named} dropped={count}") } else { named };
+            Err(Failure::bad_request(why))
+        }
+    }
+}
+
+/// The text of a body, which may be packed.
+fn unpacked(headers: &HeaderMap, body: Bytes) -> Result<Bytes, Failure> {
+    match headers.get(CONTENT_ENCODING).map_or(&b"identity"[..], HeaderValue::as_bytes) {
+        b"identity" | b"" => return Ok(body),
+        b"gzip" => {}
+        _ => {
+            let why = "the body may be packed by gzip, and by nothing else";
+            return Err(Failure::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, "bad_request", why));
+        }
+    }
+    let mut text = Vec::new();
+    let read = MultiGzDecoder::new(&*body).take(UNPACKED_MAX + 1).read_to_end(&mut text);
+    match read {
+        Ok(length) if length as u64 > UNPACKED_MAX => {
+            let why = format!("an unpacked body has at most {UNPACKED_MAX} bytes; send several");
+            Err(Failure::new(StatusCode::PAYLOAD_TOO_LARGE, "too_large", why))
+        }
+        Ok(_) => Ok(text.into()),
+        Err(error) => Err(Failure::bad_request(format!("the body is no whole gzip: {error}"))),
+    }
+}
+
+/// What a client asks of its database.
+#[derive(Default, Deserialize, JsonSchema)]
+pub(crate) struct Statements {
+    #[serde(default)]
+    q: String,
+}
+
+/// Answers those who want to be sure that their database is there. Any name is one.
+pub(crate) async fn query(Query(query): Query<Statements>, body: Bytes) -> Result<Json<Value>, Failure> {
+    let said = match query.q.is_empty() {
+        true => form_value(&body, "q"),
+        false => query.q,
+    };
+    let statements = said.split(';').map(str::trim).filter(|statement| !statement.is_empty());
+    let results = statements.enumerate().map(|(id, statement)| {
+        let words: Vec<String> = statement.split_whitespace().take(2).map(str::to_uppercase).collect();
+        match words.iter().map(String::as_str).collect::<Vec<_>>()[..] {
+            ["CREATE", "DATABASE" | "RETENTION"] => Ok(json!({"statement_id": id})),
+            ["SHOW", "DATABASES"] => {
+                Ok(json!({"statement_id": id, "series": [{"name": "databases", "columns": ["name"], "values": []}]}))
+            }
+            _ => Err(Failure::bad_request("readings are written here as to InfluxDB, and read by GET /v1/history")),
+        }
+    });
+    match results.collect::<Result<Vec<_>, _>>()? {
+        none if none.is_empty() => Err(Failure::bad_request("missing required parameter \"q\"")),
+        results => Ok(Json(json!({"results": results}))),
+    }
+}
+
+/// One value of a form.
+fn form_value(form: &[u8], name: &str) -> String {
+    let whole = format!("http://form/?{}", String::from_utf8_lossy(form));
+    let pairs = reqwest::Url::parse(&whole).ok();
+    let found = pairs.as_ref().and_then(|url| url.query_pairs().find(|(key, _)| key == name));
+    found.map(|(_, value)| value.into_owned()).unwrap_or_default()
+}
+
+pub(crate) async fn ping() -> Response {
+    (StatusCode::NO_CONTENT, [(VERSION_HEADER, VERSION)]).into_response()
+}
+
+pub(crate) async fn health() -> Json<Value> {
+    let message = "ready to be written to";
+    Json(json!({"name": "sensorctl", "message": message, "status": "pass", "checks": [], "version": VERSION}))
+}
+
+/// Takes a token where InfluxDB's clients put it, and answers in the form that they read.
+pub(crate) async fn translate(mut request: Request, next: Next) -> Response {
+    let is_second = match request.uri().path() {
+        "/write" | "/query" => false,
+        "/api/v2/write" => true,
+        _ => return next.run(request).await,
+    };
+    let bearer = token_of(&request).and_then(|token| HeaderValue::from_str(&format!("Bearer {token}")).ok());
+    if let Some(bearer) = bearer {
+        request.headers_mut().insert(AUTHORIZATION, bearer);
+    }
+    let answer = next.run(request).await;
+    if answer.status().is_success() {
+        return answer;
+    }
+    let (mut head, body) = answer.into_parts();
+    let said = to_bytes(body, ERROR_BYTES_MAX).await.unwrap_or_default();
+    let why = match serde_json::from_slice::<ApiErrorBody>(&said) {
+        Ok(ApiErrorBody { error }) => error.hint.iter().fold(error.message, |why, hint| format!("{why}; {hint}")),
+        Err(_) => String::from_utf8_lossy(&said).into_owned(),
+    };
+    let error = if is_second { json!({"code": code(head.status), "message": why}) } else { json!({"error": why}) };
+    head.headers.remove(CONTENT_LENGTH);
+    head.headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
+    // A header has one line.
+    let line = why.replace(|c: char| c.is_control(), " ");
+    head.headers.extend(HeaderValue::from_str(&line).map(|line| (ERROR_HEADER, line)));
+    Response::from_parts(head, error.to_string().into())
+}
+
+/// The word of InfluxDB 2 for a status.
+fn code(status: StatusCode) -> &'static str {
+    match status {
+        StatusCode::UNAUTHORIZED => "unauthorized",
+        StatusCode::FORBIDDEN => "forbidden",
+        StatusCode::METHOD_NOT_ALLOWED => "method not allowed",
+        StatusCode::PAYLOAD_TOO_LARGE => "request too large",
+        StatusCode::TOO_MANY_REQUESTS => "too many requests",
+        status if status.is_client_error() => "invalid",
+        StatusCode::SERVICE_UNAVAILABLE => "unavailable",
+        _ => "internal error",
+    }
+}
+
+/// The token that a request brings as a password or as InfluxDB's token. Other passwords are for somebody else.
+fn token_of(request: &Request) -> Option<String> {
+    let in_head = request.headers().get(AUTHORIZATION).and_then(|value| value.to_str().ok()).and_then(|value| {
+        let (scheme, text) = value.trim().split_once(' ')?;
+        match scheme.to_ascii_lowercase().as_str() {
+            "basic" => String::from_utf8(BASE64_STANDARD.decode(text.trim()).ok()?).ok(),
+            "token" => Some(text.trim().to_owned()),
+            _ => None,
+        }
+    });
+    let in_address = request.uri().query().map(|query| form_value(query.as_bytes(), "p"));
+    let is_token = |part: &&str| part.get(..5).is_some_and(|start| start.eq_ignore_ascii_case("sctl_"));
+    // Version 1 has a user before the password.
+    let said = [in_head, in_address];
+    said.iter().flatten().flat_map(|said| said.split(':')).find(is_token).map(str::to_owned)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,128 @@
+//! Lets browsers on other machines see a closed cluster: a link that works once, and the session that it begins.
+//!
+//! The link's secret stands behind `#`, so browsers send it to nobody, and no log has it. The page posts it and gets a
+//! cookie that no script can read. That holds a token like those of other clients, which counts until a certain time: all
+//! gateways know it, it outlives their restarts, and removing the token ends the session.
+
+use std::time::Duration;
+
+use axum::extract::State;
+use axum::extract::rejection::JsonRejection;
+use axum::http::StatusCode;
+use axum::http::header::SET_COOKIE;
+use axum::response::{IntoResponse, Response};
+use axum::{Extension, Json};
+use schemars::JsonSchema;
+use serde::Deserialize;
+
+use crate::api::model::Invitation;
+use crate::http::auth::access::Caller;
+use crate::http::auth::session::{LINK_VALID, LINKS_MAX, cookie_of};
+use crate::http::error::Failure;
+use crate::http::routes::commands::run;
+use crate::http::routes::tokens::free_name;
+use crate::http::state::Api;
+use sensorctl_core::event::Command;
+use sensorctl_core::roster::{Grant, Role};
+use sensorctl_runtime::access::{Kind, Secret, Token};
+
+/// How long a browser may come back.
+const SESSION_VALID: Duration = Duration::from_secs(30 * 24 * 3600);
+/// How long the disk may take.
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// What the page sends when such a link is opened.
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Opened {
+    #[schemars(with = "String")]
+    secret: Secret,
+}
+
+/// Makes a link. In an open cluster it is the page's address: nobody has to log in there.
+pub(super) async fn make(State(api): State<Api>) -> Result<Json<Invitation>, Failure> {
+    let made = |path, until_ms| {
+        let api = api.node.params().api.as_ref().map(ToString::to_string);
+        Json(Invitation { schema: "sensorctl/invitation/v1".into(), api, path, until_ms })
+    };
+    if !api.keyring.roster().closed().api {
+        return Ok(made("/".to_owned(), None));
+    }
+    let (now, secret) = (api.node.clock().now(), Token::new(Kind::Client, &api.keyring.key(), []).secret());
+    if !api.links.add(secret.id(), now.mono) {
+        let why = format!("{LINKS_MAX} links wait to be opened, which is the most");
+        return Err(Failure::new(StatusCode::TOO_MANY_REQUESTS, "too_many", why).hint("wait five minutes"));
+    }
+    Ok(made(format!("/login#{}", secret.letters()), Some((now.wall + LINK_VALID).as_millis())))
+}
+
+/// Begins a session for whoever has opened a link.
+pub(super) async fn enter(
+    State(api): State<Api>,
+    Extension(caller): Extension<Caller>,
+    opened: Result<Json<Opened>, JsonRejection>,
+) -> Result<Response, Failure> {
+    let another = "on a gateway, `sensorctl web --share` makes another";
+    let opened = opened.map_err(|_| Failure::bad_request("this link is incomplete: copy the whole line").hint(another));
+    let (now, Json(Opened { secret })) = (api.node.clock().now(), opened?);
+    if !caller.is_secured() {
+        let why = "a browser keeps a session only over HTTPS";
+        return Err(Failure::new(StatusCode::FORBIDDEN, "forbidden", why).hint("open the link as it was printed"));
+    }
+    if !api.links.take(&secret.id(), now.mono) {
+        let (status, kind, why) = match caller.may_try_again() {
+            true => (StatusCode::FORBIDDEN, "forbidden", "this link was used already, or is older than five minutes"),
+            false => (StatusCode::TOO_MANY_REQUESTS, "too_many", "too many wrong links came from this address"),
+        };
+        return Err(Failure::new(status, kind, why).hint(another));
+    }
+    let token = Token::new(Kind::Client, &api.keyring.key(), []);
+    let name = free_name(&api.keyring.roster(), "browser", now.wall);
+    let grant = Grant::Client { name, role: Role::Read, until: Some(now.wall + SESSION_VALID) };
+    let _ = run(&api, Command::Grant { token: token.id(), grant }, TIMEOUT).await?;
+    let (name, age) = (cookie_of(&api.node.params().cluster), SESSION_VALID.as_secs());
+    let cookie = format!("{name}={token}; Max-Age={age}; Path=/; Secure; HttpOnly; SameSite=Strict");
+    Ok((StatusCode::NO_CONTENT, [(SET_COOKIE, cookie)]).into_response())
+}
+
+#[cfg(test)]
+mod tests {
+    use axum::http::HeaderValue;
+
+    use super::*;
+    use crate::http::auth::session::{Links, session_of};
+    use axum::http::HeaderMap;
+    use axum::http::header::COOKIE;
+    use sensorctl_core::id::Hash;
+    use sensorctl_core::time::Mono;
+
+    #[test]
+    fn a_link_works_once_within_five_minutes() {
+        let (links, link) = (Links::default(), Hash::of(b"link"));
+        assert!(!links.take(&link, Mono::ZERO));
+        assert!(links.add(link, Mono::ZERO));
+        assert!(links.take(&link, Mono::ZERO + (LINK_VALID - Duration::from_micros(1))));
+        assert!(!links.take(&link, Mono::ZERO));
+        assert!(links.add(link, Mono::ZERO));
+        assert!(!links.take(&link, Mono::ZERO + LINK_VALID));
+    }
+
+    #[test]
+    fn links_that_nobody_opens_do_not_fill_the_memory() {
+        let links = Links::default();
+        let added = (0..LINKS_MAX + 5).filter(|number| links.add(Hash::of(&number.to_le_bytes()), Mono::ZERO));
+        assert_eq!(added.count(), LINKS_MAX);
+        assert!(links.add(Hash::of(b"later"), Mono::ZERO + LINK_VALID));
+    }
+
+    #[test]
+    fn a_session_is_that_of_its_own_cluster() {
+        let token = Token::new(Kind::Client, &Hash::of(b"key"), []);
+        let (ours, theirs) = (cookie_of("greenhouse"), cookie_of("cold store"));
+        let text = format!("a=b; {theirs}=sctl_other; {ours}={token}");
+        let headers = HeaderMap::from_iter([(COOKIE, HeaderValue::from_str(&text).unwrap())]);
+        assert!(session_of(&headers, &ours) == Some(token));
+        assert!(session_of(&headers, &theirs).is_none());
+        assert!(session_of(&HeaderMap::new(), &ours).is_none());
+    }
+}

@@ -1,0 +1,59 @@
+//! `/metrics`: readings, estimates, faults and counters for Prometheus.
+
+use axum::extract::rejection::QueryRejection;
+use axum::extract::{Query, State};
+use axum::http::header;
+use axum::response::{IntoResponse, Response};
+use schemars::JsonSchema;
+use serde::Deserialize;
+
+use crate::fusion::EstimateFilter;
+use crate::http::error::Failure;
+use crate::http::state::Api;
+use sensorctl_core::node::Node;
+use sensorctl_core::reading::Reading;
+use sensorctl_core::state::entry::{Entry, Key, KeyRef};
+use sensorctl_runtime::telemetry::{fusion, readings};
+
+#[derive(Default, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct MetricsQuery {
+    #[serde(default)]
+    readings: Whose,
+}
+
+/// Whose readings are shown. Prometheus usually asks every gateway, so that each shows its own.
+#[derive(Clone, Copy, Default, PartialEq, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+enum Whose {
+    #[default]
+    Own,
+    All,
+    None,
+}
+
+pub(super) async fn metrics(
+    State(api): State<Api>,
+    query: Result<Query<MetricsQuery>, QueryRejection>,
+) -> Result<Response, Failure> {
+    let Query(query) = query.map_err(|error| Failure::bad_request(error.body_text()))?;
+    api.intake.drop_gone().await;
+    let held = api.node.inspect(move |node, _| held(node, query.readings)).await?;
+    let estimates = api.fuser.estimates(&EstimateFilter::default(), false).await?;
+    let estimates: Vec<_> = estimates.into_iter().map(|shown| shown.estimate).collect();
+    let text = readings::text(&held)
+        + &fusion::text(&estimates, &api.intake.standing_faults())
+        + &api.node.metrics().text(&api.node.view().await?);
+    let form = [(header::CONTENT_TYPE, "application/openmetrics-text; version=1.0.0; charset=utf-8")];
+    Ok((form, text).into_response())
+}
+
+fn held(node: &Node, whose: Whose) -> Vec<(Key, Reading)> {
+    let read = |(key, entry): (KeyRef<'_>, &Entry)| Some((key.to_key(), entry.value.reading()?));
+    let replica = node.replica();
+    match whose {
+        Whose::Own => replica.of_origin(&node.params().node).filter_map(read).collect(),
+        Whose::All => replica.iter().filter_map(read).collect(),
+        Whose::None => Vec::new(),
+    }
+}

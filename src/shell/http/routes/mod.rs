@@ -1,0 +1,121 @@
+//! The routes of the API with their roles, and a handler file for each topic.
+
+mod access_mode;
+mod alarms;
+mod blocks;
+mod checkpoints;
+mod commands;
+mod disk;
+mod events;
+mod forward;
+mod fuse;
+mod fuse_history;
+mod history;
+pub(super) mod influx;
+mod local_history;
+mod login;
+mod metrics;
+mod overview;
+pub(super) mod readings;
+mod rekey;
+mod restart;
+mod roster;
+mod rows;
+mod status;
+mod stream;
+mod tokens;
+mod watch;
+
+use axum::Json;
+use axum::http::Method;
+use serde_json::Value;
+
+use crate::http::router::Routes;
+
+/// The API's routes.
+pub(super) fn all() -> Routes {
+    Routes::default()
+        .open("/livez", status::livez)
+        .open("/readyz", status::readyz)
+        .read("/metrics", metrics::metrics)
+        .read("/v1/openapi.json", openapi)
+        .read("/v1/status", status::status)
+        .read("/v1/overview", overview::overview)
+        .read("/v1/events", events::events)
+        .read("/v1/node", status::node)
+        .read("/v1/tokens", tokens::list)
+        .read("/v1/sensors", status::sensors)
+        .read("/v1/roster", roster::roster)
+        .read("/v1/access", access_mode::show)
+        .read("/v1/disk", disk::disk)
+        .read("/v1/readings", readings::list)
+        .read("/v1/history", history::history)
+        .read("/v1/history/blocks", blocks::chains)
+        .read("/v1/history/blocks/{node}/{store}", blocks::headers)
+        .read("/v1/history/blocks/{node}/{store}/{number}", blocks::payload)
+        .watch("/v1/watch", watch::watch)
+        .read("/v1/fuse", fuse::fuse)
+        .read("/v1/fuse/history", fuse_history::band)
+        .watch("/v1/fuse/watch", fuse::watch)
+        .read("/v1/checkpoints", checkpoints::list)
+        .read("/v1/checkpoints/latest", checkpoints::latest)
+        .read("/v1/checkpoints/{index}", checkpoints::document_at)
+        .read("/v1/checkpoints/{index}/body", checkpoints::body_at)
+        .read("/v1/documents/{hash}", checkpoints::document)
+        .read("/v1/alarms", alarms::list)
+        .write("/v1/readings", readings::push)
+        .open("/ping", influx::ping)
+        .open("/health", influx::health)
+        .read("/query", influx::query)
+        .write("/query", influx::query)
+        .write("/write", influx::write)
+        .write("/api/v2/write", influx::write)
+        .write_stream("/v1/readings/stream", stream::push)
+        .admin(Method::PUT, "/v1/access", access_mode::set)
+        .enter("/v1/sessions", login::enter)
+        .admin(Method::POST, "/v1/invitations", login::make)
+        .admin(Method::POST, "/v1/tokens", tokens::make)
+        .admin(Method::DELETE, "/v1/tokens/{*name}", tokens::remove)
+        .admin(Method::DELETE, "/v1/gateways/{node}", tokens::keep_out)
+        .admin(Method::POST, "/v1/alarms/{id}/seen", alarms::seen)
+        .admin(Method::POST, "/v1/forget/{*what}", commands::forget)
+        .admin(Method::DELETE, "/v1/voters/{node}", commands::remove_voter)
+        .admin(Method::PUT, "/v1/voters/{node}", commands::allow_voter)
+        .admin(Method::POST, "/v1/rekey", rekey::rekey)
+        .admin(Method::POST, "/v1/restart", restart::restart)
+        .admin(Method::POST, "/v1/turn", restart::turn)
+        .admin(Method::POST, "/v1/upgrade/finish", restart::finish_upgrade)
+        .admin(Method::POST, "/v1/leave", commands::leave)
+        .admin(Method::POST, "/v1/grow", commands::grow)
+        .admin(Method::POST, "/v1/regions/{region}", commands::add_region)
+        .admin(Method::DELETE, "/v1/regions/{region}", commands::remove_region)
+}
+
+async fn openapi() -> Json<Value> {
+    Json(crate::http::openapi::describe(&all().into_listed()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::http::openapi::Route;
+    use sensorctl_core::roster::Role;
+
+    #[test]
+    fn who_may_read_changes_nothing_and_who_may_write_writes_readings_alone() {
+        let routes = all().into_listed();
+        let open: Vec<&str> = routes.iter().filter(|route| route.role.is_none()).map(|route| route.path).collect();
+        assert_eq!(open, ["/livez", "/readyz", "/ping", "/health", "/v1/sessions"]);
+        for Route { method, path, role, .. } in routes {
+            let expected = match (method.as_str(), path) {
+                (_, "/livez" | "/readyz" | "/ping" | "/health" | "/v1/sessions") => None,
+                ("GET", _) => Some(Role::Read),
+                ("POST", "/v1/readings" | "/v1/readings/stream" | "/write" | "/api/v2/write" | "/query") => {
+                    Some(Role::Write)
+                }
+                _ => Some(Role::Admin),
+            };
+            assert_eq!(role, expected, "{method} {path}");
+        }
+    }
+}

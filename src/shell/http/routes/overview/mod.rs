@@ -1,0 +1,163 @@
+//! `GET /v1/overview`: all that the first screen of the page shows, in one small answer.
+//!
+//! The page asks every other second for as long as somebody looks at it.
+
+mod past;
+mod rooms;
+mod then;
+
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use axum::Json;
+use axum::extract::rejection::QueryRejection;
+use axum::extract::{Query, State};
+use schemars::JsonSchema;
+use serde::Deserialize;
+
+use crate::api::model::ClusterRef;
+use crate::api::rfc3339;
+use crate::config::Span;
+use crate::events::standing;
+use crate::fusion::EstimateView;
+use crate::http::error::Failure;
+use crate::http::routes::history::moment;
+use crate::http::state::Api;
+use crate::status::reasons;
+use sensorctl_core::fusion::estimate::Subject;
+use sensorctl_core::id::NodeId;
+use sensorctl_core::node::Node;
+use sensorctl_core::time::Wall;
+use sensorctl_core::view::{Liveness, MemberView, RegionView, View};
+
+use crate::api::overview::{GatewayRow, Overview, RegionRow, RoomRow};
+use crate::status;
+use crate::status::regions::{region_state, voters_alive};
+use past::Window;
+
+/// Time of which lines are shown, unless told otherwise, at least and at most.
+const SPAN: Duration = Duration::from_secs(15 * 60);
+const SPANS: RangeInclusive<Duration> = Duration::from_secs(90)..=Duration::from_secs(366 * 24 * 3600);
+
+/// Events that are shown.
+const EVENTS: usize = 12;
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct OverviewQuery {
+    span: Option<String>,
+    /// Show everything as it was then.
+    at: Option<String>,
+}
+
+pub(super) async fn overview(
+    State(api): State<Api>,
+    query: Result<Query<OverviewQuery>, QueryRejection>,
+) -> Result<Json<Overview>, Failure> {
+    let Query(query) = query.map_err(|error| Failure::bad_request(error.body_text()))?;
+    let span = span(query.span.as_deref())?;
+    let look = |node: &Node, now| (node.view(now), sensors(node), node.history().is_some(), now);
+    let (mut view, sensors, has_history, now) = api.node.inspect(look).await?;
+    let at = match &query.at {
+        Some(text) => Some(time(text, now.wall, has_history)?),
+        None => None,
+    };
+    let until = at.unwrap_or(now.wall);
+    let (shown, reasons, saved, events) = match at {
+        None => {
+            let saved = view.top.as_ref().unwrap_or(&view.group).checkpoint.as_ref().map(|saved| saved.taken_at);
+            let shown = status::rooms::all(&api.fuser).await?;
+            (shown, reasons::all(&api.node, &api.health, &view, now), saved, api.events.newest(EVENTS, |_| true))
+        }
+        Some(at) => {
+            let mut events = api.events.list(|_| true);
+            then::put_back(&mut view, at, now.wall, &events);
+            let then = rfc3339(at);
+            events.retain(|event| event.time <= then);
+            let reasons = standing(events.iter()).into_iter().map(|event| event.text.clone()).collect();
+            let newest = events.into_iter().rev().take(EVENTS).collect();
+            (then::estimates(&api, at).await?, reasons, then::saved(&api, &view, at)?, newest)
+        }
+    };
+    let (rooms, more_rooms) = rooms::fitting(shown);
+    let window = Window::new(span, until);
+    if has_history {
+        let subjects: Vec<&Subject> = rooms.iter().map(|room| &room.estimate.subject).collect();
+        api.past.prepare(&api, window, &subjects, now.wall).await;
+    }
+    let row = |room: EstimateView| {
+        let past = has_history.then(|| api.past.line(window, &room.estimate));
+        let label = room.label(&api.node.params().fusion);
+        RoomRow { label, ..rooms::row(room, past, until) }
+    };
+    Ok(Json(Overview {
+        schema: "sensorctl/overview/v1".into(),
+        time: rfc3339(until),
+        cluster: ClusterRef {
+            name: api.node.params().cluster.clone(),
+            id: view.cluster.map(|cluster| cluster.to_string()),
+        },
+        answered_by: api.node.params().node.to_string(),
+        reasons,
+        saved: saved.map(rfc3339),
+        regions: view.regions.iter().map(|region| region_row(&view, region)).collect(),
+        gateways: view.members.iter().map(|member| gateway_row(&api, member, &sensors, at.is_some())).collect(),
+        rooms: rooms.into_iter().map(row).collect(),
+        more_rooms,
+        events,
+    }))
+}
+
+/// The time that is asked for, of which only a history tells.
+fn time(text: &str, now: Wall, has_history: bool) -> Result<Wall, Failure> {
+    if !has_history {
+        let failure = Failure::not_found("this gateway keeps no history, and shows the present alone");
+        return Err(failure.hint("set history.keep = true"));
+    }
+    let wrong =
+        || Failure::bad_request(format!("at={text:?} is no time of the past; write 1h or 2026-01-31T12:00:00Z"));
+    moment(text, now).filter(|at| *at <= now).ok_or_else(wrong)
+}
+
+fn span(text: Option<&str>) -> Result<Duration, Failure> {
+    let Some(text) = text else { return Ok(SPAN) };
+    let span = text.parse::<Span>().ok().map(|span| span.0).filter(|span| SPANS.contains(span));
+    span.ok_or_else(|| Failure::bad_request(format!("span={text:?}: write a time between 90s and 366d, as 15m or 7d")))
+}
+
+/// How many sensors each gateway has, by the readings that are held here.
+fn sensors(node: &Node) -> BTreeMap<NodeId, u64> {
+    let mut sensors = BTreeMap::new();
+    for (key, _) in node.replica().iter() {
+        if !key.channel.is_system() {
+            *sensors.entry(key.origin.clone()).or_default() += 1;
+        }
+    }
+    sensors
+}
+
+fn region_row(view: &View, region: &RegionView) -> RegionRow {
+    RegionRow {
+        id: region.id.to_string(),
+        label: region.label.clone(),
+        leader: region.leader.as_ref().map(ToString::to_string),
+        voters: region.voters.len() as u64,
+        voters_alive: voters_alive(view, region),
+        state: region_state(view, region).to_owned(),
+    }
+}
+
+fn gateway_row(api: &Api, member: &MemberView, sensors: &BTreeMap<NodeId, u64>, is_past: bool) -> GatewayRow {
+    let is_own = member.node == api.node.params().node && !is_past;
+    let heard = member.last_heard.map(|heard| heard.as_millis() as u64);
+    GatewayRow {
+        id: member.node.to_string(),
+        region: member.region.to_string(),
+        liveness: if is_own { Liveness::Alive } else { member.liveness }.as_str().to_owned(),
+        last_heard_ms: if is_own { Some(0) } else { heard },
+        version: member.version.clone(),
+        sensors: sensors.get(&member.node).copied().unwrap_or_default(),
+        api: member.api.as_ref().map(ToString::to_string),
+    }
+}

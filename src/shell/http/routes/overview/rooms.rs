@@ -1,0 +1,188 @@
+//! Which estimates are worth a look, and what is told of them.
+//!
+//! Sensors that a rule has put together are shown with their group alone. The groups that sensorctl makes by itself, of the
+//! gateways of a region that have the same channel, may mix what no rule has told apart.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use crate::api::overview::{DoubtedRow, Line, PartRow, RoomRow};
+use crate::fusion::EstimateView;
+use crate::status::rooms::rounded;
+use sensorctl_core::fusion::estimate::{COPY, Contribution, Status};
+use sensorctl_core::fusion::partial::Sensor;
+use sensorctl_core::id::RegionId;
+use sensorctl_core::spelling::written;
+use sensorctl_core::time::Wall;
+
+/// Estimates of one answer.
+const ROOMS_MAX: usize = 200;
+/// Sensors that are named of each.
+const SENSORS_MAX: usize = 12;
+
+/// What of these rooms an answer has room for, by region and group, and how many there are beyond. Where sensors
+/// contradict each other is never left out for what is well.
+pub(super) fn fitting(mut rooms: Vec<EstimateView>) -> (Vec<EstimateView>, u64) {
+    let more = rooms.len().saturating_sub(ROOMS_MAX) as u64;
+    if more > 0 {
+        let is_well = |shown: &EstimateView| shown.estimate.status != Status::Inconsistent;
+        rooms.sort_by(|a, b| (is_well(a), order(a)).cmp(&(is_well(b), order(b))));
+        rooms.truncate(ROOMS_MAX);
+    }
+    rooms.sort_by(|a, b| order(a).cmp(&order(b)));
+    (rooms, more)
+}
+
+/// By region, those of several regions last; then as people read names.
+fn order(shown: &EstimateView) -> (bool, Option<&RegionId>, &str, &str) {
+    let subject = &shown.estimate.subject;
+    (subject.region.is_none(), subject.region.as_ref(), &subject.group, &subject.quantity)
+}
+
+/// What is told of an estimate.
+pub(super) fn row(shown: EstimateView, past: Option<Line>, now: Wall) -> RoomRow {
+    let EstimateView { estimate, contributions, .. } = shown;
+    let unsure = estimate.sigma;
+    let off: BTreeMap<Sensor, Option<f64>> = estimate
+        .rejected
+        .iter()
+        .map(|out| (Sensor { node: out.node.clone(), channel: out.channel.clone() }, out.off))
+        .collect();
+    // Silent sensors are counted alone, and what two gateways have heard of one device is one reading.
+    let is_heard = |part: &Contribution| !matches!(part.reason.as_deref(), Some("stale" | COPY));
+    let (out, mut parts): (Vec<_>, Vec<_>) =
+        contributions.into_iter().filter(is_heard).partition(|part| part.reason.is_some());
+    parts.sort_by_key(|part| Reverse((part.weight * 1e9) as u64));
+    parts.truncate(SENSORS_MAX);
+    parts.sort_by(|a, b| a.sensor.cmp(&b.sensor));
+    let doubted = |part: Contribution| DoubtedRow {
+        value: part.value.map(|value| rounded(value, unsure)),
+        off: off.get(&part.sensor).copied().flatten().map(|off| rounded(off, unsure)),
+        reason: part.reason.unwrap_or_default(),
+        node: part.sensor.node.to_string(),
+        channel: part.sensor.channel.to_string(),
+    };
+    let part = |part: Contribution| PartRow {
+        value: part.value.map(|value| rounded(value, unsure)),
+        weight: (part.weight * 1000.0).round() / 1000.0,
+        node: part.sensor.node.to_string(),
+        channel: part.sensor.channel.to_string(),
+    };
+    RoomRow {
+        region: estimate.subject.region.map(|region| region.to_string()),
+        group: estimate.subject.group,
+        label: None,
+        quantity: written(&estimate.subject.quantity).into_owned(),
+        kind: estimate.kind.as_str().to_owned(),
+        unit: estimate.subject.unit,
+        value: estimate.value.map(|value| rounded(value, unsure)),
+        sigma: unsure.map(|sigma| rounded(sigma, unsure)),
+        interval: estimate.interval.map(|interval| (rounded(interval.lo, unsure), rounded(interval.hi, unsure))),
+        status: estimate.status.as_str().to_owned(),
+        n: estimate.n,
+        used: estimate.used,
+        stale: estimate.stale,
+        spare: estimate.tolerates.saturating_sub(estimate.n - estimate.used),
+        newest_age_ms: estimate.newest.map(|time| now.millis_after(time).max(0) as u64),
+        sensors: parts.into_iter().map(part).collect(),
+        rejected: out.into_iter().take(SENSORS_MAX).map(doubted).collect(),
+        past,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::status::rooms::{leave_out, worthy};
+    use sensorctl_core::fusion::estimate::Subject;
+    use sensorctl_core::fusion::groups::Groups;
+    use sensorctl_core::fusion::params::{FusionParams, GroupRule, Rules};
+    use sensorctl_core::id::{Channel, NodeId};
+    use sensorctl_core::reading::Reading;
+
+    const NOW: Wall = Wall::from_millis(1_700_000_000_000);
+
+    /// What is shown of these sensors, `(region, gateway, channel, value)`, with a group of these channels.
+    fn shown(channels: &[&str], sensors: &[(&str, &str, &str, f64)]) -> Vec<RoomRow> {
+        let channels: Vec<String> = channels.iter().map(ToString::to_string).collect();
+        let rule = GroupRule { name: "hall".into(), channels, ..GroupRule::default() };
+        let rules = Some(rule).filter(|rule| !rule.channels.is_empty()).into_iter().collect();
+        let mut groups = Groups::new(Rules::new(FusionParams { groups: rules, ..FusionParams::default() }).unwrap());
+        for (region, node, channel, value) in sensors {
+            let reading = Reading { unit: Some("°C".into()), sigma: Some(0.1), ..Reading::new(*value, NOW) };
+            let region = RegionId::new(region).unwrap();
+            groups.put(&region, &NodeId::new(node).unwrap(), &Channel::new(channel).unwrap(), &reading);
+        }
+        let explain = |(key, region): (_, Option<RegionId>)| {
+            let (estimate, contributions) = groups.explain(&key, region.as_ref(), NOW);
+            EstimateView { estimate, contributions, smoothed: None }
+        };
+        let mut subjects = groups.subjects();
+        let all = names_of(worthy(subjects.clone().into_iter().map(explain).collect(), false));
+        leave_out(&groups, &mut subjects);
+        let worthy = worthy(subjects.into_iter().map(explain).collect(), false);
+        assert_eq!(names_of(worthy.clone()), all, "nothing is left out that is worth a look");
+        let (rooms, _) = fitting(worthy);
+        rooms.into_iter().map(|room| row(room, None, NOW)).collect()
+    }
+
+    fn names_of(rooms: Vec<EstimateView>) -> Vec<Subject> {
+        rooms.into_iter().map(|room| room.estimate.subject).collect()
+    }
+
+    fn names(rooms: &[RoomRow]) -> Vec<(&str, &str, u64)> {
+        rooms.iter().map(|room| (room.region.as_deref().unwrap_or("all"), &*room.group, room.n)).collect()
+    }
+
+    #[test]
+    fn sensors_that_a_rule_puts_together_are_shown_with_their_group_alone() {
+        let sensors =
+            [("eu", "a", "hall/n/temp", 20.0), ("eu", "b", "hall/n/temp", 20.1), ("eu", "b", "hall/s/temp", 20.1)];
+        assert_eq!(names(&shown(&["hall/**"], &sensors)), [("eu", "hall", 3)]);
+        assert_eq!(names(&shown(&[], &sensors)), [("eu", "eu", 2), ("eu", "eu", 1)]);
+        assert_eq!(names(&shown(&["hall/s/*"], &sensors)), [("eu", "eu", 2), ("eu", "hall", 1)]);
+    }
+
+    #[test]
+    fn a_group_of_several_regions_is_a_room_in_each_that_has_several_sensors() {
+        let one_each = [("eu", "a", "hall/temp", 20.0), ("us", "b", "hall/temp", 20.1)];
+        assert_eq!(names(&shown(&["hall/**"], &one_each)), [("all", "hall", 2)]);
+        let more = [one_each[0], one_each[1], ("us", "c", "hall/temp", 20.2)];
+        assert_eq!(names(&shown(&["hall/**"], &more)), [("eu", "hall", 1), ("us", "hall", 2)]);
+    }
+
+    #[test]
+    fn a_contradiction_is_shown_however_many_rooms_there_are() {
+        let channels: Vec<String> = (0..=ROOMS_MAX).map(|room| format!("hall/{room:03}/temp")).collect();
+        let both = |(room, channel): (usize, &'_ String)| {
+            let wrong = if room == ROOMS_MAX { 90.0 } else { 20.0 };
+            [("eu", "a", channel.clone(), 20.0), ("eu", "b", channel.clone(), wrong)]
+        };
+        let sensors: Vec<_> = channels.iter().enumerate().flat_map(both).collect();
+        let sensors: Vec<_> =
+            sensors.iter().map(|(region, node, channel, value)| (*region, *node, &**channel, *value)).collect();
+        let rooms = shown(&[], &sensors);
+        assert_eq!((rooms.len(), &rooms[ROOMS_MAX - 1].quantity), (ROOMS_MAX, &channels[ROOMS_MAX]));
+    }
+
+    #[test]
+    fn a_sensor_that_is_left_out_already_is_no_spare_one() {
+        let mut sensors =
+            vec![("eu", "a", "t", 20.0), ("eu", "b", "t", 20.1), ("eu", "c", "t", 20.05), ("eu", "d", "t", 20.0)];
+        assert_eq!(shown(&[], &sensors)[0].spare, 1);
+        sensors[3].3 = 27.123_456;
+        let room = &shown(&[], &sensors)[0];
+        assert_eq!((room.spare, room.used, room.sensors.len()), (0, 3, 3));
+        assert_eq!((room.rejected[0].value, &*room.rejected[0].reason), (Some(27.1235), "outlier"));
+        assert!(room.rejected[0].off.is_some_and(|off| off > 7.0));
+    }
+
+    #[test]
+    fn numbers_keep_the_digits_that_mean_something() {
+        assert_eq!(rounded(20.123_456_789, Some(0.07)), 20.1235);
+        assert_eq!(rounded(-0.000_123_456_789, Some(0.000_01)), -0.000_123_5);
+        assert_eq!(rounded(1013.25, None), 1013.25);
+        assert_eq!(rounded(123_456_789.4, Some(1e6)), 123_456_789.4);
+        assert_eq!((rounded(0.0, None), rounded(3.0, Some(0.0))), (0.0, 3.0));
+    }
+}

@@ -1,0 +1,94 @@
+//! The cluster as it was: from the history, the events of this gateway, and the ledger.
+
+use std::collections::BTreeMap;
+
+use axum::http::StatusCode;
+
+use crate::api::events::Event;
+use crate::fusion::EstimateView;
+use crate::http::error::Failure;
+use crate::http::routes::history::moment;
+use crate::http::routes::overview::past::said;
+use crate::http::state::Api;
+use crate::status::rooms::worthy;
+use sensorctl_core::fusion::groups::Groups;
+use sensorctl_core::id::{Index, NodeId};
+use sensorctl_core::time::Wall;
+use sensorctl_core::view::{Liveness, View};
+
+/// Readings are summed up for so long. One that is older than [`LEAD_MS`] takes no part.
+const EVERY_MS: u64 = 10_000;
+const LEAD_MS: u64 = 300_000;
+
+/// All estimates as of a time.
+pub(super) async fn estimates(api: &Api, at: Wall) -> Result<Vec<EstimateView>, Failure> {
+    let start = Wall::from_millis(at.as_millis().saturating_sub(LEAD_MS));
+    let said = said(api, start, at, EVERY_MS).await?;
+    let mut groups = Groups::new(api.node.params().fusion.clone());
+    let estimate = move || {
+        said.into_values().for_each(|said| said.put(&mut groups));
+        let explain = |(key, region): (_, Option<_>)| {
+            let (estimate, contributions) = groups.explain(&key, region.as_ref(), at);
+            EstimateView { estimate, contributions, smoothed: None }
+        };
+        worthy(groups.subjects().into_iter().map(explain).collect(), false)
+    };
+    let done = tokio::task::spawn_blocking(estimate).await;
+    done.map_err(|error| Failure::new(StatusCode::INTERNAL_SERVER_ERROR, "fuse", error.to_string()))
+}
+
+/// Puts gateways and leaders of today's view back to what they were. What no event tells has not changed.
+pub(super) fn put_back(view: &mut View, at: Wall, now: Wall, events: &[Event]) {
+    let (before, after): (Vec<&Event>, Vec<&Event>) =
+        events.iter().partition(|event| moment(&event.time, now).is_some_and(|time| time <= at));
+    // The next thing that happened to somebody tells how it was until then.
+    let mut lives: BTreeMap<(Option<&str>, Option<&str>), Liveness> = BTreeMap::new();
+    for event in after {
+        let (life, gateway) = match event.kind.as_str() {
+            "gateway_lost" => (Liveness::Alive, event.gateway.as_deref()),
+            "gateway_back" => (Liveness::Dead, event.gateway.as_deref()),
+            "region_lost" => (Liveness::Alive, None),
+            "region_back" => (Liveness::Dead, None),
+            _ => continue,
+        };
+        lives.entry((event.region.as_deref(), gateway)).or_insert(life);
+    }
+    for member in &mut view.members {
+        let region = Some(member.region.as_str());
+        let told = lives.get(&(region, Some(member.node.as_str()))).or_else(|| lives.get(&(region, None)));
+        member.liveness = told.copied().unwrap_or(member.liveness);
+        member.last_heard = None;
+    }
+    let led = before.into_iter().filter(|event| event.kind == "leader");
+    let leaders: BTreeMap<&str, &str> =
+        led.filter_map(|event| Some((event.region.as_deref()?, event.gateway.as_deref()?))).collect();
+    for region in &mut view.regions {
+        region.leader = leaders.get(region.id.as_str()).and_then(|leader| NodeId::new(leader).ok());
+    }
+}
+
+/// When the newest checkpoint was taken that there was then.
+pub(super) fn saved(api: &Api, view: &View, at: Wall) -> Result<Option<Wall>, Failure> {
+    let (storage, group) = (api.node.storage(), &view.top.as_ref().unwrap_or(&view.group).id);
+    let Some(newest) = storage.newest(group)? else { return Ok(None) };
+    let positions = storage.positions(group, Index(0), newest.index)?;
+    let taken = |at: usize| -> Result<Option<Wall>, Failure> {
+        let document = storage.document(&positions[at].hash)?;
+        Ok(document.map(|document| document.header().taken_at.time.wall()))
+    };
+    // Old documents are thinned out: one that is missing is older than those that are there.
+    let (mut low, mut high) = (0, positions.len());
+    while low < high {
+        let middle = low.midpoint(high);
+        match taken(middle)? {
+            Some(time) if time > at => high = middle,
+            _ => low = middle + 1,
+        }
+    }
+    for place in (0..low).rev() {
+        if let Some(time) = taken(place)? {
+            return Ok(Some(time));
+        }
+    }
+    Ok(None)
+}

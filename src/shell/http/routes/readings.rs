@@ -1,0 +1,195 @@
+//! `GET` and `POST /v1/readings`.
+
+use std::time::Duration;
+
+use axum::Json;
+use axum::extract::rejection::QueryRejection;
+use axum::extract::{Query, State};
+use axum::http::StatusCode;
+use schemars::JsonSchema;
+use serde::Deserialize;
+
+use crate::api::model::{PutReply, ReadingRow, Readings};
+use crate::formats::json::{PushReading, read_batch};
+use crate::http::error::Failure;
+use crate::http::routes::{checkpoints, forward, rows};
+use crate::http::signature::JsonBytes;
+use crate::http::state::Api;
+use crate::regions::Regions;
+use sensorctl_core::event::{Ack, Reply};
+use sensorctl_core::id::NodeId;
+use sensorctl_core::node::Node;
+use sensorctl_core::pattern::Pattern;
+use sensorctl_core::state::entry::Scope;
+use sensorctl_core::time::Wall;
+use sensorctl_core::view::Liveness;
+use sensorctl_runtime::runner::{AskError, answer};
+
+/// How long a write waits for the safety it asked for, unless told otherwise.
+const ACK_TIMEOUT_MS: u64 = 10_000;
+const ACK_TIMEOUT_MAX_MS: u64 = 120_000;
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct ListQuery {
+    pattern: Option<String>,
+    as_of: Option<String>,
+    /// Only what this node holds, whatever region the pattern names.
+    #[serde(default)]
+    here: bool,
+}
+
+pub(crate) async fn list(
+    State(api): State<Api>,
+    query: Result<Query<ListQuery>, QueryRejection>,
+) -> Result<Json<Readings>, Failure> {
+    let Query(query) = query.map_err(|error| Failure::bad_request(error.body_text()))?;
+    let pattern = parse_pattern(query.pattern.as_deref())?;
+    let schema = "sensorctl/get/v1".to_owned();
+    let answered_by = api.node.params().node.to_string();
+    if let Some(as_of) = query.as_of {
+        let (index, readings) = checkpoints::readings_at(&api, &as_of, &pattern)?;
+        let forwarded = Vec::new();
+        return Ok(Json(Readings { schema, answered_by, as_of: Some(index.get()), readings, forwarded }));
+    }
+    let held = pattern.clone();
+    let mut readings = api.node.inspect(move |node, now| matching(node, &held, now.wall)).await?;
+    let mut forwarded = Vec::new();
+    // Where readings stay in their region, a region that is named is asked itself.
+    if api.node.params().scope == Scope::Region && !query.here {
+        let view = api.node.view().await?;
+        let (theirs, how) = forward::ask(&api, &view, query.pattern.as_deref().unwrap_or("**"), &pattern).await;
+        let asked = |row: &ReadingRow| how.iter().any(|way| way.node.is_some() && way.region == row.region);
+        readings.retain(|row| !asked(row));
+        readings.extend(theirs);
+        readings.sort_by(|a, b| (&a.node, &a.channel).cmp(&(&b.node, &b.channel)));
+        forwarded = how;
+    }
+    Ok(Json(Readings { schema, answered_by, as_of: None, readings, forwarded }))
+}
+
+pub(crate) fn parse_pattern(text: Option<&str>) -> Result<Pattern, Failure> {
+    Pattern::parse(text.unwrap_or("**")).map_err(|error| Failure::bad_request(error.to_string()))
+}
+
+/// Rows of what the node holds, by node and channel.
+pub(crate) fn matching(node: &Node, pattern: &Pattern, now: Wall) -> Vec<ReadingRow> {
+    let (regions, own) = (Regions::known_to(node), &node.params().region);
+    let entries = node.replica().iter().filter(|(key, _)| !key.channel.is_system());
+    entries
+        .filter_map(|(key, entry)| {
+            let region = regions.get(key.origin).unwrap_or(own).as_str();
+            if !pattern.matches(region, key.origin.as_str(), &key.channel.written()) {
+                return None;
+            }
+            let row = rows::reading_row(&key.to_key(), entry, region, now)?;
+            Some(ReadingRow { liveness: liveness(node, key.origin), ..row })
+        })
+        .collect()
+}
+
+/// Whether a reading's gateway is there; a node that answers is.
+fn liveness(node: &Node, origin: &NodeId) -> Option<String> {
+    let life = if *origin == node.params().node { Some(Liveness::Alive) } else { node.life_of(origin) };
+    life.map(|life| life.as_str().to_owned())
+}
+
+#[derive(Default, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct PushQuery {
+    ack: Option<String>,
+    timeout_ms: Option<u64>,
+}
+
+/// What is written at once.
+#[derive(JsonSchema)]
+#[serde(untagged)]
+#[expect(dead_code, reason = "this is read by `read_batch`, which says what is wrong in words")]
+pub(crate) enum Batch {
+    One(PushReading),
+    Many(Vec<PushReading>),
+}
+
+pub(crate) async fn push(
+    State(api): State<Api>,
+    query: Result<Query<PushQuery>, QueryRejection>,
+    JsonBytes { bytes, .. }: JsonBytes<Batch>,
+) -> Result<Json<PutReply>, Failure> {
+    let Acknowledged { ack, text, timeout } = acknowledged(query)?;
+    let readings = read_batch(&bytes, api.node.clock().now().wall).map_err(Failure::bad_request)?;
+    let reply = answer(api.intake.put(readings, ack).await?, timeout).await;
+    match reply.map_err(|error| unconfirmed(error, &api.node.params().node, ack))? {
+        Reply::Put { stamps } => Ok(Json(PutReply {
+            schema: "sensorctl/put/v1".into(),
+            node: api.node.params().node.to_string(),
+            stamps: stamps.iter().map(ToString::to_string).collect(),
+            ack: text,
+        })),
+        Reply::Refused { why } => Err(why.into()),
+        Reply::Redirect { .. } | Reply::Latest { .. } | Reply::Admitted(_) | Reply::Done => {
+            unreachable!("a put is answered by stamps or refused")
+        }
+    }
+}
+
+/// What a writer is told who has waited in vain: the gateway holds the readings, and they may still become as safe as
+/// asked for.
+fn unconfirmed(error: AskError, node: &NodeId, ack: Ack) -> Failure {
+    let missing = match ack {
+        Ack::Memory => return error.into(),
+        Ack::Disk => "its disk has not confirmed it".to_owned(),
+        Ack::Peers(peers) => format!("{peers} others have not confirmed it"),
+        Ack::Checkpoint => "no majority has confirmed it".to_owned(),
+    };
+    match error {
+        AskError::Stopped => error.into(),
+        AskError::TimedOut(waited) => {
+            let text = format!("not confirmed after {} s: {node} has the reading, but {missing}", waited.as_secs_f64());
+            Failure::new(StatusCode::GATEWAY_TIMEOUT, "timeout", text)
+        }
+    }
+}
+
+/// How safe a write is to be, in the asker's words too, and how long it may wait for that.
+pub(crate) struct Acknowledged {
+    pub ack: Ack,
+    pub text: String,
+    pub timeout: Duration,
+}
+
+/// What a writer asks for.
+///
+/// # Errors
+/// What is wrong with it.
+pub(crate) fn acknowledged(query: Result<Query<PushQuery>, QueryRejection>) -> Result<Acknowledged, Failure> {
+    let Query(query) = query.map_err(|error| Failure::bad_request(error.body_text()))?;
+    let text = query.ack.unwrap_or_else(|| "memory".to_owned());
+    let ack = parse_ack(&text).map_err(Failure::bad_request)?;
+    let timeout = Duration::from_millis(query.timeout_ms.unwrap_or(ACK_TIMEOUT_MS).min(ACK_TIMEOUT_MAX_MS));
+    Ok(Acknowledged { ack, text, timeout })
+}
+
+/// Reads `memory`, `disk`, `peers=K` or `checkpoint`.
+fn parse_ack(text: &str) -> Result<Ack, String> {
+    match text {
+        "memory" => Ok(Ack::Memory),
+        "disk" => Ok(Ack::Disk),
+        "checkpoint" => Ok(Ack::Checkpoint),
+        other => match other.strip_prefix("peers=").map(str::parse::<u32>) {
+            Some(Ok(peers)) => Ok(Ack::Peers(peers)),
+            _ => Err(format!("ack {other:?} is none of memory, disk, peers=K, checkpoint")),
+        },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn acks_are_read() {
+        assert_eq!(parse_ack("peers=2"), Ok(Ack::Peers(2)));
+        assert_eq!(parse_ack("checkpoint"), Ok(Ack::Checkpoint));
+        assert!(parse_ack("peers=").unwrap_err().contains("peers=K"));
+    }
+}

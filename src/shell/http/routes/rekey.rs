@@ -1,0 +1,83 @@
+//! `POST /v1/rekey`: the gateway that is asked makes a new key, which it takes at its next start.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use axum::Json;
+use axum::extract::State;
+use axum::http::StatusCode;
+use serde_json::Value;
+
+use crate::http::error::Failure;
+use crate::http::routes::commands::run;
+use crate::http::state::Api;
+use sensorctl_core::event::Command;
+use sensorctl_core::id::NodeId;
+use sensorctl_core::roster::{Grant, Line, Roster};
+use sensorctl_core::time::Wall;
+use sensorctl_core::view::Liveness;
+use sensorctl_runtime::access::Identity;
+
+/// How long the disk may take.
+const TIMEOUT: Duration = Duration::from_secs(10);
+/// Whoever is off for longer than this may know nobody any more, and then needs a token.
+const REMEMBERED: Duration = Duration::from_secs(30 * 24 * 3600);
+
+/// Puts a new key beside the one in use. Asked again before the next start, it is the same one.
+pub(super) async fn rekey(State(api): State<Api>) -> Result<Json<Value>, Failure> {
+    let refused = |why: String| Failure::new(StatusCode::CONFLICT, "refused", why);
+    let (me, roster) = (&api.node.params().node, api.keyring.roster());
+    if !api.keyring.is_closed() {
+        return Err(refused("this cluster is open: nobody asks for its gateways' keys".to_owned()));
+    }
+    let Some(place) = roster.gateway(&api.keyring.key()) else {
+        return Err(refused(format!("{me} was removed from this cluster")));
+    };
+    let Some(dir) = api.node.storage().dir() else {
+        return Err(refused(format!("{me} keeps its key in memory, and has a new one after each start")));
+    };
+    let view = api.node.view().await?;
+    let off = view.members.iter().filter(|member| member.liveness != Liveness::Alive).map(|member| &member.node);
+    let off = off.filter(|node| roster.keys_of(node).next().is_some()).collect();
+    if let Some(lost) = would_be_lost(&roster, me, &off, api.node.clock().now().wall) {
+        let why = format!("{lost} is off, and would know no gateway any more when it comes back");
+        return Err(refused(why).hint(format!("start {lost} first; or, if it is gone: sensorctl remove {lost}")));
+    }
+    let next = Identity::make_next(dir)
+        .map_err(|error| Failure::new(StatusCode::INTERNAL_SERVER_ERROR, "store", crate::text::chain(&error)))?;
+    run(&api, Command::Grant { token: next.key(), grant: Grant::Gateway(place.clone()) }, TIMEOUT).await
+}
+
+/// One of those that are `off`, if `me` is the last gateway whose key it knows.
+fn would_be_lost<'a>(roster: &Roster, me: &NodeId, off: &BTreeSet<&'a NodeId>, now: Wall) -> Option<&'a NodeId> {
+    let is_recent = |line: &Line| line.removed.as_ref().is_some_and(|(at, _)| *at + REMEMBERED > now);
+    let places = |wanted: &dyn Fn(&Line) -> bool| -> BTreeSet<NodeId> {
+        let lines = roster.lines().map(|(_, line)| line).filter(|line| wanted(line));
+        lines.filter_map(|line| Some(line.place()?.node.clone())).collect()
+    };
+    let (held, changed) = (places(&Line::holds), places(&is_recent));
+    let is_steady = |node: &NodeId| node != me && !off.contains(node) && !changed.contains(node);
+    off.iter().find(|_| !held.iter().any(is_steady)).copied()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use sensorctl_core::id::Hash;
+    use sensorctl_core::roster::Assignment;
+
+    #[test]
+    fn whoever_is_off_still_knows_somebody_when_it_comes_back() {
+        let node = |number: u32| NodeId::new(&format!("gw-{number}")).unwrap();
+        let now = Wall::from_millis(0) + 2 * REMEMBERED;
+        let line = |number| Line::new(Grant::Gateway(Assignment { node: node(number), region: None }), &node(1), now);
+        let mut roster: Roster = (1..=3).map(|number| (Hash::of(&[number as u8]), line(number))).collect();
+        let (me, third) = (node(1), node(3));
+        let off = BTreeSet::from([&third]);
+        assert_eq!(would_be_lost(&roster, &me, &off, now), None, "gw-3 knows gw-2");
+        roster.merge([(Hash::of(b"before"), Line { removed: Some((now, node(2))), ..line(2) })]);
+        assert_eq!(would_be_lost(&roster, &me, &off, now), Some(&third));
+        assert_eq!(would_be_lost(&roster, &me, &BTreeSet::new(), now), None);
+        assert_eq!(would_be_lost(&roster, &me, &off, now + REMEMBERED), None);
+    }
+}

@@ -1,0 +1,57 @@
+//! `POST /v1/restart`: the gateway that is asked begins anew, with the program that is installed by then. `POST /v1/turn` says
+//! when somebody else may restart it, and `POST /v1/upgrade/finish` that nobody goes back.
+
+use std::time::Duration;
+
+use axum::Json;
+use axum::extract::rejection::QueryRejection;
+use axum::extract::{Query, State};
+use axum::http::StatusCode;
+use schemars::JsonSchema;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use crate::http::error::Failure;
+use crate::http::routes::commands::run;
+use crate::http::state::Api;
+use sensorctl_core::event::Command;
+
+/// In a large region many others come first. A node refuses by itself if nobody gets a turn.
+const TURN_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
+const FINISH_TIMEOUT: Duration = Duration::from_secs(10);
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct RestartQuery {
+    /// Only once the others of its region can do without it.
+    #[serde(default)]
+    in_turn: bool,
+}
+
+/// Answered once the gateway may end for a moment.
+pub(super) async fn turn(State(api): State<Api>) -> Result<Json<Value>, Failure> {
+    run(&api, Command::TakeTurn, TURN_TIMEOUT).await
+}
+
+/// Answered once this gateway has written down that none goes back to the version before.
+pub(super) async fn finish_upgrade(State(api): State<Api>) -> Result<Json<Value>, Failure> {
+    run(&api, Command::FinishUpgrade, FINISH_TIMEOUT).await
+}
+
+/// Answered by the process that ends. Whoever connects after the answer reaches the next one.
+pub(super) async fn restart(
+    State(api): State<Api>,
+    query: Result<Query<RestartQuery>, QueryRejection>,
+) -> Result<Json<Value>, Failure> {
+    let Query(RestartQuery { in_turn }) = query.map_err(|error| Failure::bad_request(error.body_text()))?;
+    let me = &api.node.params().node;
+    if api.door.program.is_none() {
+        let why = format!("{me} runs in one process with others and cannot restart alone");
+        return Err(Failure::new(StatusCode::CONFLICT, "refused", why));
+    }
+    if in_turn {
+        let _ = turn(State(api.clone())).await?;
+    }
+    api.door.ask_restart();
+    Ok(Json(json!({ "ok": true })))
+}

@@ -1,0 +1,178 @@
+//! Turns values of the core into rows of the API.
+
+use jiff::Timestamp;
+
+use crate::api::model::{CheckpointRow, ReadingRow};
+use crate::api::rfc3339;
+use sensorctl_core::id::{GroupId, Index, RegionId};
+use sensorctl_core::ledger::document::Document;
+use sensorctl_core::reading::json::write_part;
+use sensorctl_core::reading::usual::RawReading;
+use sensorctl_core::reading::{Quality, Reading};
+use sensorctl_core::state::entry::{Entry, Key};
+use sensorctl_core::time::Wall;
+
+/// A row of `get`, or `None` if the entry is no reading.
+pub(super) fn reading_row(key: &Key, entry: &Entry, region: &str, now: Wall) -> Option<ReadingRow> {
+    if key.channel.is_system() {
+        return None;
+    }
+    let reading: Reading = entry.value.reading()?;
+    Some(ReadingRow {
+        node: key.origin.to_string(),
+        region: region.to_owned(),
+        channel: key.channel.to_string(),
+        value: reading.value,
+        unit: reading.unit,
+        sigma: reading.sigma,
+        quality: reading.quality.as_str().to_owned(),
+        note: reading.note,
+        stamp: entry.stamp.to_string(),
+        time: rfc3339(reading.time),
+        age_ms: now.millis_after(reading.time).max(0) as u64,
+        liveness: None,
+    })
+}
+
+/// Writes the JSON of a [`reading_row`] without making one: watchers are sent a row for every reading.
+#[derive(Default)]
+pub(super) struct RowWriter {
+    /// The minute of the last reading, and the text of its time up to the seconds.
+    minute: Option<(u64, [u8; MINUTE_BYTES])>,
+}
+
+/// Length of `2023-11-14T22:13:`.
+const MINUTE_BYTES: usize = 17;
+const MINUTE_MS: u64 = 60_000;
+
+impl RowWriter {
+    /// Appends a row. Appends nothing, and returns false, if the entry is no reading.
+    pub fn write(&mut self, into: &mut Vec<u8>, key: &Key, entry: &Entry, region: &RegionId, now: Wall) -> bool {
+        let Some(reading) = RawReading::of(entry.value.as_str()) else {
+            return write_any(into, key, entry, region, now);
+        };
+        // Names need no escapes.
+        write_part(into, r#"{"node":""#, key.origin.as_str());
+        write_part(into, r#"","region":""#, region.as_str());
+        write_part(into, r#"","channel":""#, &key.channel.written());
+        write_part(into, r#"","value":"#, reading.value);
+        match reading.unit {
+            Some(unit) => {
+                write_part(into, r#","unit":""#, unit);
+                into.push(b'"');
+            }
+            None => write_part(into, r#","unit":"#, "null"),
+        }
+        write_part(into, r#","sigma":"#, reading.sigma.unwrap_or("null"));
+        write_part(into, r#","quality":""#, Quality::Good.as_str());
+        if let Some(note) = reading.note {
+            write_part(into, r#"","note":""#, note);
+        }
+        let mut digits = itoa::Buffer::new();
+        write_part(into, r#"","stamp":""#, digits.format(entry.stamp.wall().as_millis()));
+        write_part(into, ".", digits.format(u64::from(entry.stamp.counter())));
+        into.extend_from_slice(br#"","time":""#);
+        self.write_time(into, reading.time);
+        write_part(into, r#"","age_ms":"#, digits.format(now.millis_after(reading.time).max(0) as u64));
+        into.push(b'}');
+        true
+    }
+
+    /// Appends a time as [`rfc3339`] writes it.
+    fn write_time(&mut self, into: &mut Vec<u8>, time: Wall) {
+        let (minute, millis) = (time.as_millis() / MINUTE_MS, time.as_millis() % MINUTE_MS);
+        match &self.minute {
+            Some((known, text)) if *known == minute => {
+                let digit = |unit: u64| b'0' + (millis / unit % 10) as u8;
+                into.extend_from_slice(text);
+                into.extend_from_slice(&[digit(10_000), digit(1000), b'.', digit(100), digit(10), digit(1), b'Z']);
+            }
+            _ => {
+                let text = rfc3339(time);
+                // The last minute that a `Timestamp` can hold is not kept, since part of it has no RFC 3339 text.
+                let is_whole = minute < Timestamp::MAX.as_millisecond() as u64 / MINUTE_MS;
+                self.minute = text.as_bytes().first_chunk().filter(|_| is_whole).map(|text| (minute, *text));
+                into.extend_from_slice(text.as_bytes());
+            }
+        }
+    }
+}
+
+#[inline(never)]
+fn write_any(into: &mut Vec<u8>, key: &Key, entry: &Entry, region: &RegionId, now: Wall) -> bool {
+    let row = reading_row(key, entry, region.as_str(), now);
+    row.map(|row| serde_json::to_writer(into, &row).expect("a row is JSON, and memory takes all")).is_some()
+}
+
+/// A row of `checkpoint ls`.
+pub(super) fn checkpoint_row(group: &GroupId, index: Index, document: &Document, body_held: bool) -> CheckpointRow {
+    let header = document.header();
+    CheckpointRow {
+        group: group.to_string(),
+        index: index.get(),
+        hash: document.hash().to_string(),
+        parent: header.parent.map(|parent| parent.to_string()),
+        taken_at: rfc3339(header.taken_at.time.wall()),
+        proposer: header.proposer.to_string(),
+        readings: header.counts.readings,
+        body_held,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::api::hash_or_index;
+    use sensorctl_core::hlc::Hlc;
+    use sensorctl_core::id::Hash;
+    use sensorctl_core::state::entry::{Scope, Value};
+
+    #[test]
+    fn watchers_get_the_same_row_as_those_who_ask() {
+        let (at, now) = (Wall::from_millis(1_700_000_000_007), Wall::from_millis(1_700_000_000_020));
+        let key = Key::new("gw-1".parse().unwrap(), "küche/temp".parse().unwrap());
+        let full =
+            Reading { unit: Some("°C".into()), sigma: Some(0.1), note: Some("a b".into()), ..Reading::new(21.0, at) };
+        let failed =
+            Reading { value: None, quality: Quality::Bad, ..Reading::new(0.0, Wall::from_millis(1_800_000_000_000)) };
+        let escaped = Reading { note: Some("a \"b\"\n".into()), ..full.clone() };
+        // Within a minute, into the next, back again, and beyond the calendar.
+        let last = Timestamp::MAX.as_millisecond() as u64;
+        let times = [
+            1_700_000_012_345,
+            1_700_000_039_999,
+            1_700_000_040_000,
+            1_700_000_000_000,
+            0,
+            1,
+            last,
+            last + 2000,
+            u64::MAX,
+        ];
+        let plain = times.map(|time| Reading::new(-1e-7, Wall::from_millis(time)));
+        let mut writer = RowWriter::default();
+        for reading in [full, failed, escaped].into_iter().chain(plain) {
+            let entry = Entry { value: Value::of(&reading), stamp: Hlc::new(at, 3), scope: Scope::Global };
+            let mut written = Vec::new();
+            assert!(writer.write(&mut written, &key, &entry, &"eu".parse().unwrap(), now));
+            assert_eq!(
+                String::from_utf8(written).unwrap(),
+                serde_json::to_string(&reading_row(&key, &entry, "eu", now)).unwrap()
+            );
+        }
+    }
+
+    #[test]
+    fn times_are_rfc_3339_in_utc() {
+        assert_eq!(rfc3339(Wall::from_millis(1_700_000_000_007)), "2023-11-14T22:13:20.007Z");
+        assert_eq!(rfc3339(Wall::from_millis(u64::MAX)), "9223372036854775807ms");
+    }
+
+    #[test]
+    fn a_checkpoint_is_named_by_index_or_hash() {
+        assert_eq!(hash_or_index("17"), Ok(Err(Index(17))));
+        let hash = Hash::of(b"x");
+        assert_eq!(hash_or_index(&hash.to_string()), Ok(Ok(hash)));
+        assert!(hash_or_index("latest!").unwrap_err().contains("neither an index"));
+    }
+}

@@ -1,0 +1,214 @@
+//! `/v1/status`, `/v1/node`, `/v1/sensors`, `/livez`, `/readyz`.
+
+use axum::Json;
+use axum::extract::State;
+use axum::http::StatusCode;
+
+use crate::api::model::{CheckpointAge, ClusterRef, FaultRow, NodeStatus, OwnStatus, RegionStatus, Sources, Status};
+use crate::api::rfc3339;
+use crate::http::error::Failure;
+use crate::http::routes::disk;
+use crate::http::state::Api;
+use crate::status::reasons;
+use sensorctl_core::state::entry::Scope;
+use sensorctl_core::time::{Now, Wall};
+use sensorctl_core::view::{CheckpointView, Liveness, MemberView, RegionView, Role, View};
+use sensorctl_runtime::telemetry::fusion::StandingFault;
+
+pub(super) async fn status(State(api): State<Api>) -> Result<Json<Status>, Failure> {
+    api.intake.drop_gone().await;
+    let (view, now) = api.node.inspect(|node, now| (node.view(now), now)).await?;
+    let reasons = reasons::all(&api.node, &api.health, &view, now);
+    let checkpoint = view.group.checkpoint.as_ref().map(|checkpoint| age(checkpoint, now.wall));
+    let nodes: Vec<NodeStatus> = view.members.iter().map(|member| member_status(&api, &view, member, now)).collect();
+    let regions =
+        view.regions.iter().map(|region| region_status(&view, region, api.node.params().scope, now)).collect();
+    // The flat leader, or the top-level one.
+    let agreed = view.top.as_ref().unwrap_or(&view.group);
+    let checkpoint =
+        if view.top.is_some() { agreed.checkpoint.as_ref().map(|at| age(at, now.wall)) } else { checkpoint };
+    Ok(Json(Status {
+        schema: "sensorctl/status/v1".into(),
+        healthy: reasons.is_empty(),
+        reasons,
+        notes: notes(&api, &view),
+        cluster: ClusterRef {
+            name: api.node.params().cluster.clone(),
+            id: view.cluster.map(|cluster| cluster.to_string()),
+        },
+        mode: if view.top.is_some() { "hierarchical" } else { "flat" }.into(),
+        leader: agreed.leader.as_ref().map(ToString::to_string),
+        term: agreed.term.get(),
+        checkpoint,
+        nodes,
+        regions,
+        converged: view.converged,
+        answered_by: api.node.params().node.to_string(),
+        history: disk::history(&api).await?,
+    }))
+}
+
+fn notes(api: &Api, view: &View) -> Vec<String> {
+    let params = api.node.params();
+    let openness = reasons::openness(api.keyring.roster().closed(), &params.addr, params.api.as_ref());
+    let is_older = api.door.program.as_ref().is_some_and(|program| program.is_replaced());
+    let outdated = is_older.then(|| {
+        let me = &params.node;
+        format!(
+            "another program is installed than {me} runs, sensorctl {}: `sensorctl restart --in-turn --node {me}`",
+            params.software
+        )
+    });
+    let goes_back = api.node.storage().can_go_back().then(|| {
+        let me = &params.node;
+        format!(
+            "{me} can still go back to the version before, and writes more to its disk for that. When all is well: \
+             `sensorctl upgrade finish`"
+        )
+    });
+    let notes = reasons::notes(view).into_iter().chain(openness.map(str::to_owned));
+    notes.chain(outdated).chain(goes_back).collect()
+}
+
+pub(super) async fn node(State(api): State<Api>) -> Result<Json<NodeStatus>, Failure> {
+    api.intake.drop_gone().await;
+    let (view, now) = api.node.inspect(|node, now| (node.view(now), now)).await?;
+    let own = view.members.iter().find(|member| member.node == api.node.params().node);
+    Ok(Json(match own {
+        Some(member) => member_status(&api, &view, member, now),
+        None => answering(&api, &view, now),
+    }))
+}
+
+pub(super) async fn sensors(State(api): State<Api>) -> Json<Sources> {
+    api.intake.drop_gone().await;
+    let (node, sources) = (api.node.params().node.to_string(), (api.sources)());
+    Json(Sources { schema: "sensorctl/sensors/v1".into(), node, sources, faults: faults(&api) })
+}
+
+/// The own sensors that are faulty.
+fn faults(api: &Api) -> Vec<FaultRow> {
+    let row = |standing: StandingFault| FaultRow {
+        channel: standing.channel.to_string(),
+        fault: standing.verdict.fault.as_str().to_owned(),
+        score: standing.verdict.score,
+        since: rfc3339(standing.verdict.since),
+        why: standing.verdict.why,
+    };
+    api.intake.standing_faults().into_iter().map(row).collect()
+}
+
+/// The process runs and its node answers.
+pub(super) async fn livez(State(api): State<Api>) -> Result<&'static str, Failure> {
+    api.node.inspect(|_, _| ()).await?;
+    Ok("ok\n")
+}
+
+/// The node belongs to a cluster and can take readings.
+pub(super) async fn readyz(State(api): State<Api>) -> Result<&'static str, Failure> {
+    let view = api.node.view().await?;
+    match reasons::not_ready(&api.node, &view) {
+        None => Ok("ok\n"),
+        Some(why) => Err(Failure::new(StatusCode::SERVICE_UNAVAILABLE, "not_ready", why)),
+    }
+}
+
+fn region_status(view: &View, region: &RegionView, scope: Scope, now: Now) -> RegionStatus {
+    let there = || view.members.iter().filter(|member| member.region == region.id);
+    let alive = |member: &&MemberView| member.liveness == Liveness::Alive;
+    let votes = |member: &&MemberView| {
+        region.voters.iter().any(|voter| voter.node == member.node && voter.store == member.store)
+    };
+    let observers = there().filter(alive).filter(|member| !votes(member)).count() as u64;
+    let voters_alive = there().filter(alive).filter(votes).count() as u64;
+    // With `scope = "region"` we cannot see the observers of other regions: use their leader's count while one of their
+    // voters lives.
+    let told = region.observers.filter(|_| scope == Scope::Region && voters_alive > 0);
+    let observers_alive = told.unwrap_or(observers);
+    RegionStatus {
+        id: region.id.to_string(),
+        label: region.label.clone(),
+        leader: region.leader.as_ref().map(ToString::to_string),
+        term: region.term.get(),
+        checkpoint: region.checkpoint.as_ref().map(|checkpoint| age(checkpoint, now.wall)),
+        alive: voters_alive + observers_alive,
+        voters: region.voters.len() as u64,
+        voters_alive,
+        observers_alive,
+        lag_ms: None,
+    }
+}
+
+fn age(checkpoint: &CheckpointView, now: Wall) -> CheckpointAge {
+    CheckpointAge {
+        index: checkpoint.position.index.get(),
+        hash: checkpoint.position.hash.to_string(),
+        age_ms: now.millis_after(checkpoint.taken_at).max(0) as u64,
+    }
+}
+
+fn member_status(api: &Api, view: &View, member: &MemberView, now: Now) -> NodeStatus {
+    let seen = NodeStatus {
+        id: member.node.to_string(),
+        region: member.region.to_string(),
+        liveness: member.liveness.as_str().to_owned(),
+        last_heard_ms: member.last_heard.map(|heard| heard.as_millis() as u64),
+        clock_offset_ms: member.clock_offset_ms,
+        voter: member.voter,
+        addr: member.addr.to_string(),
+        api: member.api.as_ref().map(ToString::to_string),
+        version: member.version.clone(),
+        own: OwnStatus {
+            checkpoint_index: member.holds.map(|position| position.index.get()),
+            reasons: member.ails.clone(),
+            ..OwnStatus::default()
+        },
+    };
+    if member.node != api.node.params().node {
+        return seen;
+    }
+    let NodeStatus { voter, addr, api: address, version, .. } = seen;
+    NodeStatus { voter, addr, api: address, version, ..answering(api, view, now) }
+}
+
+/// The gateway that answers.
+fn answering(api: &Api, view: &View, now: Now) -> NodeStatus {
+    let params = api.node.params();
+    NodeStatus {
+        id: params.node.to_string(),
+        region: params.region.to_string(),
+        liveness: Liveness::Alive.as_str().to_owned(),
+        last_heard_ms: Some(0),
+        // For the node itself: its clock against the median of its neighbours.
+        clock_offset_ms: Some(view.condition.clock_offset_ms.map_or(0, |neighbours| -neighbours)),
+        voter: false,
+        addr: params.addr.to_string(),
+        api: params.api.as_ref().map(ToString::to_string),
+        version: params.software.clone(),
+        own: own_status(api, view, now),
+    }
+}
+
+fn own_status(api: &Api, view: &View, now: Now) -> OwnStatus {
+    let checkpoint = view.group.checkpoint.as_ref().map(|checkpoint| age(checkpoint, now.wall));
+    OwnStatus {
+        role: Some(view.group.role.as_str().to_owned()),
+        leads_top: view.top.as_ref().is_some_and(|top| top.role == Role::Leader),
+        term: Some(view.group.term.get()),
+        entries: Some(view.entries as u64),
+        checkpoint_index: checkpoint.as_ref().map(|checkpoint| checkpoint.index),
+        checkpoint_age_ms: checkpoint.map(|checkpoint| checkpoint.age_ms),
+        lag_ms: api.node.metrics().lag_ms(),
+        pid: Some(std::process::id()),
+        neighbours: Some(neighbours(api, view)),
+        reasons: api.health.reasons(&view.condition, now),
+        faults: faults(api),
+    }
+}
+
+/// The nodes that this one has a direct link with.
+fn neighbours(api: &Api, view: &View) -> Vec<String> {
+    let own = &api.node.params().node;
+    let linked = view.members.iter().filter(|member| member.node != *own && member.last_heard.is_some());
+    linked.map(|member| member.node.to_string()).collect()
+}

@@ -1,0 +1,216 @@
+//! `POST /v1/readings/stream`: one request that stays open, and sends a reading a line as they come.
+
+use std::collections::VecDeque;
+use std::convert::Infallible;
+use std::ops::RangeInclusive;
+use std::pin::Pin;
+use std::time::Duration;
+
+use axum::body::{Body, BodyDataStream, Bytes};
+use axum::extract::rejection::QueryRejection;
+use axum::extract::{Query, State};
+use axum::http::header::CONTENT_TYPE;
+use axum::response::{IntoResponse, Response};
+use futures_util::stream::{self, FuturesUnordered, StreamExt};
+
+use crate::api::model::{RefusedLines, StreamReply};
+use crate::formats::Readings;
+use crate::formats::json::{BATCH_MAX, read_line};
+use crate::formats::lines::{Line, Lines};
+use crate::http::body::discard;
+use crate::http::error::Failure;
+use crate::http::routes::readings::{Acknowledged, PushQuery, acknowledged};
+use crate::http::state::Api;
+use sensorctl_core::event::{Ack, RefusedCommand, Reply};
+use sensorctl_core::id::Channel;
+use sensorctl_core::reading::Reading;
+use sensorctl_core::time::Wall;
+use sensorctl_runtime::runner::{AskError, answer};
+use sensorctl_runtime::waiting::IdleTimer;
+
+/// How long a sender may send nothing, not even a space between lines.
+const LINE_TIMEOUT: Duration = Duration::from_secs(60);
+/// Batches that may wait for their acknowledgement. With more, reading stops until one of them has it.
+const WAITING_MAX: usize = 256;
+
+/// Takes each line as soon as it is whole. The answer has a JSON line for each refusal, sent at once, and one at the end.
+pub(super) async fn push(
+    State(api): State<Api>,
+    query: Result<Query<PushQuery>, QueryRejection>,
+    body: Body,
+) -> Result<Response, Failure> {
+    let Acknowledged { ack, text, timeout } = acknowledged(query)?;
+    let taker = Taker {
+        api,
+        ack,
+        ack_text: text,
+        timeout,
+        body: body.into_data_stream(),
+        silence: IdleTimer::new(LINE_TIMEOUT),
+        lines: Lines::default(),
+        waiting: FuturesUnordered::new(),
+        told: VecDeque::new(),
+        taken: 0,
+        refused: 0,
+        ended: None,
+        said_all: false,
+    };
+    let answers = stream::unfold(taker, |mut taker| async move {
+        let line = taker.next().await?;
+        Some((Ok::<_, Infallible>(line), taker))
+    });
+    Ok(([(CONTENT_TYPE, "application/x-ndjson")], Body::from_stream(answers)).into_response())
+}
+
+/// What became of a batch: its lines, how many readings they had, and the node's answer.
+type BatchOutcome = (RangeInclusive<u64>, u64, Result<Reply, AskError>);
+
+struct Taker {
+    api: Api,
+    ack: Ack,
+    ack_text: String,
+    timeout: Duration,
+    body: BodyDataStream,
+    silence: IdleTimer,
+    lines: Lines,
+    waiting: FuturesUnordered<Pin<Box<dyn Future<Output = BatchOutcome> + Send>>>,
+    /// Answers to be sent.
+    told: VecDeque<String>,
+    taken: u64,
+    refused: u64,
+    /// Why nothing more is read.
+    ended: Option<String>,
+    said_all: bool,
+}
+
+impl Taker {
+    /// The next line of the answer, at the end none.
+    async fn next(&mut self) -> Option<String> {
+        loop {
+            if let Some(line) = self.told.pop_front() {
+                return Some(line);
+            }
+            if self.said_all {
+                return None;
+            }
+            if self.waiting.is_empty()
+                && let Some(ended) = self.ended.take()
+            {
+                self.said_all = true;
+                let rest = std::mem::replace(&mut self.body, Body::empty().into_data_stream());
+                discard(false, Body::from_stream(rest));
+                return Some(self.summary(ended));
+            }
+            let hears = self.ended.is_none() && self.waiting.len() < WAITING_MAX;
+            self.silence.begin(LINE_TIMEOUT);
+            tokio::select! {
+                biased;
+                Some(answered) = self.waiting.next(), if !self.waiting.is_empty() => self.on_answer(answered),
+                heard = self.body.next(), if hears => match heard {
+                    Some(Ok(bytes)) => self.on_bytes(&bytes).await,
+                    // The last line may have arrived in part: it is not taken.
+                    Some(Err(error)) => self.ended = Some(format!("the connection broke: {error}")),
+                    None => self.on_end().await,
+                },
+                () = &mut self.silence, if hears => {
+                    let seconds = LINE_TIMEOUT.as_secs();
+                    let kept = "a space or an empty line now and then keeps a quiet sender connected";
+                    self.ended = Some(format!("nothing came for {seconds} s; {kept}"));
+                }
+            }
+        }
+    }
+
+    async fn on_bytes(&mut self, bytes: &Bytes) {
+        self.lines.add(bytes);
+        let mut lines: Vec<Line> = self.lines.by_ref().collect();
+        let too_long = lines.iter().position(|line| line.text.is_err());
+        if let Some(last) = too_long {
+            lines.truncate(last + 1);
+        }
+        self.take(lines).await;
+        if too_long.is_some() {
+            // A sender that ends no line would be read for ever.
+            self.ended.get_or_insert_with(|| "a line was too long".to_owned());
+        }
+    }
+
+    async fn on_end(&mut self) {
+        let last = self.lines.end();
+        self.take(last.into_iter().collect()).await;
+        self.ended.get_or_insert_with(|| "all was read".to_owned());
+    }
+
+    /// Gives lines to the node, in order.
+    async fn take(&mut self, lines: Vec<Line>) {
+        let now = self.api.node.clock().now().wall;
+        for batch in lines.chunks(BATCH_MAX) {
+            let mut readings = Readings::with_capacity(batch.len());
+            for line in batch {
+                match reading(line, now) {
+                    Ok(reading) => readings.push(reading),
+                    Err(why) => self.refuse(line.number, why),
+                }
+            }
+            let (Some(first), Some(last)) = (batch.first(), batch.last()) else { return };
+            if readings.is_empty() {
+                continue;
+            }
+            let (lines, count, timeout) = (first.number..=last.number, readings.len() as u64, self.timeout);
+            match self.api.intake.put(readings, self.ack).await {
+                Ok(answered) if !answered.is_empty() => self.on_answer((lines, count, answer(answered, timeout).await)),
+                Ok(answered) => self.waiting.push(Box::pin(async move {
+                    let answered = answer(answered, timeout).await;
+                    (lines, count, answered)
+                })),
+                Err(error) => {
+                    self.ended = Some(error.to_string());
+                    return;
+                }
+            }
+        }
+    }
+
+    fn on_answer(&mut self, (lines, count, answer): BatchOutcome) {
+        match answer {
+            Ok(Reply::Put { .. }) => self.taken += count,
+            Ok(Reply::Refused { why }) => self.refuse_many(lines, count, why.to_string()),
+            Ok(Reply::Redirect { .. } | Reply::Latest { .. } | Reply::Admitted(_) | Reply::Done) => {
+                unreachable!("a put is answered by stamps or refused")
+            }
+            Err(error) => self.refuse_many(lines, count, error.to_string()),
+        }
+    }
+
+    fn refuse(&mut self, line: u64, why: String) {
+        self.refuse_many(line..=line, 1, why);
+    }
+
+    fn refuse_many(&mut self, lines: RangeInclusive<u64>, count: u64, error: String) {
+        self.refused += count;
+        let (line, to) = lines.into_inner();
+        self.told.push_back(json_line(&RefusedLines { line, to: Some(to).filter(|to| *to != line), error }));
+    }
+
+    fn summary(&self, ended: String) -> String {
+        let node = self.api.node.params().node.to_string();
+        let (schema, ack) = ("sensorctl/put-stream/v1".to_owned(), self.ack_text.clone());
+        json_line(&StreamReply { schema, node, ack, taken: self.taken, refused: self.refused, ended })
+    }
+}
+
+/// A line's reading.
+///
+/// # Errors
+/// What is wrong with it: a line is refused alone, and not with those that came together with it.
+fn reading(line: &Line, now: Wall) -> Result<(Channel, Reading), String> {
+    let (channel, reading) = read_line(line.text.as_ref().map_err(Clone::clone)?, now)?;
+    if channel.is_system() {
+        return Err(RefusedCommand::SystemChannel(channel).to_string());
+    }
+    Ok((channel, reading))
+}
+
+fn json_line(said: &impl serde::Serialize) -> String {
+    serde_json::to_string(said).expect("an answer is JSON") + "\n"
+}

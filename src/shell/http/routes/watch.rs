@@ -1,0 +1,149 @@
+//! `GET /v1/watch`: readings as they change, as server-sent events.
+
+use std::convert::Infallible;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use axum::body::Body;
+use axum::extract::{Query, State};
+use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE};
+use axum::response::{IntoResponse, Response, Sse};
+use futures_util::{FutureExt, stream};
+use schemars::JsonSchema;
+use serde::Deserialize;
+
+use crate::http::error::Failure;
+use crate::http::routes::readings::{matching, parse_pattern};
+use crate::http::routes::rows::RowWriter;
+use crate::http::signature::{Operation, Responder};
+use crate::http::state::Api;
+use crate::regions::Regions;
+use sensorctl_core::id::RegionId;
+use sensorctl_core::node::Node;
+use sensorctl_core::pattern::Pattern;
+use sensorctl_core::system;
+use sensorctl_core::time::Now;
+use sensorctl_runtime::clock::Clock;
+use sensorctl_runtime::runner::{Change, Changes, Missed};
+use sensorctl_runtime::waiting::IdleTimer;
+
+/// After so long without an event, a comment shows watchers and proxies that the connection stands.
+const SILENCE_MAX: Duration = Duration::from_secs(5);
+/// That comment.
+const KEEP_ALIVE: &[u8] = b":\n\n";
+/// What is sent in one piece: with more, a watcher would wait for its first event until the last is written.
+const BYTES_AT_ONCE: usize = 16 * 1024;
+/// Most events are shorter.
+const EVENT_BYTES: usize = 512;
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct WatchQuery {
+    pattern: Option<String>,
+    /// Begin with everything held now.
+    #[serde(default)]
+    initial: bool,
+}
+
+/// Events: `reading` with a row as data; `missed` with a number when the watcher was too slow: ask again then.
+pub(super) async fn watch(
+    State(api): State<Api>,
+    query: Result<Query<WatchQuery>, axum::extract::rejection::QueryRejection>,
+) -> Result<Live, Failure> {
+    let Query(query) = query.map_err(|error| Failure::bad_request(error.body_text()))?;
+    let pattern = parse_pattern(query.pattern.as_deref())?;
+    // Subscribe first: what changes between the two is shown twice rather than not at all.
+    let wanted = pattern.clone();
+    let changes = api.node.watch(move |key| match key.channel.is_system() {
+        true => key.channel.as_str() == system::NODE,
+        false => wanted.matches_in_any_region(key.origin.as_str(), &key.channel.written()),
+    });
+    let held = pattern.clone();
+    let look = move |node: &Node, now: Now| {
+        let initial = if query.initial { matching(node, &held, now.wall) } else { Vec::new() };
+        (initial, Regions::known_to(node))
+    };
+    let (initial, regions) = api.node.inspect(look).await?;
+    let mut buffer = Vec::new();
+    for row in &initial {
+        append_event(&mut buffer, |buffer| serde_json::to_writer(buffer, row).is_ok());
+    }
+    let (clock, region) = (api.node.clock(), api.node.params().region.clone());
+    let (rows, idle) = (RowWriter::default(), IdleTimer::new(SILENCE_MAX));
+    let mut watcher = Watcher { clock, region, pattern, changes, regions, rows, buffer, idle };
+    let live = stream::poll_fn(move |cx| watcher.poll(cx).map(|buffer| Some(Ok::<_, Infallible>(buffer))));
+    Ok(Live(Body::from_stream(live)))
+}
+
+/// Server-sent events as they come.
+pub(super) struct Live(Body);
+
+impl IntoResponse for Live {
+    fn into_response(self) -> Response {
+        ([(CONTENT_TYPE, "text/event-stream"), (CACHE_CONTROL, "no-cache")], self.0).into_response()
+    }
+}
+
+/// Who watches.
+struct Watcher {
+    clock: Clock,
+    /// That of gateways which have not said theirs.
+    region: RegionId,
+    pattern: Pattern,
+    changes: Changes,
+    regions: Regions,
+    rows: RowWriter,
+    /// Events to be sent.
+    buffer: Vec<u8>,
+    idle: IdleTimer,
+}
+
+impl Watcher {
+    /// The next events, all that are there already.
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Vec<u8>> {
+        while self.buffer.len() < BYTES_AT_ONCE
+            && let Poll::Ready(change) = self.changes.poll(cx)
+        {
+            match change {
+                Ok(change) => self.append_change(&change),
+                Err(Missed(count)) => {
+                    self.buffer.extend_from_slice(format!("event: missed\ndata: {count}\n\n").as_bytes())
+                }
+            }
+        }
+        if self.buffer.is_empty() {
+            ready!(self.idle.poll_unpin(cx));
+            self.buffer.extend_from_slice(KEEP_ALIVE);
+        }
+        self.idle.begin(SILENCE_MAX);
+        Poll::Ready(std::mem::take(&mut self.buffer))
+    }
+
+    fn append_change(&mut self, change: &Change) {
+        let (key, entry) = &**change;
+        if key.channel.is_system() {
+            // It says where a gateway belongs.
+            self.regions.note(key, entry);
+            return;
+        }
+        let region = self.regions.get(&key.origin).unwrap_or(&self.region);
+        if self.pattern.matches_region(region.as_str()) {
+            append_event(&mut self.buffer, |buffer| self.rows.write(buffer, key, entry, region, self.clock.now().wall));
+        }
+    }
+}
+
+/// Appends an event, unless `write_row` says that there is no row.
+fn append_event(buffer: &mut Vec<u8>, write_row: impl FnOnce(&mut Vec<u8>) -> bool) {
+    let start = buffer.len();
+    buffer.reserve(EVENT_BYTES);
+    buffer.extend_from_slice(b"event: reading\ndata: ");
+    // JSON has no line breaks outside of its strings, and writes those within them in another way.
+    if write_row(buffer) { buffer.extend_from_slice(b"\n\n") } else { buffer.truncate(start) }
+}
+
+impl Responder for Live {
+    fn describe(operation: &mut Operation<'_>) {
+        <Sse<()> as Responder>::describe(operation);
+    }
+}

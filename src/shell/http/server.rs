@@ -1,0 +1,260 @@
+//! Serves the API on a limited number of connections, and closes those that are too slow.
+
+use std::convert::Infallible;
+use std::net::SocketAddr;
+use std::pin::Pin;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Once};
+use std::task::{Context, Poll, Wake, Waker};
+use std::time::Duration;
+
+use futures_util::task::AtomicWaker;
+use hyper::Request;
+use hyper::body::Incoming;
+use hyper::header::{self, HeaderValue};
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioIo, TokioTimer};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::Semaphore;
+use tokio_util::sync::CancellationToken;
+use tracing::{debug, warn};
+
+use crate::http::auth::access::Connection;
+use crate::http::service::ApiService;
+use crate::http::shutdown::Shutdown;
+use crate::http::state::Api;
+use crate::http::tls::Tls;
+use sensorctl_runtime::waiting::PollOnWake;
+
+/// Connections at a time; the next waits until one ends.
+const CONNECTIONS_MAX: usize = 512;
+/// How long a TLS handshake may take, and after it the head of a connection's first request.
+const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a connection may wait for its next request. Many clients post every 10 or 60 seconds, and do not expect it to
+/// be closed in between.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(75);
+/// While fewer places than these are free, connections end with their answer instead of waiting for the next request.
+const FREE_PLACES_MIN: usize = CONNECTIONS_MAX / 4;
+/// Longest request head, in bytes.
+const HEAD_BYTES_MAX: usize = 16 * 1024;
+
+/// Serves until `stop` is cancelled; open connections end with it. If the API's door closes before that, it takes no new
+/// connections, and returns when those that it has are done.
+pub async fn serve(listener: TcpListener, api: Api, stop: CancellationToken) {
+    let room = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+    let shutdown = api.door.clone();
+    let (tls, api_service) = (api.tls.clone(), Arc::new(ApiService::new(api)));
+    loop {
+        let permit = tokio::select! {
+            permit = room.clone().acquire_owned() => permit.expect("the semaphore is never closed"),
+            () = stop.cancelled() => return,
+        };
+        let accepted = tokio::select! {
+            biased;
+            () = shutdown.closed() => break,
+            accepted = listener.accept() => accepted,
+            () = stop.cancelled() => return,
+        };
+        let (stream, peer) = match accepted {
+            Ok(accepted) => accepted,
+            Err(error) => {
+                warn!(err = %error, "a connection could not be accepted");
+                tokio::time::sleep(Duration::from_millis(100)).await;
+                continue;
+            }
+        };
+        let _ = stream.set_nodelay(true);
+        let (tls, api_service, room, stop, shutdown) =
+            (tls.clone(), api_service.clone(), room.clone(), stop.clone(), shutdown.clone());
+        tokio::spawn(async move {
+            tokio::select! {
+                biased;
+                () = serve_connection(stream, peer, &tls, api_service, room, &shutdown) => {}
+                () = PollOnWake::new(stop.cancelled()) => {}
+            }
+            drop(permit);
+        });
+    }
+    tokio::select! {
+        _ = room.acquire_many(CONNECTIONS_MAX as u32) => {}
+        () = stop.cancelled() => {}
+    }
+}
+
+/// Answers the requests of one connection until it ends or is too slow.
+async fn serve_connection(
+    stream: TcpStream,
+    peer: SocketAddr,
+    tls: &Tls,
+    api_service: Arc<ApiService>,
+    places: Arc<Semaphore>,
+    shutdown: &Shutdown,
+) {
+    let own = stream.local_addr().ok().map(|own| own.ip());
+    let (stream, secured) = match tokio::time::timeout(HEAD_TIMEOUT, tls.open(stream)).await {
+        Ok(Ok(opened)) => opened,
+        Ok(Err(error)) => return debug!(%peer, err = %error, "a connection to the API did not open"),
+        Err(_) => return,
+    };
+    // Cancelled by the first request.
+    let asked = CancellationToken::new();
+    let is_asked = asked.clone();
+    let connection = Connection { peer: Some(peer.ip()), own, secured };
+    let first = Once::new();
+    let service = service_fn(move |request: Request<Incoming>| {
+        first.call_once(|| is_asked.cancel());
+        let (answer, places) = (api_service.clone().answer(connection, request), places.clone());
+        async move {
+            let mut answer = answer.await?;
+            if places.available_permits() < FREE_PLACES_MIN {
+                answer.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+            }
+            Ok::<_, Infallible>(answer)
+        }
+    });
+    // Whoever has only just come when the door closes is still answered.
+    let closes = async {
+        let has_asked = tokio::time::timeout(HEAD_TIMEOUT, asked.cancelled()).await.is_ok();
+        if has_asked {
+            shutdown.closed().await;
+        }
+        has_asked
+    };
+    let connection = http1::Builder::new()
+        .timer(TokioTimer::new())
+        .header_read_timeout(IDLE_TIMEOUT)
+        .max_buf_size(HEAD_BYTES_MAX)
+        .serve_connection(TokioIo::new(stream), service);
+    let mut connection = Eager::new(connection);
+    // An error ends this connection alone.
+    tokio::select! {
+        biased;
+        _ = &mut connection => return,
+        has_asked = PollOnWake::new(closes) => if !has_asked { return },
+    }
+    // The request at hand is answered, and no other follows it.
+    connection.connection.as_mut().graceful_shutdown();
+    let _ = connection.await;
+}
+
+/// A connection that goes on at once when it has woken itself.
+///
+/// A request's body goes through a channel within its connection, which so wakes itself while it runs. The runtime would
+/// put it at the end of its queue each time, and wake another thread to see to that queue.
+struct Eager<F> {
+    connection: Pin<Box<F>>,
+    flag: Arc<WakeFlag>,
+    waker: Waker,
+}
+
+/// Times that a connection goes on before others get their turn.
+const TURNS_MAX: usize = 8;
+
+impl<F> Eager<F> {
+    fn new(connection: F) -> Self {
+        let flag = Arc::new(WakeFlag::default());
+        Self { connection: Box::pin(connection), waker: flag.clone().into(), flag }
+    }
+}
+
+impl<F: Future> Future for Eager<F> {
+    type Output = F::Output;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<F::Output> {
+        let this = &mut *self;
+        this.flag.task.register(cx.waker());
+        this.flag.running.store(true, Ordering::SeqCst);
+        for _ in 0..TURNS_MAX {
+            this.flag.woken.store(false, Ordering::SeqCst);
+            if let Poll::Ready(output) = this.connection.as_mut().poll(&mut Context::from_waker(&this.waker)) {
+                return Poll::Ready(output);
+            }
+            if !this.flag.woken.load(Ordering::SeqCst) {
+                break;
+            }
+        }
+        this.flag.running.store(false, Ordering::SeqCst);
+        // Rung after the last look, or too often.
+        if this.flag.woken.load(Ordering::SeqCst) {
+            cx.waker().wake_by_ref();
+        }
+        Poll::Pending
+    }
+}
+
+/// Notes that a connection is to go on, and wakes its task unless that runs already.
+#[derive(Default)]
+struct WakeFlag {
+    running: AtomicBool,
+    woken: AtomicBool,
+    task: AtomicWaker,
+}
+
+impl Wake for WakeFlag {
+    fn wake(self: Arc<Self>) {
+        self.wake_by_ref();
+    }
+
+    fn wake_by_ref(self: &Arc<Self>) {
+        self.woken.store(true, Ordering::SeqCst);
+        if !self.running.load(Ordering::SeqCst) {
+            self.task.wake();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::poll_fn;
+    use std::sync::atomic::AtomicUsize;
+
+    use super::*;
+
+    #[derive(Default)]
+    struct Wakes(AtomicUsize);
+
+    impl Wake for Wakes {
+        fn wake(self: Arc<Self>) {
+            self.0.fetch_add(1, Ordering::SeqCst);
+        }
+    }
+
+    /// Polls once a future that wakes itself this many times in a row: whether it is done, how often it ran, and how
+    /// often its task was woken.
+    fn poll_once(wakes_itself: usize) -> (bool, usize, usize) {
+        let mut runs = 0;
+        let wakes = Arc::new(Wakes::default());
+        let ready = {
+            let mut eager = Eager::new(poll_fn(|cx| {
+                runs += 1;
+                if runs > wakes_itself {
+                    return Poll::Ready(());
+                }
+                cx.waker().wake_by_ref();
+                Poll::Pending
+            }));
+            Pin::new(&mut eager).poll(&mut Context::from_waker(&wakes.clone().into())).is_ready()
+        };
+        (ready, runs, wakes.0.load(Ordering::SeqCst))
+    }
+
+    #[test]
+    fn a_connection_that_wakes_itself_goes_on_without_the_runtime_but_not_for_ever() {
+        assert_eq!(poll_once(3), (true, 4, 0));
+        assert_eq!(poll_once(1000), (false, TURNS_MAX, 1));
+    }
+
+    #[test]
+    fn a_connection_that_others_wake_is_run_again() {
+        let wakes = Arc::new(Wakes::default());
+        let (give, taken) = tokio::sync::oneshot::channel::<()>();
+        let mut eager = Eager::new(taken);
+        let waker = wakes.clone().into();
+        assert!(Pin::new(&mut eager).poll(&mut Context::from_waker(&waker)).is_pending());
+        assert_eq!(wakes.0.load(Ordering::SeqCst), 0);
+        give.send(()).unwrap();
+        assert_eq!(wakes.0.load(Ordering::SeqCst), 1);
+        assert!(Pin::new(&mut eager).poll(&mut Context::from_waker(&waker)).is_ready());
+    }
+}

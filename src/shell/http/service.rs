@@ -1,0 +1,91 @@
+//! Answers one request.
+//!
+//! `POST /v1/readings`, the most frequent request, bypasses the router, which clones its layers for each request: that costs
+//! several times what the readings cost. It passes the same access check, with the role that the list of routes gives it.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+
+use axum::body::Body;
+use axum::extract::{DefaultBodyLimit, Query, State};
+use axum::http::header::CONTENT_TYPE;
+use axum::http::{HeaderValue, Method};
+use axum::response::{IntoResponse, Response};
+use axum::{Json, Router, middleware};
+use hyper::Request;
+use hyper::body::Incoming;
+use hyper::service::Service;
+use hyper_util::service::TowerToHyperService;
+
+use crate::api::model::PutReply;
+use crate::http::auth::access::Connection;
+use crate::http::routes::{self, influx, readings};
+use crate::http::signature::JsonBytes;
+use crate::http::state::Api;
+use crate::http::{body, compress};
+use crate::offload::offload;
+use sensorctl_core::roster::Role;
+
+/// The path that bypasses the router.
+const PATH: &str = "/v1/readings";
+/// Longer bodies take a millisecond and more to read.
+const AT_ONCE_BYTES_MAX: usize = 64 * 1024;
+
+/// The router of all paths.
+pub fn router(api: Api) -> Router {
+    routes::all()
+        .into_router(api)
+        .layer(DefaultBodyLimit::disable())
+        .layer(middleware::from_fn(influx::translate))
+        .layer(middleware::from_fn(compress::json))
+}
+
+/// Answers requests.
+pub(super) struct ApiService {
+    api: Api,
+    router: TowerToHyperService<Router>,
+    /// The role that `POST` of [`PATH`] needs.
+    post_role: Option<Role>,
+}
+
+impl ApiService {
+    pub fn new(api: Api) -> Self {
+        let post =
+            routes::all().into_listed().into_iter().find(|route| route.method == Method::POST && route.path == PATH);
+        let post_role = post.expect("the list of routes has this one").role;
+        Self { router: TowerToHyperService::new(router(api.clone())), api, post_role }
+    }
+
+    /// Answers a request.
+    pub async fn answer(
+        self: Arc<Self>,
+        connection: Connection,
+        mut request: Request<Incoming>,
+    ) -> Result<Response, Infallible> {
+        self.api.node.metrics().count_http();
+        if request.method() == Method::POST && request.uri().path() == PATH {
+            return Ok(self.take(connection, request.map(Body::new)).await.unwrap_or_else(|refusal| *refusal));
+        }
+        request.extensions_mut().insert(connection);
+        // In a box, so that what is copied for each posted reading is short.
+        Box::pin(offload(self.router.call(request))).await
+    }
+
+    async fn take(&self, connection: Connection, request: Request<Body>) -> Result<Response, Box<Response>> {
+        let (head, body) = request.into_parts();
+        let (_, body) = self.api.authorize(connection, &head, self.post_role, body)?;
+        let bytes = body::bytes_of(&head.headers, body).await.map_err(IntoResponse::into_response)?;
+        let query = head.uri.query().map_or_else(|| Ok(Query::default()), |_| Query::try_from_uri(&head.uri));
+        let is_long = bytes.len() > AT_ONCE_BYTES_MAX;
+        let push = readings::push(State(self.api.clone()), query, JsonBytes::from(bytes));
+        let answer = if is_long { Box::pin(offload(push)).await } else { push.await };
+        Ok(answer.map_or_else(IntoResponse::into_response, |Json(reply)| json(&reply)))
+    }
+}
+
+/// The same answer as [`Json`] gives, which sets its header twice and writes through another buffer.
+fn json(reply: &PutReply) -> Response {
+    let mut answer = Response::new(serde_json::to_vec(reply).expect("a reply is JSON").into());
+    answer.headers_mut().insert(CONTENT_TYPE, const { HeaderValue::from_static("application/json") });
+    answer
+}

@@ -1,0 +1,44 @@
+//! How the API ends, and who may ask for that: clients can restart the process of a gateway.
+
+use std::sync::Arc;
+
+use tokio_util::sync::CancellationToken;
+
+use crate::process::Program;
+
+/// Closes before the gateway ends: whoever comes then waits outside for the next process.
+#[derive(Clone, Default)]
+pub struct Shutdown {
+    closed: CancellationToken,
+    restart: CancellationToken,
+    /// The program of this gateway's process; `None` if others run in it.
+    pub(super) program: Option<Arc<Program>>,
+}
+
+impl Shutdown {
+    /// That of a gateway with a process of its own.
+    pub fn of(program: Program) -> Self {
+        Self { program: Some(Arc::new(program)), ..Self::default() }
+    }
+
+    /// Takes no more connections, and no more requests on those that are open.
+    pub fn close(&self) {
+        self.closed.cancel();
+    }
+
+    /// Once it is closed.
+    pub(super) async fn closed(&self) {
+        self.closed.cancelled().await;
+    }
+
+    /// Closes, and asks for the process to begin anew.
+    pub(super) fn ask_restart(&self) {
+        self.close();
+        self.restart.cancel();
+    }
+
+    /// Once a client has asked for a restart.
+    pub async fn restart_asked(&self) {
+        self.restart.cancelled().await;
+    }
+}

@@ -1,0 +1,142 @@
+//! What all handlers share.
+
+use std::ops::Deref;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::body::Body;
+use axum::http::header::EXPECT;
+use axum::http::request;
+use axum::response::Response;
+
+use crate::config::AccessConfig;
+use crate::events::Events;
+use crate::fusion::Fuser;
+use crate::http::auth::access::{Access, Caller, Connection};
+use crate::http::auth::origin::OriginCheck;
+use crate::http::auth::session::Links;
+use crate::http::body::discard;
+use crate::http::chart_cache::ChartCache;
+use crate::http::shutdown::Shutdown;
+use crate::http::tls::Tls;
+use crate::intake::Intake;
+use crate::status::health::{Health, SourcesStatus};
+use crate::tls::by_key;
+use crate::tls::certificate::CertificateFile;
+use sensorctl_core::roster::Role;
+use sensorctl_runtime::access::Keyring;
+use sensorctl_runtime::runner::NodeHandle;
+
+/// What the handlers share. Each request clones it many times over, so that is cheap.
+#[derive(Clone)]
+pub struct Api(Arc<Parts>);
+
+/// The fields of [`Api`].
+pub struct Parts {
+    pub(super) node: NodeHandle,
+    pub(super) sources: SourcesStatus,
+    pub(super) health: Health,
+    pub(super) fuser: Fuser,
+    pub(super) intake: Intake,
+    pub(super) gate: Arc<OriginCheck>,
+    pub(super) keyring: Arc<Keyring>,
+    pub(super) access: Arc<Access>,
+    pub(super) links: Arc<Links>,
+    pub(super) tls: Arc<Tls>,
+    pub(super) past: ChartCache,
+    pub(super) events: Events,
+    pub(super) door: Shutdown,
+    /// Asks other gateways.
+    pub(super) http: reqwest::Client,
+}
+
+/// Who is let in.
+pub struct AuthConfig {
+    /// Keeps out what web pages make browsers ask.
+    pub gate: OriginCheck,
+    /// Knows who belongs to a closed cluster.
+    pub keyring: Arc<Keyring>,
+    /// What others may do there.
+    pub access: AccessConfig,
+    /// By which the API ends.
+    pub door: Shutdown,
+}
+
+impl Api {
+    /// An API for a node and its sources.
+    pub fn new(
+        node: NodeHandle,
+        sources: SourcesStatus,
+        health: Health,
+        fuser: Fuser,
+        intake: Intake,
+        entrance: AuthConfig,
+        events: Events,
+    ) -> Self {
+        let AuthConfig { gate, keyring, access, door } = entrance;
+        let known = keyring.clone();
+        let http = by_key::client(move |key| known.roster().gateway(key).is_some(), Some(&keyring));
+        let http = http.connect_timeout(Duration::from_secs(2)).build();
+        let http = http.expect("TLS is set up already");
+        let name = node.params().node.clone();
+        let certificate = access.certificate.clone().map(CertificateFile::new);
+        let tls = Arc::new(Tls::new(keyring.clone(), name.as_str(), gate.own(), certificate));
+        let access = Arc::new(Access::new(name, &node.params().cluster, keyring.clone(), &access));
+        Self(Arc::new(Parts {
+            node,
+            sources,
+            health,
+            fuser,
+            intake,
+            gate: Arc::new(gate),
+            keyring,
+            access,
+            links: Arc::default(),
+            tls,
+            past: ChartCache::default(),
+            events,
+            door,
+            http,
+        }))
+    }
+
+    /// The access check that every request passes: where it comes from, then the `role` of its route, if that has one.
+    /// Returns who asks, and the body.
+    ///
+    /// # Errors
+    /// The refusal. The body is discarded unread.
+    pub(super) fn authorize(
+        &self,
+        connection: Connection,
+        head: &request::Parts,
+        role: Option<Role>,
+        body: Body,
+    ) -> Result<(Caller, Body), Box<Response>> {
+        let checked = self.gate.check(head, connection.peer).and_then(|()| {
+            let caller = Caller::new(&self.access, self.node.clock().now(), connection, &head.headers);
+            role.map_or(Ok(()), |role| caller.require(&head.headers, role)).map(|()| caller)
+        });
+        match checked {
+            Ok(caller) => Ok((caller, body)),
+            Err(refusal) => {
+                discard(head.headers.contains_key(EXPECT), body);
+                Err(refusal)
+            }
+        }
+    }
+
+    /// Asks another gateway; `what` is its address, path and question. In a closed cluster gateways know each other by
+    /// their keys.
+    pub(super) fn get(&self, what: &str) -> reqwest::RequestBuilder {
+        let scheme = if self.keyring.roster().closed().api { "https" } else { "http" };
+        self.http.get(format!("{scheme}://{what}"))
+    }
+}
+
+impl Deref for Api {
+    type Target = Parts;
+
+    fn deref(&self) -> &Parts {
+        &self.0
+    }
+}

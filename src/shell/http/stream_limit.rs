@@ -1,0 +1,57 @@
+//! Requests that last, such as watches, leave room for others.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use axum::body::Body;
+use axum::extract::Request;
+use axum::http::{HeaderValue, StatusCode, header};
+use axum::middleware::Next;
+use axum::response::{IntoResponse, Response};
+use futures_util::StreamExt;
+use tokio::sync::Semaphore;
+use tracing::warn;
+
+use crate::http::body::discard;
+use crate::http::error::Failure;
+
+/// Watches and streams of readings at a time: three quarters of all connections (`serve.rs`).
+const LASTING_MAX: usize = 384;
+
+/// Places for requests that last.
+#[derive(Clone)]
+pub(super) struct StreamLimit {
+    free: Arc<Semaphore>,
+    /// Whether the last request that wanted one got none.
+    full: Arc<AtomicBool>,
+}
+
+impl Default for StreamLimit {
+    fn default() -> Self {
+        Self { free: Arc::new(Semaphore::new(LASTING_MAX)), full: Arc::default() }
+    }
+}
+
+/// Gives a request its place until its answer has ended, or refuses it if there is none.
+pub(super) async fn run(places: &StreamLimit, request: Request, next: Next) -> Response {
+    let place = places.free.clone().try_acquire_owned();
+    if places.full.swap(place.is_err(), Ordering::Relaxed) != place.is_err() && place.is_err() {
+        warn!(places = LASTING_MAX, "no more watches and streams of readings are accepted");
+    }
+    let Ok(place) = place else {
+        let waits = request.headers().contains_key(header::EXPECT);
+        discard(waits, request.into_body());
+        let why = format!("{LASTING_MAX} watches and streams of readings are open, which is the most; close some");
+        let mut refusal = Failure::new(StatusCode::SERVICE_UNAVAILABLE, "busy", why).into_response();
+        // A connection that is kept would take a place from others.
+        refusal.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+        return refusal;
+    };
+    next.run(request).await.map(|body| {
+        let parts = body.into_data_stream().map(move |part| {
+            let _place = &place;
+            part
+        });
+        Body::from_stream(parts)
+    })
+}

@@ -1,0 +1,66 @@
+//! Moves long work off a gateway's single thread.
+
+use std::sync::Arc;
+use std::task::{Context, Poll, Wake, Waker};
+
+use tokio::sync::Notify;
+use tokio::task::{JoinError, spawn_blocking};
+use tracing::Span;
+
+/// Does work that may take long, such as writing an answer of many megabytes, on another thread.
+///
+/// The work holds no thread while it waits. If this future is dropped, the work ends where it next waits.
+pub async fn offload<F: Future<Output: Send> + Send + 'static>(work: F) -> F::Output {
+    let (mut work, woken) = (Box::pin(work), Arc::new(Woken::default()));
+    loop {
+        let (waker, span) = (Waker::from(woken.clone()), Span::current());
+        let step = move || (span.in_scope(|| work.as_mut().poll(&mut Context::from_waker(&waker))), work);
+        work = match spawn_blocking(step).await.map_err(JoinError::try_into_panic) {
+            Ok((Poll::Ready(output), _)) => return output,
+            Ok((Poll::Pending, work)) => work,
+            Err(Ok(panic)) => std::panic::resume_unwind(panic),
+            // The runtime ends, and drops this task as well.
+            Err(Err(_)) => std::future::pending().await,
+        };
+        woken.0.notified().await;
+    }
+}
+
+/// Tells that work which was put aside can go on.
+#[derive(Default)]
+struct Woken(Notify);
+
+impl Wake for Woken {
+    fn wake(self: Arc<Self>) {
+        self.0.notify_one();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::sync::oneshot;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn other_tasks_go_on_while_work_aside_blocks_or_waits() {
+        let ((begin, begun), (give, given)) = (oneshot::channel(), std::sync::mpsc::channel());
+        tokio::spawn(async move { give.send(begun.await.unwrap()) });
+        let work = async move {
+            tokio::task::yield_now().await;
+            begin.send(7).unwrap();
+            given.recv_timeout(std::time::Duration::from_secs(60))
+        };
+        assert_eq!(offload(work).await, Ok(7));
+    }
+
+    #[tokio::test]
+    async fn work_aside_ends_when_nobody_waits_for_it() {
+        let ((begin, begun), (mut give, given)) = (oneshot::channel(), oneshot::channel::<()>());
+        let asker = tokio::spawn(offload(async move { (begin.send(()), given.await) }));
+        begun.await.unwrap();
+        asker.abort();
+        give.closed().await;
+        assert!(asker.await.unwrap_err().is_cancelled());
+    }
+}

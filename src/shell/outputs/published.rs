@@ -1,0 +1,58 @@
+//! What is told: one value with a name, and when it is worth a message.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use sensorctl_core::time::Mono;
+
+/// Programs that listen may store every message: values follow each other no faster than this.
+const INTERVAL_MIN: Duration = Duration::from_secs(10);
+
+/// A message for one topic.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Publication {
+    /// Where.
+    pub topic: String,
+    /// What.
+    pub payload: String,
+    /// What somebody may wait for: a message with another one of these is sent at once.
+    pub state: String,
+}
+
+/// What was told last on each topic.
+#[derive(Debug, Default)]
+pub struct LastPublished(BTreeMap<String, (Publication, Mono)>);
+
+impl LastPublished {
+    /// Those sayings that are to be sent now.
+    pub fn news(&mut self, sayings: Vec<Publication>, now: Mono) -> Vec<Publication> {
+        let is_news = |saying: &Publication| match self.0.get(&saying.topic) {
+            None => true,
+            Some((last, _)) if last.payload == saying.payload => false,
+            Some((last, at)) => last.state != saying.state || now.since(*at) >= INTERVAL_MIN,
+        };
+        let news: Vec<Publication> = sayings.into_iter().filter(is_news).collect();
+        self.0.extend(news.iter().map(|saying| (saying.topic.clone(), (saying.clone(), now))));
+        news
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn values_wait_and_states_do_not() {
+        let say = |payload: &str, state: &str| {
+            vec![Publication { topic: "t".into(), payload: payload.into(), state: state.into() }]
+        };
+        let at = |s| Mono::ZERO + Duration::from_secs(s);
+        let mut told = LastPublished::default();
+        assert_eq!(told.news(say("1", "ok"), at(0)).len(), 1);
+        assert_eq!(told.news(say("1", "ok"), at(20)).len(), 0, "nothing has changed");
+        assert_eq!(told.news(say("2", "ok"), at(21)).len(), 1);
+        assert_eq!(told.news(say("3", "ok"), at(22)).len(), 0, "too soon");
+        assert_eq!(told.news(say("3", "bad"), at(23)).len(), 1);
+        assert_eq!(told.news(say("4", "bad"), at(33)).len(), 1);
+    }
+}

@@ -1,0 +1,81 @@
+//! The program of this process, which may be replaced by a newer one while it runs.
+
+use std::ffi::OsString;
+use std::io;
+use std::os::fd::BorrowedFd;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use tokio::runtime::{Builder, Runtime};
+
+use crate::ports;
+
+/// Where this process's program lies, and what lay there when it was asked.
+pub struct Program {
+    path: Option<PathBuf>,
+    file: Option<File>,
+}
+
+/// What tells a file from another of the same name: its device, its number there, and when it was written.
+type File = (u64, u64, i64);
+
+impl Program {
+    /// Call this early in `main`: after an upgrade has replaced the file, Linux reports its path as deleted.
+    pub fn own() -> Self {
+        let path = std::env::current_exe().ok();
+        let file = path.as_deref().and_then(file);
+        Self { path, file }
+    }
+
+    /// True if another program lies in its place.
+    pub fn is_replaced(&self) -> bool {
+        let found = self.path.as_deref().and_then(file);
+        found.is_some() && found != self.file
+    }
+
+    /// Begins anew in this process, with the same arguments and the program that lies there. Returns only if that fails.
+    pub fn begin_anew(&self, port: Option<BorrowedFd<'_>>) -> io::Error {
+        let Some(path) = &self.path else { return io::Error::other("the system does not say where the program is") };
+        let mut args = std::env::args_os();
+        let name = args.next().unwrap_or_else(|| OsString::from("sensorctl"));
+        let mut command = Command::new(path);
+        std::os::unix::process::CommandExt::arg0(&mut command, name);
+        command.args(args);
+        ports::hand_over(command, port)
+    }
+}
+
+fn file(path: &Path) -> Option<File> {
+    let found = std::fs::metadata(path).ok()?;
+    Some((found.dev(), found.ino(), found.mtime()))
+}
+
+/// Frees what is left of the programs that an earlier life of this process had started.
+///
+/// To be called before this one starts any: it takes what the others would wait for.
+pub fn forget_earlier_children() {
+    // SAFETY: a plain system call that does not wait, and wants no status.
+    while unsafe { libc::waitpid(-1, std::ptr::null_mut(), libc::WNOHANG) } > 0 {}
+}
+
+/// Says whether this process may have memory in pages of 2 MiB.
+///
+/// The allocator asks for them, and an idle gateway would use a fraction of each. A process with many gateways is quicker with
+/// them. What this process starts goes by the same rule (prctl(2), `PR_SET_THP_DISABLE`).
+pub fn allow_large_pages(allowed: bool) {
+    let (disabled, unused): (libc::c_ulong, libc::c_ulong) = ((!allowed).into(), 0);
+    // SAFETY: a plain system call. A kernel that does not know it refuses, and all goes on as before.
+    unsafe { libc::prctl(libc::PR_SET_THP_DISABLE, disabled, unused, unused, unused) };
+}
+
+/// The runtime of a process with one gateway.
+///
+/// A single thread takes hundreds of thousands of readings a second, and passes each on without waking another. What may take
+/// long is done [`offload`].
+///
+/// # Errors
+/// If the system gives it no threads or files.
+pub fn runtime() -> io::Result<Runtime> {
+    Builder::new_current_thread().enable_all().build()
+}

@@ -1,0 +1,243 @@
+//! How far files have been read, for the next start of the gateway: `positions` in its data folder.
+//!
+//! It has a line for each thing that is new. Those lines are only handed to the operating system, which brings them to the
+//! disk once or twice a minute: they outlive the end of the process, however that comes. Once a minute at most the file is
+//! written anew, and is on disk then.
+//!
+//! Invariant: what stands before the place of a file is on disk, in the gateway's history.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, SystemTime};
+
+use serde::{Deserialize, Serialize};
+use tracing::warn;
+
+use crate::sensors::file::piece::Piece;
+use sensorctl_core::time::Wall;
+use std::time::UNIX_EPOCH;
+
+const FILE: &str = "positions";
+
+/// A file that is being read, or of which something is not on disk here yet.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FilePosition {
+    /// Device and number of the file.
+    pub id: (u64, u64),
+    /// How it begins: so many bytes, and their SHA-256.
+    pub head: (u64, String),
+    /// Everything before is on disk here.
+    pub offset: u64,
+    /// What was read since, of which a part has no time of its own.
+    #[serde(default)]
+    pub pieces: Vec<Piece>,
+}
+
+/// Something new of a source's files.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum Update {
+    /// All its files, the oldest first.
+    Files(Vec<FilePosition>),
+    /// One more piece of the file with this number.
+    Piece((u64, u64), Piece),
+}
+
+#[derive(Serialize, Deserialize)]
+struct Line {
+    path: String,
+    #[serde(flatten)]
+    news: Update,
+}
+
+/// The places of one gateway. Cheap to clone. Its methods write, and block meanwhile.
+#[derive(Clone, Default)]
+pub struct Positions(Option<Arc<PositionFile>>);
+
+struct PositionFile {
+    file: PathBuf,
+    interval: Duration,
+    alive: Option<SystemTime>,
+    held: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    places: BTreeMap<String, Vec<FilePosition>>,
+    /// Where lines are added, once something was written.
+    journal: Option<File>,
+    is_failing: bool,
+}
+
+impl Positions {
+    /// Reads what an earlier life has left in this data folder. What is read from now on is asked to be on disk once in
+    /// an `interval`.
+    pub fn open(dir: &Path, interval: Duration) -> Self {
+        let file = dir.join(FILE);
+        let mut held = State::default();
+        // The end may be torn.
+        let text = fs::read(&file).unwrap_or_default();
+        let lines = text.split(|byte| *byte == b'\n').filter_map(|line| serde_json::from_slice::<Line>(line).ok());
+        lines.for_each(|line| held.learn(line));
+        Self(Some(Arc::new(PositionFile { file, interval, alive: last_written(dir), held: Mutex::new(held) })))
+    }
+
+    /// Whether anything is kept.
+    pub fn are_kept(&self) -> bool {
+        self.0.is_some()
+    }
+
+    /// Time between two questions whether what was read is on disk.
+    pub fn interval(&self) -> Duration {
+        self.0.as_ref().map_or(Duration::MAX, |kept| kept.interval)
+    }
+
+    /// When the last life of the gateway read these files last, as far as is known.
+    pub fn last_read(&self, places: &[FilePosition]) -> Wall {
+        let alive = self.0.as_ref().and_then(|kept| kept.alive).map(wall);
+        let lines = places.iter().flat_map(|place| &place.pieces).map(|piece| piece.to);
+        lines.chain(alive).max().unwrap_or_default()
+    }
+
+    /// The files of the source that reads `path`, the oldest first.
+    pub fn of(&self, path: &str) -> Vec<FilePosition> {
+        let places = self.0.as_ref().and_then(|kept| kept.held().places.get(path).cloned());
+        places.unwrap_or_default()
+    }
+
+    /// The source has read a piece of the file with this number.
+    pub fn add_piece(&self, path: &str, id: (u64, u64), piece: Piece) {
+        self.add(path, Update::Piece(id, piece));
+    }
+
+    /// These are the source's files.
+    pub fn set(&self, path: &str, places: Vec<FilePosition>) {
+        self.add(path, Update::Files(places));
+    }
+
+    fn add(&self, path: &str, news: Update) {
+        let Some(kept) = &self.0 else { return };
+        let mut held = kept.held();
+        let line = Line { path: path.to_owned(), news };
+        let text = written(&line);
+        held.learn(line);
+        let added = match &mut held.journal {
+            Some(journal) => journal.write_all(&text),
+            None => kept.write_all(&mut held),
+        };
+        held.note(added, &kept.file);
+    }
+
+    /// Writes everything anew. It is on disk when this returns.
+    pub fn save(&self) {
+        let Some(kept) = &self.0 else { return };
+        let mut held = kept.held();
+        let saved = kept.write_all(&mut held);
+        held.note(saved, &kept.file);
+    }
+}
+
+impl PositionFile {
+    fn held(&self) -> std::sync::MutexGuard<'_, State> {
+        self.held.lock().expect("no holder panics")
+    }
+
+    /// Writes the file anew.
+    fn write_all(&self, held: &mut State) -> io::Result<()> {
+        let fresh = self.file.with_extension("new");
+        let mut file = File::create(&fresh)?;
+        for (path, places) in &held.places {
+            file.write_all(&written(&Line { path: path.clone(), news: Update::Files(places.clone()) }))?;
+        }
+        file.sync_all()?;
+        fs::rename(&fresh, &self.file)?;
+        held.journal = Some(OpenOptions::new().append(true).open(&self.file)?);
+        Ok(())
+    }
+}
+
+impl State {
+    fn learn(&mut self, line: Line) {
+        let places = self.places.entry(line.path).or_default();
+        match line.news {
+            Update::Files(all) => *places = all,
+            Update::Piece(id, piece) => {
+                let place = places.iter_mut().rfind(|place| place.id == id);
+                place.into_iter().for_each(|place| place.pieces.push(piece));
+            }
+        }
+    }
+
+    fn note(&mut self, outcome: io::Result<()>, file: &Path) {
+        let was_failing = std::mem::replace(&mut self.is_failing, outcome.is_err());
+        if let Err(error) = outcome {
+            self.journal = None;
+            if !was_failing {
+                warn!(
+                    file = %file.display(), err = %error,
+                    "cannot be written: after a restart, lines of files may be missing or be read again"
+                );
+            }
+        }
+    }
+}
+
+fn written(line: &Line) -> Vec<u8> {
+    let mut text = serde_json::to_vec(line).expect("a place is JSON");
+    text.push(b'\n');
+    text
+}
+
+/// When the gateway last wrote into its store or its history, which it does at least once a minute.
+fn last_written(dir: &Path) -> Option<SystemTime> {
+    let all = |dir: &Path| fs::read_dir(dir).into_iter().flatten().flatten().collect::<Vec<_>>();
+    let store = all(dir).into_iter().filter(|entry| entry.file_name().as_encoded_bytes().starts_with(b"store"));
+    let written = store.chain(all(&dir.join("history")));
+    written.filter_map(|entry| entry.metadata().ok()?.modified().ok()).max()
+}
+
+/// The time of a file.
+pub fn wall(time: SystemTime) -> Wall {
+    Wall::from_millis(time.duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn places_outlive_a_life_that_ends_anywhere() {
+        let dir = tempfile::tempdir().unwrap();
+        let open = || Positions::open(dir.path(), Duration::ZERO);
+        let place = |number: u64, offset| FilePosition {
+            id: (1, number),
+            head: (1, "a".to_owned()),
+            offset,
+            pieces: Vec::new(),
+        };
+        let piece = |end| Piece::from((end, 3, 1, 2));
+        let places = open();
+        assert!(places.of("a").is_empty());
+        places.set("a", vec![place(7, 10), place(8, 0)]);
+        places.add_piece("a", (1, 7), piece(20));
+        places.set("b", vec![place(9, 5)]);
+        places.add_piece("a", (1, 8), piece(30));
+        let wanted = [
+            FilePosition { pieces: vec![piece(20)], ..place(7, 10) },
+            FilePosition { pieces: vec![piece(30)], ..place(8, 0) },
+        ];
+        assert_eq!((open().of("a"), open().of("b")), (wanted.to_vec(), vec![place(9, 5)]));
+
+        // The last line is torn.
+        let file = dir.path().join(FILE);
+        let text = fs::read(&file).unwrap();
+        fs::write(&file, &text[..text.len() - 3]).unwrap();
+        assert_eq!(open().of("a")[1], place(8, 0));
+        places.save();
+        assert_eq!(open().of("a"), wanted);
+        assert_eq!(fs::read_to_string(&file).unwrap().lines().count(), 2);
+    }
+}

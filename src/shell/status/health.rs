@@ -1,0 +1,132 @@
+//! What is wrong with this gateway: one sentence for each thing, with what to do.
+//!
+//! Its own `status` shows it, and it is published, so that `status` on every other gateway shows it too.
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use crate::api::model::SourceStatus;
+use crate::intake::Intake;
+use crate::status::troubles::Troubles;
+use crate::text::duration;
+use sensorctl_core::time::{Mono, Now};
+use sensorctl_core::view::Condition;
+use sensorctl_runtime::runner::NodeHandle;
+
+/// How often a gateway looks at itself to tell the others.
+const TOLD_EVERY: Duration = Duration::from_secs(2);
+/// How long a refused reading from the future is shown.
+const FUTURE_REFUSAL_SHOWN: Duration = Duration::from_secs(60);
+/// A disk that has not answered for this long is shown.
+const DISK_WAIT_MAX: Duration = Duration::from_secs(1);
+/// A disk with less room than this is called full. The journal and the store need more for their next writes.
+const FREE_BYTES_MIN: u64 = 256 << 10;
+/// A delay between sources and node is shown from this length on.
+const INTAKE_DELAY_MAX: Duration = Duration::from_secs(2);
+
+/// Tells how the local sources are doing.
+pub type SourcesStatus = Arc<dyn Fn() -> Vec<SourceStatus> + Send + Sync>;
+
+/// Everything by which a gateway judges itself. Cheap to clone.
+#[derive(Clone)]
+pub struct Health {
+    node: NodeHandle,
+    sources: SourcesStatus,
+    intake: Intake,
+    outputs: Troubles,
+    /// Why the store was replaced at this start, if it was (C11).
+    set_aside: Option<Arc<str>>,
+    /// How many entries from the future were refused when that number last changed, and when.
+    future_refusals: Arc<Mutex<(u64, Mono)>>,
+}
+
+impl Health {
+    /// Judges this node, its sources and its outputs. `set_aside` says why its store was replaced, if it was.
+    pub fn new(
+        node: NodeHandle,
+        sources: SourcesStatus,
+        intake: Intake,
+        outputs: Troubles,
+        set_aside: Option<String>,
+    ) -> Self {
+        let future_refusals = Arc::default();
+        Self { node, sources, intake, outputs, set_aside: set_aside.map(Into::into), future_refusals }
+    }
+
+    /// Tells the other gateways what is wrong with this one, until its node stops.
+    pub async fn publish(self) {
+        let mut turns = tokio::time::interval(TOLD_EVERY);
+        turns.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        loop {
+            turns.tick().await;
+            let Ok((condition, now)) = self.node.inspect(|node, now| (node.condition(now), now)).await else { return };
+            self.node.ailing(self.reasons(&condition, now)).await;
+        }
+    }
+
+    /// What is wrong with this gateway.
+    pub fn reasons(&self, condition: &Condition, now: Now) -> Vec<String> {
+        let mut reasons = Vec::new();
+        if let (true, Some(offset)) = (condition.clock_unused, condition.clock_offset_ms) {
+            reasons.push(format!(
+                "the wall clock is {} {} the neighbours' median and is not used: set it right",
+                duration(Duration::from_millis(offset.unsigned_abs())),
+                if offset > 0 { "behind" } else { "ahead of" }
+            ));
+        }
+        reasons.extend(condition.forks.iter().map(|(group, fork)| {
+            format!(
+                "checkpoint {} ({}) of {group} was committed and is held here, and the other gateways have lost it: most \
+                 of them run on older copies of their data. This gateway decides nothing with them any more. To keep \
+                 their history, stop it, delete its data directory and start it again; to keep this one, `sensorctl \
+                 checkpoint export {}` here, and `sensorctl cluster recover` with that file",
+                fork.ours.index,
+                fork.ours.hash.short(),
+                fork.ours.index
+            )
+        }));
+        reasons.extend(condition.refusals.iter().cloned());
+        reasons.extend(condition.breaking.iter().map(|peer| {
+            format!(
+                "its links to {peer} break again and again: if small packets arrive and large ones do not, lower the MTU \
+                 of the interface"
+            )
+        }));
+        if condition.disk_wait > DISK_WAIT_MAX {
+            reasons.push(format!("the disk has not answered for {}", duration(condition.disk_wait)));
+        }
+        let storage = self.node.storage();
+        if let Some((dir, _)) = storage.dir().zip(storage.free_bytes().filter(|free| *free < FREE_BYTES_MIN)) {
+            let dir = dir.display();
+            reasons.push(format!("its disk is full, and it will stop at the next write: make room where {dir} lies"));
+        }
+        if let Some(why) = &condition.history {
+            reasons.push(format!("its history is paused, and goes on by itself once it can be written: {why}"));
+        }
+        let delay = self.intake.delay();
+        if delay > INTAKE_DELAY_MAX {
+            let delay = duration(delay);
+            reasons
+                .push(format!("readings of its sources come {delay} late: they are more than this gateway can take"));
+        }
+        if let Some((_, count, origin)) = condition.refused_entries.iter().find(|(why, ..)| *why == "future") {
+            let mut known = self.future_refusals.lock().expect("no holder panics");
+            if known.0 != *count {
+                *known = (*count, now.mono);
+            }
+            if now.mono.since(known.1) < FUTURE_REFUSAL_SHOWN {
+                reasons
+                    .push(format!("refuses readings of {origin} from the future ({count} so far): its clock is fast"));
+            }
+        }
+        if let (Some(why), false) = (&self.set_aside, condition.votes) {
+            reasons.push(format!("its store was corrupt and has been set aside ({why})"));
+        }
+        for source in (self.sources)().iter().filter(|source| !source.ok) {
+            let error = source.error.as_deref().unwrap_or("no reading yet");
+            reasons.push(format!("source {} fails: {error}", source.name));
+        }
+        reasons.extend(self.outputs.reasons(now.mono));
+        reasons
+    }
+}

@@ -1,0 +1,234 @@
+//! What is wrong with the cluster and its regions, as this gateway sees it: one sentence for each, with what to do.
+
+use std::net::IpAddr;
+use std::time::Duration;
+
+use crate::status::health::Health;
+use crate::text::duration;
+use sensorctl_core::id::Voter;
+use sensorctl_core::roster::Closed;
+use sensorctl_core::system::Addr;
+use sensorctl_core::time::Now;
+use sensorctl_core::view::{CheckpointView, Liveness, MemberView, RegionView, View};
+use sensorctl_runtime::runner::NodeHandle;
+
+/// Why this gateway takes no readings yet; `None` if it does.
+pub fn not_ready(node: &NodeHandle, view: &View) -> Option<String> {
+    view.cluster.is_none().then(|| not_joined(node, view))
+}
+
+/// Why this gateway belongs to no cluster yet.
+fn not_joined(node: &NodeHandle, view: &View) -> String {
+    if let Some(why) = &view.refused {
+        return format!("refused by its peers: {why}");
+    }
+    let names: Vec<&str> = view.waiting_for.iter().map(|other| other.as_str()).collect();
+    let waiting = match names.is_empty() {
+        true => "not yet a member of a cluster".to_owned(),
+        false => format!("waiting for: {}", names.join(", ")),
+    };
+    let params = node.params();
+    let failed = params.bootstrap.iter().filter_map(|addr| Some((addr, node.dials().why(addr)?)));
+    let failed: Vec<String> = failed.map(|(addr, why)| format!("{addr}: {why}")).collect();
+    let unreachable = (is_loopback(&params.addr) && !params.bootstrap.iter().all(is_loopback))
+        .then(|| format!("other machines cannot reach {}: set `listen` or `advertise`", params.addr));
+    [waiting].into_iter().chain(unreachable).chain(failed).chain(view.declined.clone()).collect::<Vec<_>>().join("; ")
+}
+
+/// Whether only this machine reaches an address.
+fn is_loopback(addr: &Addr) -> bool {
+    let host = addr.rsplit_once(':').map_or(&**addr, |(host, _)| host).trim_matches(['[', ']']);
+    host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
+}
+
+/// Everything that is wrong, as this node sees it and as the others say of themselves.
+pub(crate) fn all(node: &NodeHandle, health: &Health, view: &View, now: Now) -> Vec<String> {
+    let mut reasons = of_cluster(node, view, now);
+    reasons.extend(health.reasons(&view.condition, now));
+    reasons.extend(of_others(node, view));
+    reasons
+}
+
+/// What is wrong with the cluster as this node sees it.
+fn of_cluster(node: &NodeHandle, view: &View, now: Now) -> Vec<String> {
+    let params = node.params();
+    if let Some(why) = not_ready(node, view) {
+        return vec![format!("{}: {why}", params.node)];
+    }
+    let is_alone = view.members.iter().all(|other| other.node == params.node || other.liveness != Liveness::Alive);
+    if let Some(why) = view.refused.as_ref().filter(|_| is_alone) {
+        // What else seems wrong follows from that.
+        return vec![format!("the others refuse {}: {why}", params.node)];
+    }
+    let mut reasons = Vec::new();
+    if view.group.leader.is_none() {
+        reasons.push(format!("region {} has no leader; a new one is being elected", params.region));
+    }
+    let gone = view.group.voters.iter().filter(|voter| is_gone(view, voter)).count();
+    if 2 * gone >= view.group.voters.len() && gone > 0 {
+        reasons.push(format!(
+            "region {} has lost its majority: only {} of {} voters run, and nothing is checkpointed. Start the others, and \
+             keep their data directories. If those are lost for good: `sensorctl cluster recover`",
+            params.region,
+            view.group.voters.len() - gone,
+            view.group.voters.len()
+        ));
+    }
+    let voting = |member: &MemberView| if member.voter { "voter " } else { "" };
+    for member in &view.members {
+        let heard = member.last_heard.map_or_else(String::new, |heard| format!(", last heard {} ago", duration(heard)));
+        match member.liveness {
+            Liveness::Dead => reasons.push(format!("{}{} is dead{heard}", voting(member), member.node)),
+            Liveness::Suspect => reasons.push(format!("{}{} is suspect{heard}", voting(member), member.node)),
+            Liveness::Left if member.voter => reasons.push(format!("voter {} has left", member.node)),
+            Liveness::Left | Liveness::Alive => {}
+        }
+    }
+    for voter in &view.group.voters {
+        match view.members.iter().find(|member| member.node == voter.node) {
+            None => reasons.push(format!("voter {} has not been seen", voter.node)),
+            Some(member) if member.store != voter.store => reasons.push(format!(
+                "voter {} lost its data directory: it observes until the leader has replaced its vote",
+                voter.node
+            )),
+            Some(_) => {}
+        }
+    }
+    let is_region = |member: &MemberView| view.regions.iter().any(|region| region.id == member.region);
+    let own = |member: &MemberView| member.node == params.node;
+    for member in view.members.iter().filter(|member| !own(member) && !is_region(member)) {
+        if member.liveness == Liveness::Alive && view.in_region {
+            let (node, region) = (&member.node, &member.region);
+            reasons.push(format!(
+                "{node} is in region {region}, which is no region of this cluster: correct `region` in the configuration of \
+                 {node}, or add the region with `sensorctl cluster add-region {region}`"
+            ));
+        }
+    }
+    if !view.in_region {
+        reasons.push(format!(
+            "region {} is not part of cluster {} (yet): `sensorctl cluster add-region {}` adds it, or correct `region` in \
+             the configuration of {}",
+            params.region, params.cluster, params.region, params.node
+        ));
+        return reasons;
+    }
+    reasons.extend(of_regions(node, view, now));
+    let interval = params.consensus.checkpoint_interval;
+    match &view.group.checkpoint {
+        None => reasons.push("no checkpoint has been committed yet".to_owned()),
+        Some(checkpoint) => {
+            let age = Duration::from_millis(now.wall.millis_after(checkpoint.taken_at).max(0) as u64);
+            if age > stale_after(interval) {
+                reasons.push(format!("no checkpoint has been committed for {}", duration(age)));
+            }
+        }
+    }
+    reasons
+}
+
+/// What is wrong with the top level, and which regions are silent.
+fn of_regions(node: &NodeHandle, view: &View, now: Now) -> Vec<String> {
+    let Some(top) = &view.top else { return Vec::new() };
+    let mut reasons = Vec::new();
+    if top.leader.is_none() {
+        reasons.push("the regions have no common leader; a new one is being elected".to_owned());
+    }
+    let lost: Vec<&RegionView> = view.regions.iter().filter(|region| has_lost_majority(view, region)).collect();
+    if 2 * (view.regions.len() - lost.len()) <= view.regions.len() {
+        let names: Vec<&str> = lost.iter().map(|region| region.id.as_str()).collect();
+        reasons.push(format!(
+            "the top level is down and stays down: {} of {} regions have lost most of their top voters ({}); start those \
+             gateways again with their data; if that is lost for good, see `sensorctl cluster recover`",
+            lost.len(),
+            view.regions.len(),
+            names.join(", ")
+        ));
+    }
+    let stale = |checkpoint: &CheckpointView, interval: Duration| {
+        let age = Duration::from_millis(now.wall.millis_after(checkpoint.taken_at).max(0) as u64);
+        (age > stale_after(interval)).then(|| duration(age))
+    };
+    let params = node.params();
+    match &top.checkpoint {
+        None => reasons.push("no global checkpoint has been committed yet".to_owned()),
+        Some(checkpoint) => reasons.extend(
+            stale(checkpoint, params.top.checkpoint_interval)
+                .map(|age| format!("no global checkpoint has been committed for {age}")),
+        ),
+    }
+    for region in view.regions.iter().filter(|region| region.id != params.region) {
+        match &region.checkpoint {
+            None => reasons.push(format!("nothing has been heard from region {} yet", region.id)),
+            Some(checkpoint) => {
+                reasons.extend(stale(checkpoint, params.consensus.checkpoint_interval_min()).map(|age| {
+                    format!("region {} has committed nothing new for {age}, as far as is known here", region.id)
+                }))
+            }
+        }
+    }
+    reasons
+}
+
+/// How old the newest checkpoint may be, if one is taken this often.
+pub fn stale_after(interval: Duration) -> Duration {
+    (interval * 3).min(interval + Duration::from_secs(30)) + Duration::from_secs(2)
+}
+
+/// Whether most of a region's top-level voters are dead, or came back without their disk.
+fn has_lost_majority(view: &View, region: &RegionView) -> bool {
+    let gone = region.top_voters.iter().filter(|voter| is_gone(view, voter));
+    2 * gone.count() >= region.top_voters.len() && !region.top_voters.is_empty()
+}
+
+/// Whether a voter is dead, has left, or came back without its disk.
+fn is_gone(view: &View, voter: &Voter) -> bool {
+    let member = view.members.iter().find(|member| member.node == voter.node);
+    member
+        .is_some_and(|member| member.store != voter.store || matches!(member.liveness, Liveness::Dead | Liveness::Left))
+}
+
+/// Whether the region bears the loss of another voter.
+pub(crate) fn notes(view: &View) -> Vec<String> {
+    let voters = &view.group.voters;
+    let there: Vec<&str> =
+        voters.iter().filter(|voter| !is_gone(view, voter)).map(|voter| voter.node.as_str()).collect();
+    let is_last = voters.len() > 1 && there.len() == voters.len() / 2 + 1;
+    let note = || format!("no more voter may fail: without one of {} nothing is checkpointed", there.join(", "));
+    is_last.then(note).into_iter().collect()
+}
+
+/// Whether others than this machine's own programs can change the cluster, and what to do about it.
+pub fn openness(closed: Closed, peers: &Addr, api: Option<&Addr>) -> Option<&'static str> {
+    if !closed.links && !is_loopback(peers) {
+        return Some("whoever reaches this cluster can change it. Close it while it runs: sensorctl secure links");
+    }
+    let is_api_open = !closed.api && api.is_some_and(|api| !is_loopback(api));
+    is_api_open.then_some("whoever reaches the API can change this cluster. Close it: sensorctl secure api")
+}
+
+/// What is wrong with the other gateways, as they have said themselves.
+fn of_others(node: &NodeHandle, view: &View) -> Vec<String> {
+    let own = &node.params().node;
+    let there = view.members.iter().filter(|member| member.node != *own && member.liveness != Liveness::Left);
+    there.flat_map(|member| member.ails.iter().map(|reason| format!("{}: {reason}", member.node))).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_open_cluster_is_noted_only_where_others_reach_it() {
+        let note = |links, api, peers: &str, at: Option<&str>| {
+            let said = openness(Closed { links, api }, &peers.into(), at.map(Addr::from).as_ref());
+            said.map(|said| said.rsplit(' ').next().unwrap())
+        };
+        let (here, there) = ("127.0.0.1:7401", "10.0.0.7:7401");
+        assert_eq!(note(false, false, here, Some(here)), None);
+        assert_eq!(note(false, false, there, Some(here)), Some("links"));
+        assert_eq!(note(true, false, there, Some(there)), Some("api"));
+        assert_eq!(note(true, false, there, Some(here)), None);
+        assert_eq!(note(true, true, there, Some(there)), None);
+    }
+}

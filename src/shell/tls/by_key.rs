@@ -1,0 +1,120 @@
+//! The client of gateways, which it knows by their keys and not by the certificates around those.
+
+use std::fmt;
+use std::sync::Arc;
+
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::server::ParsedCertificate;
+use rustls::sign::SingleCertAndKey;
+use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, Error, OtherError, SignatureScheme};
+use tokio::io;
+
+use crate::tls::{certificate, provider};
+use sensorctl_core::id::Hash;
+use sensorctl_runtime::access::Keyring;
+
+/// Who offers this protocol knows gateways by their keys, and is shown this gateway's own, whatever browsers see.
+pub const BY_KEY: &[u8] = b"sensorctl";
+
+/// An HTTP client for gateways. Over TLS it talks to those whose keys `accepts` knows, as the gateway that `keyring` belongs
+/// to or as nobody.
+pub fn client(
+    accepts: impl Fn(&Hash) -> bool + Send + Sync + 'static,
+    keyring: Option<&Keyring>,
+) -> reqwest::ClientBuilder {
+    let provider = provider();
+    let verifier = ByKey { schemes: provider.signature_verification_algorithms, accepts: Box::new(accepts) };
+    let config = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
+    let config = config.expect("the provider has suites for each version");
+    let config = config.dangerous().with_custom_certificate_verifier(Arc::new(verifier));
+    let mut config = match keyring {
+        Some(keyring) => {
+            let own = certificate::own(keyring.identity(), "gateway", &[], &[]);
+            config.with_client_cert_resolver(Arc::new(SingleCertAndKey::from((*own).clone())))
+        }
+        None => config.with_no_client_auth(),
+    };
+    config.alpn_protocols = vec![BY_KEY.to_vec()];
+    config.resumption = rustls::client::Resumption::disabled();
+    reqwest::Client::builder().tls_backend_preconfigured(config).no_proxy()
+}
+
+/// Why a server was not told anything: its key is none of those that are known.
+#[derive(Clone, Copy, Debug, thiserror::Error)]
+#[error("another machine answers there, or a gateway with a new key; it was told nothing")]
+pub struct UnknownKey;
+
+impl UnknownKey {
+    /// Whether a request came to nothing because of this.
+    pub fn is_why(error: &reqwest::Error) -> bool {
+        let mut next: Option<&(dyn std::error::Error + 'static)> = Some(error);
+        while let Some(error) = next {
+            if let Some(Error::InvalidCertificate(CertificateError::Other(OtherError(why)))) = error.downcast_ref() {
+                return why.is::<Self>();
+            }
+            // An input error passes over what it was made of when it is asked for its source.
+            next = match error.downcast_ref::<io::Error>().and_then(io::Error::get_ref) {
+                Some(inner) => Some(inner),
+                None => error.source(),
+            };
+        }
+        false
+    }
+}
+
+/// The key that a certificate is about: the SHA-256 of its SubjectPublicKeyInfo.
+pub fn key_of(certificate: &CertificateDer<'_>) -> Result<Hash, Error> {
+    Ok(Hash::of(&ParsedCertificate::try_from(certificate)?.subject_public_key_info()))
+}
+
+/// Accepts servers by their keys.
+struct ByKey {
+    schemes: WebPkiSupportedAlgorithms,
+    accepts: Box<dyn Fn(&Hash) -> bool + Send + Sync>,
+}
+
+impl fmt::Debug for ByKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("ByKey")
+    }
+}
+
+impl ServerCertVerifier for ByKey {
+    fn verify_server_cert(
+        &self,
+        certificate: &CertificateDer<'_>,
+        _: &[CertificateDer<'_>],
+        _: &ServerName<'_>,
+        _: &[u8],
+        _: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        match (self.accepts)(&key_of(certificate)?) {
+            true => Ok(ServerCertVerified::assertion()),
+            false => Err(CertificateError::Other(OtherError(Arc::new(UnknownKey))).into()),
+        }
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        verify_tls12_signature(message, certificate, signed, &self.schemes)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        verify_tls13_signature(message, certificate, signed, &self.schemes)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.schemes.supported_schemes()
+    }
+}

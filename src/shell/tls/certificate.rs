@@ -1,0 +1,114 @@
+//! What the API shows to those who come over TLS: a certificate that the gateway makes of its own key, or one from a file.
+//!
+//! The gateway's own key signs its own certificate. That is in two parts, so that programs can keep one of them: a root,
+//! which names the key alone, and what it signs, which has the names and addresses of now.
+
+use std::fs;
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::SystemTime;
+
+use rcgen::{
+    BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose,
+    PKCS_ECDSA_P256_SHA256, SanType, SerialNumber, date_time_ymd,
+};
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::sign::CertifiedKey;
+use tracing::warn;
+
+use crate::tls::provider;
+use sensorctl_runtime::access::Identity;
+use sensorctl_runtime::entropy;
+
+/// The file's certificate with its chain and key.
+///
+/// # Errors
+/// What is wrong with the file, as the end of a sentence about the setting that names it.
+pub fn read(path: &Path) -> Result<CertifiedKey, String> {
+    let file = path.display();
+    let text = fs::read(path).map_err(|error| format!("cannot be read: {file}: {error}"))?;
+    let certificates: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&text).collect();
+    let certificates = certificates.map_err(|error| format!("names {file}, which is damaged: {error}"))?;
+    if certificates.is_empty() {
+        return Err(format!(
+            "names {file}, which has no certificate; write certificate, chain and key into one PEM file"
+        ));
+    }
+    let key = PrivateKeyDer::from_pem_slice(&text).map_err(|_| {
+        format!("names {file}, which has no private key, or one with a password; add the key to it, without a password")
+    })?;
+    CertifiedKey::from_der(certificates, key, &provider()).map_err(|error| {
+        format!("names {file}, whose key is not that of its first certificate, or is damaged: {error}")
+    })
+}
+
+/// A certificate in a file that others renew.
+#[derive(Debug)]
+pub(crate) struct CertificateFile {
+    path: PathBuf,
+    /// As it was read last, and when it had been written then.
+    held: Mutex<(Option<SystemTime>, Option<Arc<CertifiedKey>>)>,
+}
+
+impl CertificateFile {
+    pub fn new(path: PathBuf) -> Self {
+        Self { path, held: Mutex::default() }
+    }
+
+    /// The certificate as it is now. While the file makes no sense, what it said before.
+    pub fn get(&self) -> Option<Arc<CertifiedKey>> {
+        let written = fs::metadata(&self.path).and_then(|file| file.modified()).ok();
+        let mut held = self.held.lock().unwrap_or_else(PoisonError::into_inner);
+        if held.0 != written || held.1.is_none() {
+            match read(&self.path) {
+                Ok(read) => held.1 = Some(Arc::new(read)),
+                Err(why) if held.0 != written => warn!("access.certificate {why}"),
+                Err(_) => {}
+            }
+            held.0 = written;
+        }
+        held.1.clone()
+    }
+}
+
+/// A certificate of the gateway's own key. Names that cannot stand in one are left out.
+///
+/// # Panics
+/// If the gateway's key cannot sign.
+pub(crate) fn own(identity: &Identity, node: &str, names: &[String], addrs: &[IpAddr]) -> Arc<CertifiedKey> {
+    let pair = KeyPair::from_pkcs8_der_and_sign_algo(identity.pkcs8(), &PKCS_ECDSA_P256_SHA256);
+    let pair = pair.expect("an identity holds a P-256 key");
+    let mut root = named(&format!("sensorctl {}", identity.key().short()));
+    root.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+    root.key_usages = vec![KeyUsagePurpose::KeyCertSign];
+    let mut leaf = named(node);
+    leaf.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+    leaf.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
+    leaf.use_authority_key_identifier_extension = true;
+    let san = |name: &String| match name.trim_matches(['[', ']']).parse::<IpAddr>() {
+        Ok(addr) => Some(SanType::IpAddress(addr)),
+        Err(_) => name.as_str().try_into().ok().map(SanType::DnsName),
+    };
+    leaf.subject_alt_names = names.iter().filter_map(san).collect();
+    for addr in addrs.iter().map(|addr| SanType::IpAddress(*addr)) {
+        if !leaf.subject_alt_names.contains(&addr) {
+            leaf.subject_alt_names.push(addr);
+        }
+    }
+    let shown = root.self_signed(&pair).expect("the key signs");
+    let leaf = leaf.signed_by(&pair, &Issuer::from_params(&root, &pair)).expect("the key signs");
+    Arc::new(CertifiedKey::new(vec![leaf.der().clone(), shown.der().clone()], identity.signing().clone()))
+}
+
+/// Dates that no clock of a gateway or client leaves, and a number that no other certificate has: browsers refuse two with
+/// the same.
+fn named(name: &str) -> CertificateParams {
+    let mut params = CertificateParams::default();
+    params.distinguished_name.push(DnType::CommonName, name);
+    params.not_before = date_time_ymd(1970, 1, 1);
+    params.not_after = date_time_ymd(4096, 1, 1);
+    params.serial_number = Some(SerialNumber::from_slice(&(entropy::bits() >> 1).to_be_bytes()));
+    params
+}

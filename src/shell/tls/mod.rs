@@ -1,0 +1,15 @@
+//! Certificates and TLS settings that the API, its clients and the configuration share.
+
+pub mod by_key;
+pub mod ca_file;
+pub mod certificate;
+
+use rustls::crypto::{CryptoProvider, ring};
+use std::sync::Arc;
+
+/// The key exchange that costs least stands first.
+#[allow(deprecated, reason = "nothing else gives the parts of `ring`")]
+pub fn provider() -> Arc<CryptoProvider> {
+    let kx_groups = vec![ring::kx_group::X25519, ring::kx_group::SECP256R1, ring::kx_group::SECP384R1];
+    Arc::new(CryptoProvider { kx_groups, ..ring::default_provider() })
+}
