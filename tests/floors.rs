@@ -33,8 +33,12 @@ const CORE_EXCEPTIONS: &[(&str, &str)] = &[
     ("liveness", "session"),
 ];
 
-const RUNTIME: Floors =
-    &[&["clock", "entropy", "waiting"], &["access", "storage", "telemetry"], &["history", "transport"], &["runner"]];
+const RUNTIME: Floors = &[
+    &["clock", "entropy", "file", "waiting"],
+    &["access", "backoff", "storage", "telemetry"],
+    &["history", "transport"],
+    &["runner"],
+];
 
 const SHELL: Floors = &[
     &["text", "offload", "ports", "regions", "rekey"],

@@ -5,11 +5,12 @@ use std::fmt::Write as _;
 
 use sensorctl_runtime::storage::OpenError;
 pub use sensorctl_shell::text::chain;
-use std::io::Write as _;
 
 /// What kind of failure: the exit code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
+    /// The reader of the output has closed it, as `head` does. That is no failure.
+    BrokenPipe = 0,
     /// It did not work.
     Failed = 1,
     /// It was asked for in a way that makes no sense.
@@ -79,9 +80,8 @@ impl CliError {
 
 impl From<std::io::Error> for CliError {
     fn from(error: std::io::Error) -> Self {
-        // `| head` is not a failure.
         match error.kind() {
-            std::io::ErrorKind::BrokenPipe => Self::new(Kind::Failed, BROKEN_PIPE),
+            std::io::ErrorKind::BrokenPipe => Self::new(Kind::BrokenPipe, BROKEN_PIPE),
             _ => Self::failed(error.to_string()),
         }
     }
@@ -95,5 +95,5 @@ impl From<OpenError> for CliError {
     }
 }
 
-/// The message of an error that is none: whoever read our output has closed it.
+/// The message of [`Kind::BrokenPipe`].
 pub const BROKEN_PIPE: &str = "broken pipe";

@@ -1,6 +1,7 @@
 //! `sensorctl::core`: this crate, with aliases for the items that moved or were renamed since a release.
 
 use crate::consensus::{Encoder, Group, Names};
+use crate::fusion::params::Rules;
 use crate::node::Node;
 use crate::replica::{Replica, Share};
 use crate::state::entry::{Entry, Key};
@@ -82,6 +83,13 @@ impl Group {
     /// Another name for [`Group::encode_state`].
     pub fn portray<N: Names>(&self, writes: &Writes, pen: &mut Encoder<'_, N>) {
         self.encode_state(writes, pen);
+    }
+}
+
+impl Rules {
+    /// The texts of [`Rules::warnings`].
+    pub fn doubts(&self) -> Vec<String> {
+        self.warnings().into_iter().map(|warning| warning.text).collect()
     }
 }
 

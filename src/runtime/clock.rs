@@ -58,9 +58,6 @@ fn origin() -> Instant {
 
 /// Microseconds of the machine's monotonic clock: comparable between processes on one machine, and nowhere else.
 pub fn machine_micros() -> u64 {
-    let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
-    // SAFETY: the pointer is to a timespec of our own.
-    let known = unsafe { libc::clock_gettime(libc::CLOCK_MONOTONIC, &mut time) } == 0;
-    assert!(known, "every Unix has a monotonic clock");
+    let time = rustix::time::clock_gettime(rustix::time::ClockId::Monotonic);
     time.tv_sec as u64 * 1_000_000 + time.tv_nsec as u64 / 1000
 }

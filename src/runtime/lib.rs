@@ -4,8 +4,10 @@
 //! configuration and the HTTP API belong to the shell.
 
 pub mod access;
+pub mod backoff;
 pub mod entropy;
 pub mod clock;
+pub mod file;
 pub mod history;
 pub mod runner;
 pub mod storage;

@@ -7,6 +7,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use rustix::process::{WaitOptions, wait};
 use tokio::runtime::{Builder, Runtime};
 
 use crate::ports;
@@ -55,8 +56,7 @@ fn file(path: &Path) -> Option<File> {
 ///
 /// To be called before this one starts any: it takes what the others would wait for.
 pub fn forget_earlier_children() {
-    // SAFETY: a plain system call that does not wait, and wants no status.
-    while unsafe { libc::waitpid(-1, std::ptr::null_mut(), libc::WNOHANG) } > 0 {}
+    while let Ok(Some(_)) = wait(WaitOptions::NOHANG) {}
 }
 
 /// Says whether this process may have memory in pages of 2 MiB.
@@ -64,15 +64,14 @@ pub fn forget_earlier_children() {
 /// The allocator asks for them, and an idle gateway would use a fraction of each. A process with many gateways is quicker with
 /// them. What this process starts goes by the same rule (prctl(2), `PR_SET_THP_DISABLE`).
 pub fn allow_large_pages(allowed: bool) {
-    let (disabled, unused): (libc::c_ulong, libc::c_ulong) = ((!allowed).into(), 0);
-    // SAFETY: a plain system call. A kernel that does not know it refuses, and all goes on as before.
-    unsafe { libc::prctl(libc::PR_SET_THP_DISABLE, disabled, unused, unused, unused) };
+    // A kernel that does not know the call refuses it, which does no harm.
+    let _ = rustix::thread::disable_transparent_huge_pages(!allowed);
 }
 
 /// The runtime of a process with one gateway.
 ///
 /// A single thread takes hundreds of thousands of readings a second, and passes each on without waking another. What may take
-/// long is done [`offload`].
+/// long goes to [`crate::offload`].
 ///
 /// # Errors
 /// If the system gives it no threads or files.

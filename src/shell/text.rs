@@ -2,6 +2,7 @@
 
 use std::error::Error;
 use std::fmt::Write as _;
+use std::io;
 use std::time::Duration;
 
 /// An error with its causes, each said once.
@@ -16,6 +17,16 @@ pub fn chain(error: &dyn Error) -> String {
         cause = error.source();
     }
     text
+}
+
+/// The first error of type `E` among an error and its causes.
+pub fn cause<'a, E: Error + 'static>(error: &'a (dyn Error + 'static)) -> Option<&'a E> {
+    // `source` of an I/O error skips the error that it wraps.
+    let next = |error: &&'a (dyn Error + 'static)| match error.downcast_ref().and_then(io::Error::get_ref) {
+        Some(inner) => Some(inner as &dyn Error),
+        None => (*error).source(),
+    };
+    std::iter::successors(Some(error), next).find_map(|error| error.downcast_ref())
 }
 
 /// A duration in its largest unit that shows two digits or more.

@@ -169,8 +169,8 @@ fn nodes_of_one_process_are_a_cluster_and_end_with_it() {
     let committed = || (c.status_of("gw-2")?["checkpoint"]["index"].as_u64() >= Some(2)).then_some(());
     c.until("they commit", committed);
     let kept = c.ledger("gw-1");
-    // SAFETY: a signal to a process of our own that has not been waited for.
-    unsafe { libc::kill(process.id() as libc::pid_t, libc::SIGINT) };
+    let pid = rustix::process::Pid::from_raw(process.id() as i32).unwrap();
+    rustix::process::kill_process(pid, rustix::process::Signal::INT).unwrap();
     let ended = c.until("they end with their process", || process.try_wait().unwrap());
     assert!(ended.success(), "{ended}");
     c.ok(&["cluster", "start", "--detach", "--config", &c.file()]);

@@ -1,9 +1,7 @@
 //! Where local clusters and contexts live: `$SENSORCTL_HOME`, else the platform's data directory.
 
 use std::collections::BTreeMap;
-use std::fs::{self, OpenOptions};
-use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::fs::{self};
 use std::path::{Path, PathBuf};
 
 use serde::de::DeserializeOwned;
@@ -11,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::CliError;
 use sensorctl_core::id::Hash;
+use sensorctl_runtime::file;
 use sensorctl_shell::config::paths;
 use std::fmt;
 
@@ -245,15 +244,7 @@ fn write_json_as<T: Serialize>(path: &Path, value: &T, mode: u32) -> Result<(), 
         fs::create_dir_all(dir).map_err(failed)?;
     }
     let text = serde_json::to_string_pretty(value).expect("our own types are JSON");
-    let fresh = path.with_extension("new");
-    // A file that is there keeps its permissions.
-    match fs::remove_file(&fresh) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(failed(error)),
-        _ => {}
-    }
-    let file = OpenOptions::new().write(true).create_new(true).mode(mode).open(&fresh);
-    file.and_then(|mut file| file.write_all((text + "\n").as_bytes())).map_err(failed)?;
-    fs::rename(&fresh, path).map_err(failed)
+    file::replace_with(path, (text + "\n").as_bytes(), &file::Options { mode, ..Default::default() }).map_err(failed)
 }
 
 /// What a context keeps of a closed cluster.

@@ -2,9 +2,11 @@
 
 pub mod credentials;
 pub mod home;
+pub mod refusal;
 pub mod retry;
 pub mod tokens;
 
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,9 +20,11 @@ use tokio::sync::OnceCell;
 
 use crate::client::credentials::Credentials;
 use crate::client::home::Home;
-use crate::error::{CliError, Kind, chain};
-use sensorctl_shell::api::model::{ApiErrorBody, Status};
+use crate::client::refusal::{RequestError, checked};
+use crate::error::{CliError, chain};
+use sensorctl_shell::api::model::{ApiError, Status};
 use sensorctl_shell::config::address;
+use sensorctl_shell::text::cause;
 use sensorctl_shell::tls::by_key;
 use sensorctl_shell::tls::by_key::UnknownKey;
 
@@ -162,7 +166,7 @@ impl Client {
     /// # Errors
     /// If none answers (exit code 4), or the answer is an error.
     pub async fn send(&self, build: impl Fn(&str) -> RequestBuilder) -> Result<Response, CliError> {
-        checked(self.reach(build).await?).await
+        Ok(checked(self.reach(build).await?).await?)
     }
 
     /// The addresses to ask: all, or that of the one gateway that is meant.
@@ -272,6 +276,20 @@ impl Client {
         body: Option<&(impl Serialize + Sync)>,
         timeout: Duration,
     ) -> Result<T, CliError> {
+        Ok(self.try_command(method, path, body, timeout).await?)
+    }
+
+    /// Like [`Client::command`], for callers that handle some refusals themselves.
+    ///
+    /// # Errors
+    /// The gateway's refusal, or why there is no answer.
+    pub async fn try_command<T: DeserializeOwned>(
+        &self,
+        method: Method,
+        path: &str,
+        body: Option<&(impl Serialize + Sync)>,
+        timeout: Duration,
+    ) -> Result<T, RequestError> {
         let build = |addr: &str| {
             let request = self.request(addr, method.clone(), path).timeout(timeout);
             match body {
@@ -279,13 +297,13 @@ impl Client {
                 None => request,
             }
         };
-        match self.send(build).await {
-            Err(error) => match error.hint.as_deref().and_then(|hint| hint.strip_prefix(REDIRECT)) {
-                Some(addr) => read(self.at(addr).send(build).await?).await,
-                None => Err(error),
-            },
-            Ok(response) => read(response).await,
-        }
+        let response = match checked(self.reach(build).await?).await {
+            Err(RequestError::Refused(ApiError { api: Some(leader), .. })) => {
+                checked(self.at(&leader).reach(build).await?).await
+            }
+            other => other,
+        };
+        Ok(read(response?).await?)
     }
 
     /// What the first gateway that answers says, also if that is an error.
@@ -350,18 +368,14 @@ fn api_of(status: &Status, name: &str) -> Result<String, CliError> {
     node.api.clone().ok_or_else(|| CliError::failed(format!("{name} has no API that could be asked")))
 }
 
-/// Begins the hint of an error that says who leads.
-const REDIRECT: &str = "ask the leader at ";
-
 fn unreachable(addr: &str, error: &reqwest::Error) -> String {
-    let why = chain(error);
     if error.is_timeout() {
         return format!("{addr} did not answer in time");
     }
     if UnknownKey::is_why(error) {
         return format!("{addr}: {UnknownKey}");
     }
-    if why.contains("Connection refused") {
+    if cause::<io::Error>(error).is_some_and(|error| error.kind() == io::ErrorKind::ConnectionRefused) {
         return format!("nobody listens on {addr}");
     }
     format!("{addr} cannot be asked: {}", error.without_url_text())
@@ -380,34 +394,6 @@ impl WithoutUrl for reqwest::Error {
         }
         cause.to_string()
     }
-}
-
-/// The response if it is a success, else its error in words.
-async fn checked(response: Response) -> Result<Response, CliError> {
-    let status = response.status();
-    if status.is_success() {
-        return Ok(response);
-    }
-    let text = response.text().await.unwrap_or_default();
-    let Ok(ApiErrorBody { error }) = serde_json::from_str(&text) else {
-        return Err(CliError::failed(format!("the node answered {status}: {}", text.trim())));
-    };
-    let failure = match error.kind.as_str() {
-        // A gateway that is about to end still answers.
-        "timeout" | "stopped" => CliError::unreachable(error.message),
-        "bad_request" => CliError::usage(error.message),
-        "no_turn" => CliError::new(Kind::Unhealthy, error.message),
-        _ => CliError::failed(error.message),
-    };
-    if error.kind == "unauthorized" {
-        let hint = "`sensorctl context add NAME TOKEN` keeps it here, and SENSORCTL_TOKEN takes it from scripts";
-        return Err(failure.hint(hint));
-    }
-    Err(match (error.api, error.hint) {
-        (Some(api), _) => failure.hint(format!("{REDIRECT}{api}")),
-        (None, Some(hint)) => failure.hint(hint),
-        (None, None) => failure,
-    })
 }
 
 async fn read<T: DeserializeOwned>(response: Response) -> Result<T, CliError> {

@@ -2,12 +2,13 @@
 
 use std::fs::{self, OpenOptions};
 #[cfg(target_os = "linux")]
-use std::os::fd::AsRawFd;
+use std::os::fd::AsFd;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
+use rustix::process::{Signal, kill_process};
 use sysinfo::{Pid, ProcessRefreshKind, ProcessStatus, ProcessesToUpdate, System};
 
 use crate::client::home::{LocalCluster, LocalNode, ProcessRef, read_json, write_json};
@@ -56,11 +57,7 @@ fn enter(command: &mut Command, namespace: &str) -> Result<(), CliError> {
             .hint(format!("`ip netns add {namespace}` makes it, as root"))
     })?;
     let enter = move || {
-        // SAFETY: a plain system call on a file that is open, between fork and exec.
-        match unsafe { libc::setns(file.as_raw_fd(), libc::CLONE_NEWNET) } {
-            0 => Ok(()),
-            _ => Err(std::io::Error::last_os_error()),
-        }
+        Ok(rustix::thread::move_into_link_name_space(file.as_fd(), Some(rustix::thread::LinkNameSpaceType::Network))?)
     };
     // SAFETY: what runs between fork and exec makes one system call and allocates nothing.
     unsafe { command.pre_exec(enter) };
@@ -109,10 +106,9 @@ fn has_threads(pid: u32) -> bool {
 }
 
 /// Sends a signal to the node's process; false if it does not run.
-pub fn signal(node: &LocalNode, signal: i32) -> bool {
+pub fn signal(node: &LocalNode, signal: Signal) -> bool {
     let Some(pid) = Processes::running(node) else { return false };
-    // SAFETY: plain system call on a process id that was verified above.
-    unsafe { libc::kill(pid as i32, signal) == 0 }
+    rustix::process::Pid::from_raw(pid as i32).is_some_and(|pid| kill_process(pid, signal).is_ok())
 }
 
 /// Waits until none of these nodes runs any more; false if one still does at the end of `timeout`.
@@ -129,12 +125,12 @@ pub async fn ended(nodes: &[&LocalNode], timeout: Duration) -> bool {
 /// Stops these nodes in order; whoever does not leave in time is killed. Returns the names of those killed.
 pub async fn stop(nodes: &[&LocalNode]) -> Vec<String> {
     for node in nodes {
-        signal(node, libc::SIGTERM);
+        signal(node, Signal::TERM);
     }
     let mut killed = Vec::new();
     if !ended(nodes, LEAVE_TIMEOUT).await {
         for node in nodes {
-            if signal(node, libc::SIGKILL) {
+            if signal(node, Signal::KILL) {
                 killed.push(node.id.clone());
             }
         }

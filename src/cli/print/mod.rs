@@ -9,14 +9,13 @@ pub mod progress;
 pub mod time;
 pub mod wrap;
 
-use crate::error::{BROKEN_PIPE, CliError};
-use std::fmt::Write as _;
+use crate::error::{CliError, Kind};
 use std::io::Write as _;
 use std::process::ExitCode;
 
 /// Prints an error with its hint, and returns the exit code.
 pub fn report(error: &CliError) -> ExitCode {
-    if error.message == BROKEN_PIPE {
+    if error.kind == Kind::BrokenPipe {
         return ExitCode::SUCCESS;
     }
     let mut err = anstream::stderr().lock();

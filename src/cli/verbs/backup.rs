@@ -3,7 +3,7 @@
 //! The first line is the checkpoint's document, whose SHA-256 is its hash. The other lines are its readings, whose
 //! SHA-256 stands in the document as `body`.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
@@ -16,6 +16,7 @@ use crate::print::output;
 use crate::print::output::{Column, number, text};
 use crate::values;
 use crate::verbs::cluster::{ClusterName, recover};
+use sensorctl_runtime::file;
 use sensorctl_shell::api::model::Latest;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -83,17 +84,9 @@ pub async fn backup(cx: &Context, args: BackupArgs) -> Result<(), CliError> {
             false => Err("it is another checkpoint than the one that was asked for".to_owned()),
         })
         .map_err(|why| CliError::failed(format!("the gateway's answer is damaged: {why}")))?;
-    write(&args.file, &bytes)?;
+    file::replace(&args.file, &bytes)
+        .map_err(|error| CliError::because(format!("cannot write {}", args.file.display()), &error))?;
     output::print(cx.format, &written, std::slice::from_ref(&written), COLUMNS)
-}
-
-/// Replaces the file as a whole: a backup that fails leaves the last one.
-fn write(path: &Path, bytes: &[u8]) -> Result<(), CliError> {
-    let failed = |error: std::io::Error| CliError::because(format!("cannot write {}", path.display()), &error);
-    let mut fresh = path.as_os_str().to_owned();
-    fresh.push(".new");
-    std::fs::write(&fresh, bytes).map_err(failed)?;
-    std::fs::rename(&fresh, path).map_err(failed)
 }
 
 pub fn restore(cx: &Context, args: RestoreArgs) -> Result<(), CliError> {

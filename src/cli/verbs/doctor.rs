@@ -134,9 +134,9 @@ fn history(found: &HistoryUse) -> Finding {
 
 /// Links and clients need a descriptor each.
 fn open_files() -> Finding {
-    let (now, _) = open_files::limits().unwrap_or((0, 0));
+    let (now, _) = open_files::limits();
     let what = format!("{now} files may be open; a gateway with clients may need 2000 (`ulimit -n`)");
-    Finding { check: "open files", ok: now == 0 || now >= 1024, what }
+    Finding { check: "open files", ok: now >= 1024, what }
 }
 
 fn home(cx: &Context) -> Finding {

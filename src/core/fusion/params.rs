@@ -245,6 +245,16 @@ struct Compiled {
     nodes: Vec<Glob>,
 }
 
+/// A setting of a group that is allowed and probably not meant.
+pub struct RuleWarning {
+    /// The index of the group's rule.
+    pub group: usize,
+    /// The key of the setting.
+    pub setting: &'static str,
+    /// What is wrong with it.
+    pub text: String,
+}
+
 impl Rules {
     /// Reads the patterns and checks the numbers.
     ///
@@ -295,9 +305,9 @@ impl Rules {
     }
 
     /// What is allowed and probably not meant: channels that no sensor can have, and units that nothing converts to.
-    pub fn doubts(&self) -> Vec<String> {
-        let mut doubts = Vec::new();
-        for rule in &self.params.groups {
+    pub fn warnings(&self) -> Vec<RuleWarning> {
+        let mut warnings = Vec::new();
+        for (group, rule) in self.params.groups.iter().enumerate() {
             let name = &rule.name;
             for text in &rule.channels {
                 if let Some(letter) = impossible(text) {
@@ -306,16 +316,17 @@ impl Rules {
                         ':' => "; gateways belong into nodes = [...]",
                         _ => "",
                     };
-                    doubts.push(format!("group {name:?}: no channel has {letter:?}, so {text:?} matches none{hint}"));
+                    let text = format!("group {name:?}: no channel has {letter:?}, so {text:?} matches none{hint}");
+                    warnings.push(RuleWarning { group, setting: "channels", text });
                 }
             }
             if let Some(unit) = rule.unit.as_deref().filter(|unit| units::find(unit).is_none()) {
-                doubts.push(format!(
-                    "group {name:?}: the unit {unit:?} is not known, so only readings in that very unit count"
-                ));
+                let text =
+                    format!("group {name:?}: the unit {unit:?} is not known, so only readings in that very unit count");
+                warnings.push(RuleWarning { group, setting: "unit", text });
             }
         }
-        doubts
+        warnings
     }
 
     /// What they were made of.
@@ -560,7 +571,13 @@ mod tests {
     fn a_rule_that_nothing_can_match_is_doubted() {
         let doubts = |channel: &str, unit: &str| {
             let rule = GroupRule { channels: vec![channel.into()], unit: Some(unit.into()), ..hall() };
-            Rules::new(FusionParams { groups: vec![rule], ..FusionParams::default() }).unwrap().doubts().join("\n")
+            Rules::new(FusionParams { groups: vec![rule], ..FusionParams::default() })
+                .unwrap()
+                .warnings()
+                .into_iter()
+                .map(|warning| warning.text)
+                .collect::<Vec<_>>()
+                .join("\n")
         };
         assert_eq!(doubts("cold/*/temp[12]", "ºC") + &doubts("{room}/**/temp", "K"), "");
         assert!(doubts("cold/a/temp, cold/b/temp", "°C").contains("each pattern as a text of its own"));

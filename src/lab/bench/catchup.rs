@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use clap::Args;
 use indicatif::ProgressBar;
+use rustix::process::Signal;
 use serde::Serialize;
 
 use crate::bench::convergence::held::Times;
@@ -302,7 +303,7 @@ async fn pause(args: &CatchupArgs, progress: &ProgressBar) -> Result<Paused, Cli
     let before = kept(&mut crew, paused, 0, 0).await?;
     let rss_before_kib = kept(&mut crew, 0, 0, 0).await?.rss_kib;
     progress.set_message(format!("a node is stopped for {} s", args.pause_s));
-    crew.signal(paused, libc::SIGSTOP)?;
+    crew.signal(paused, Signal::STOP)?;
     let stream = Stream { writer: 0, keys, rate: args.rate, seconds: args.pause_s, value: 2 };
     crew.order(0, &Order::Stream { stream }).await?;
     let takes = Duration::from_secs(args.pause_s);
@@ -313,7 +314,7 @@ async fn pause(args: &CatchupArgs, progress: &ProgressBar) -> Result<Paused, Cli
     };
     progress.set_message("it catches up");
     let begun = machine_micros();
-    crew.signal(paused, libc::SIGCONT)?;
+    crew.signal(paused, Signal::CONT)?;
     let after = kept(&mut crew, paused, keys, streamed.newest).await?;
     crew.stop().await;
     Ok(Paused {

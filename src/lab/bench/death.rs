@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use clap::Args;
 use indicatif::ProgressBar;
+use rustix::process::Signal;
 use serde::Serialize;
 
 use crate::bench::convergence::List;
@@ -190,7 +191,7 @@ impl Cluster {
         let begun = machine_micros();
         match how {
             How::Killed => self.crew.kill(victim).await?,
-            How::Stopped => self.crew.signal(victim, libc::SIGSTOP)?,
+            How::Stopped => self.crew.signal(victim, Signal::STOP)?,
         }
         let gone_us = machine_micros().saturating_sub(begun);
         let died = Mark::Died { node: name(victim) };
@@ -199,7 +200,7 @@ impl Cluster {
         let alive = Mark::Alive { node: name(victim) };
         match how {
             How::Killed => self.crew.restart(&[victim], &mut |told| back.extend(said(&told, &alive))).await?,
-            How::Stopped => self.crew.signal(victim, libc::SIGCONT)?,
+            How::Stopped => self.crew.signal(victim, Signal::CONT)?,
         }
         self.said_by_all(victim, &alive, back).await?;
         Ok(Death { times: seen.into_values().map(|at| at.saturating_sub(begun)).collect(), gone_us })

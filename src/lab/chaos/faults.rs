@@ -6,17 +6,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io::Write as _;
 use std::os::unix::fs::MetadataExt;
-use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use clap::ValueEnum;
+use rustix::process::Signal;
 
 use crate::chaos::clients::Recorder;
 use sensorctl_cli::client::home::{LocalCluster, LocalNode};
 use sensorctl_cli::error::CliError;
 use sensorctl_cli::local::process;
 use sensorctl_core::rng::Rng;
+use sensorctl_runtime::storage::disk_bytes;
 
 /// A kind of fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
@@ -114,7 +115,7 @@ impl Injector {
         let own = |node: &&LocalNode| {
             let data = node.dir.join("data");
             let (Ok(inside), Ok(outside)) = (fs::metadata(&data), fs::metadata(&node.dir)) else { return false };
-            inside.dev() != outside.dev() && size_of_disk(&data).is_some_and(|size| size <= DISK_BYTES_MAX)
+            inside.dev() != outside.dev() && disk_bytes(&data).is_some_and(|size| size <= DISK_BYTES_MAX)
         };
         self.nodes.iter().filter(own).cloned().collect()
     }
@@ -141,9 +142,9 @@ impl Injector {
             }
             Fault::Pause => {
                 self.recorder.fault(fault.as_str(), &[&victim], false);
-                process::signal(&victim, libc::SIGSTOP);
+                process::signal(&victim, Signal::STOP);
                 self.linger(200, 6000).await;
-                process::signal(&victim, libc::SIGCONT);
+                process::signal(&victim, Signal::CONT);
                 Ok(())
             }
             Fault::Restart => {
@@ -191,7 +192,7 @@ impl Injector {
     pub async fn heal(&mut self) -> Result<(), CliError> {
         self.mend()?;
         for node in &self.nodes {
-            process::signal(node, libc::SIGCONT);
+            process::signal(node, Signal::CONT);
             let _ = fs::remove_file(node.dir.join("data").join(BALLAST));
         }
         let odd: Vec<&LocalNode> = self.nodes.iter().filter(|node| self.odd.contains(&node.id)).collect();
@@ -207,7 +208,7 @@ impl Injector {
     async fn kill(&mut self, victims: &[&LocalNode]) -> Result<(), CliError> {
         self.recorder.fault(if victims.len() > 1 { "storm" } else { "kill" }, victims, true);
         for victim in victims {
-            process::signal(victim, libc::SIGKILL);
+            process::signal(victim, Signal::KILL);
         }
         match process::ended(victims, END_TIMEOUT).await {
             true => Ok(()),
@@ -280,12 +281,4 @@ fn ip(namespace: &str, verb: &str, host: &str) -> Result<(), CliError> {
 
 fn host_of(addr: &str) -> Option<&str> {
     addr.rsplit_once(':').map(|(host, _)| host)
-}
-
-fn size_of_disk(path: &std::path::Path) -> Option<u64> {
-    let path = std::ffi::CString::new(PathBuf::from(path).into_os_string().into_encoded_bytes()).ok()?;
-    let mut told = std::mem::MaybeUninit::<libc::statvfs>::zeroed();
-    // SAFETY: the path ends with a zero byte, and the struct is as large as the call expects.
-    let told = unsafe { (libc::statvfs(path.as_ptr(), told.as_mut_ptr()) == 0).then(|| told.assume_init()) }?;
-    Some(told.f_blocks * told.f_frsize)
 }

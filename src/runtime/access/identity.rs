@@ -2,12 +2,11 @@
 //!
 //! The file lies beside the store, and not in it: a gateway whose store is damaged remains who it is.
 
-use std::fmt;
-use std::fs::{self, File, OpenOptions};
-use std::io::{self, Write};
-use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
+use std::fs::{self, File};
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::{fmt, io};
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use ring::rand::SystemRandom;
@@ -19,6 +18,7 @@ use rustls::pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer};
 use rustls::sign::SigningKey;
 use tracing::warn;
 
+use crate::file;
 use sensorctl_core::id::Hash;
 
 const IDENTITY_FILE: &str = "identity.pem";
@@ -82,7 +82,7 @@ impl Identity {
     /// If the directory cannot be written.
     pub fn take_next(dir: &Path) -> io::Result<()> {
         fs::rename(dir.join(NEXT_FILE), dir.join(IDENTITY_FILE))?;
-        File::open(dir)?.sync_all()
+        file::sync_dir(dir)
     }
 
     fn open_or_make(dir: &Path, name: &str) -> Result<Self, IdentityError> {
@@ -186,17 +186,7 @@ fn read(path: &Path) -> io::Result<Vec<u8>> {
 /// Writes the whole file or none, for this user alone.
 fn write(dir: &Path, path: &Path, text: &[u8]) -> io::Result<()> {
     fs::create_dir_all(dir)?;
-    let fresh = path.with_extension("pem.new");
-    // What an interrupted start has left may have another owner's permissions.
-    match fs::remove_file(&fresh) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-        _ => {}
-    }
-    let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&fresh)?;
-    file.write_all(text)?;
-    file.sync_all()?;
-    fs::rename(&fresh, path)?;
-    File::open(dir)?.sync_all()
+    file::replace_with(path, text, &file::Options { mode: 0o600, ..Default::default() })
 }
 
 #[cfg(test)]

@@ -3,10 +3,11 @@
 //! Whoever founds a cluster or joins one writes it before the gateway starts. It stays there: a gateway whose store is
 //! damaged still knows those that can tell it the rest.
 
-use std::fs::{self, File};
-use std::io::{self, Write};
+use std::fs::{self};
+use std::io::{self};
 use std::path::Path;
 
+use crate::file;
 use sensorctl_core::roster::{Change, Roster};
 
 const SEED_FILE: &str = "roster.json";
@@ -27,12 +28,7 @@ pub fn write(dir: &Path, roster: &Roster) -> io::Result<()> {
 /// If the directory cannot be written.
 pub fn replace(dir: &Path, name: &str, bytes: &[u8]) -> io::Result<()> {
     fs::create_dir_all(dir)?;
-    let (path, fresh) = (dir.join(name), dir.join(name).with_extension("new"));
-    let mut file = File::create(&fresh)?;
-    file.write_all(bytes)?;
-    file.sync_all()?;
-    fs::rename(&fresh, path)?;
-    File::open(dir)?.sync_all()
+    file::replace(&dir.join(name), bytes)
 }
 
 /// Whether there is a roster in a data directory.

@@ -10,6 +10,7 @@ use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 use std::sync::Mutex;
 
+use crate::file;
 use crate::storage::Depth;
 
 pub(super) enum Folder {
@@ -83,15 +84,11 @@ impl Folder {
     /// # Errors
     /// What the operating system says.
     pub fn replace(&self, name: &str, bytes: &[u8], aside: Option<&str>) -> io::Result<()> {
-        let Self::Disk { dir, .. } = self else { return self.write_at(name, 0, bytes) };
+        let Self::Disk { dir, depth } = self else { return self.write_at(name, 0, bytes) };
         if let Some(aside) = aside {
             fs::copy(dir.join(name), dir.join(aside))?;
         }
-        let fresh = format!("{name}.new");
-        File::create(dir.join(&fresh))?;
-        self.write_at(&fresh, 0, bytes)?;
-        fs::rename(dir.join(fresh), dir.join(name))?;
-        self.sync()
+        file::replace_with(&dir.join(name), bytes, &file::Options { sync: *depth == Depth::Disk, ..Default::default() })
     }
 
     /// Deletes the file.
@@ -125,9 +122,9 @@ impl Folder {
     /// Makes names durable: those of new files, and new names.
     fn sync(&self) -> io::Result<()> {
         let Self::Disk { dir, depth: Depth::Disk } = self else { return Ok(()) };
-        File::open(dir)?.sync_all()?;
+        file::sync_dir(dir)?;
         // The folder itself may be new.
-        dir.parent().map_or(Ok(()), |parent| File::open(parent)?.sync_all())
+        dir.parent().map_or(Ok(()), file::sync_dir)
     }
 }
 

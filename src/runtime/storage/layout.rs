@@ -3,12 +3,13 @@
 //! Layout 2 has a journal, thins old checkpoints, and writes its clock marks seldom. A store of layout 1 stays one until somebody
 //! finishes the upgrade: until then the version that made it can open it again.
 
-use std::fs::{self, File};
+use std::fs::{self};
 use std::io;
 use std::path::Path;
 
 use redb::ReadableDatabase;
 
+use crate::file;
 use crate::storage::change::{Change, In, decode};
 use crate::storage::journal::Journal;
 use crate::storage::open::{Depth, OpenError, OpenFailure, STORE_FILE, io_error, trouble};
@@ -86,7 +87,7 @@ impl Storage {
         let syncs = writing.depth == Depth::Disk;
         let (mut journal, _) = Journal::open(&Journal::path_of(&dir.join(STORE_FILE)), 0, true, syncs)?;
         if syncs {
-            File::open(dir)?.sync_all()?;
+            file::sync_dir(dir)?;
         }
         let layout = Change::put(In::Meta, tables::FORMAT.as_bytes(), seal(&tables::FORMAT_VERSION));
         self.apply_and_restart(&mut journal, vec![layout])?;

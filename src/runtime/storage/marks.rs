@@ -55,10 +55,8 @@ impl Moment {
 
 #[cfg(target_os = "linux")]
 fn since_boot_ms() -> Option<u64> {
-    let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
-    // SAFETY: the call fills in `time`, which outlives it.
-    let is_told = unsafe { libc::clock_gettime(libc::CLOCK_BOOTTIME, &mut time) } == 0;
-    is_told.then(|| time.tv_sec as u64 * 1000 + time.tv_nsec as u64 / 1_000_000)
+    let time = rustix::time::clock_gettime(rustix::time::ClockId::Boottime);
+    Some(time.tv_sec as u64 * 1000 + time.tv_nsec as u64 / 1_000_000)
 }
 
 /// An exact mark, and when it was written.

@@ -7,13 +7,13 @@ use std::sync::{Arc, Mutex};
 
 use redb::{Database, DatabaseError, ReadableDatabase, ReadableTable, StorageError};
 
-use crate::entropy;
 use crate::storage::guard::guarded;
 use crate::storage::journal::Journal;
 use crate::storage::marks::Marks;
 use crate::storage::tables::{Corrupt, seal, unseal};
 use crate::storage::unsynced::Unsynced;
 use crate::storage::{Medium, Storage, tables};
+use crate::{entropy, file};
 use sensorctl_core::hard_state::{HardState, HeldBody, Position, Recovered, StoreIdentity};
 use sensorctl_core::id::{ClusterId, GroupId, Hash, Index, NameError, StoreId};
 use sensorctl_core::ledger::body::Body;
@@ -318,7 +318,7 @@ pub(super) fn set_aside(dir: &Path, path: &Path, why: &str) -> io::Result<PathBu
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
         _ => {}
     }
-    File::open(dir)?.sync_all()?;
+    file::sync_dir(dir)?;
     Ok(aside)
 }
 

@@ -1,7 +1,5 @@
 //! How much room there is on the disk of a store.
 
-use std::ffi::CString;
-use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
 use crate::storage::Storage;
@@ -25,10 +23,6 @@ pub fn disk_bytes(dir: &Path) -> Option<u64> {
 
 /// What is free and all there is.
 fn sizes(dir: &Path) -> Option<[u64; 2]> {
-    let path = CString::new(dir.as_os_str().as_bytes()).ok()?;
-    let mut told = std::mem::MaybeUninit::<libc::statvfs>::zeroed();
-    // SAFETY: `path` ends with a zero, and the call fills in `told` if it returns 0.
-    let told = unsafe { (libc::statvfs(path.as_ptr(), told.as_mut_ptr()) == 0).then(|| told.assume_init()) }?;
-    #[allow(clippy::useless_conversion, clippy::unnecessary_cast, reason = "the types differ between systems")]
-    Some([told.f_bavail, told.f_blocks].map(|blocks| blocks as u64 * told.f_frsize as u64))
+    let disk = rustix::fs::statvfs(dir).ok()?;
+    Some([disk.f_bavail, disk.f_blocks].map(|blocks| blocks * disk.f_frsize))
 }

@@ -16,21 +16,21 @@ use tracing::{info, warn};
 
 use crate::api::rfc3339;
 use crate::config::SendConfig;
+use crate::connect::http;
 use sensorctl_core::alarm::about::{About, Cause};
 use sensorctl_core::alarm::judge::{Alarm, State};
 use sensorctl_core::alarm::post::Notification;
 use sensorctl_core::time::Wall;
+use sensorctl_runtime::backoff::Backoff;
 use sensorctl_runtime::runner::Notify;
 
-pub use crate::tls::ca_file::authorities;
 pub use names::Names;
-pub use web::client;
 
 /// A message is tried again for this long.
 const TRIED_FOR: Duration = Duration::from_secs(3600);
 /// First wait before the next try, and the longest.
-const AGAIN_MIN: Duration = Duration::from_secs(1);
-const AGAIN_MAX: Duration = Duration::from_secs(60);
+const RETRY_MIN: Duration = Duration::from_secs(1);
+const RETRY_MAX: Duration = Duration::from_secs(60);
 /// How long one try may take.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -89,7 +89,10 @@ impl Receiver {
         match self.send.command.split_first() {
             Some((program, args)) => run(program, args, body).await,
             None => {
-                let client = self.client.get_or_try_init(|| async { web::client(&self.send, TIMEOUT) }).await?;
+                let client = self
+                    .client
+                    .get_or_try_init(|| async { http::client(&self.send.webhook, &self.send.ca_file, TIMEOUT) })
+                    .await?;
                 web::post(client, &self.send.webhook, body).await
             }
         }
@@ -112,7 +115,7 @@ impl Notifier {
         let message = self.message(notification);
         let body = serde_json::to_string(&message).expect("a message is JSON");
         let began = Instant::now();
-        let mut wait = AGAIN_MIN;
+        let mut backoff = Backoff::new(RETRY_MIN, RETRY_MAX);
         loop {
             let why = match receiver.attempt(&body).await {
                 Ok(()) => {
@@ -121,13 +124,13 @@ impl Notifier {
                 }
                 Err(why) => why,
             };
+            let wait = backoff.next_delay();
             if began.elapsed() + wait > TRIED_FOR {
                 warn!(alarm, to, err = %why, "nobody could be told of an alarm");
                 return Err(why);
             }
             warn!(alarm, to, err = %why, "an alarm could not be sent and is tried again");
             sleep(wait).await;
-            wait = (wait * 2).min(AGAIN_MAX);
         }
     }
 

@@ -1,42 +1,8 @@
 //! Posts messages to webhooks.
 
-use std::path::Path;
-use std::sync::Arc;
-use std::time::Duration;
-
 use reqwest::Client;
-use reqwest::redirect::Policy;
 
-use crate::config::SendConfig;
-use crate::text::chain;
-use crate::tls;
-use crate::tls::ca_file::authorities;
-
-/// How an address begins that is asked over TLS.
-const SECURE: &str = "https:";
-
-/// A client for one webhook. Servers prove who they are to those authorities that the machine trusts, or to those in
-/// `ca_file` alone.
-///
-/// # Errors
-/// What is wrong with the authorities.
-pub fn client(send: &SendConfig, timeout: Duration) -> Result<Client, String> {
-    // Somebody may have done so before.
-    let _ = Arc::unwrap_or_clone(tls::provider()).install_default();
-    // The message goes where the configuration says, and nowhere else.
-    let client = Client::builder().timeout(timeout).redirect(Policy::none()).no_proxy();
-    let is_secure = send.webhook.get(..SECURE.len()).is_some_and(|start| start.eq_ignore_ascii_case(SECURE));
-    let client = match send.ca_file.as_str() {
-        // A machine may have no authorities at all, and needs none for this.
-        _ if !is_secure => client.tls_certs_only([]),
-        "" => client,
-        file => client.tls_certs_only(authorities(Path::new(file)).map_err(|why| format!("ca_file {why}"))?),
-    };
-    client.build().map_err(|error| match is_secure && send.ca_file.is_empty() {
-        true => format!("{}; install the package ca-certificates, or name a file in ca_file", chain(&error)),
-        false => chain(&error),
-    })
-}
+use crate::tls::ca_file::explain;
 
 /// Posts a message.
 ///
@@ -44,7 +10,7 @@ pub fn client(send: &SendConfig, timeout: Duration) -> Result<Client, String> {
 /// Why nobody has taken it. The address may hold a secret, and is not repeated.
 pub(super) async fn post(client: &Client, url: &str, body: &str) -> Result<(), String> {
     let request = client.post(url).header("content-type", "application/json").body(body.to_owned());
-    let answer = request.send().await.map_err(|error| chain(&error.without_url()))?;
+    let answer = request.send().await.map_err(|error| explain(&error.without_url()))?;
     match answer.status().is_success() {
         true => Ok(()),
         false => Err(format!("the webhook answers {}", answer.status())),
@@ -60,7 +26,12 @@ mod tests {
     use tokio_rustls::TlsAcceptor;
 
     use super::*;
+    use crate::config::SendConfig;
+    use crate::connect::http;
+    use crate::tls;
     use std::fs;
+    use std::sync::Arc;
+    use std::time::Duration;
 
     const TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -103,21 +74,13 @@ mod tests {
         let send = SendConfig { webhook, ca_file: path.display().to_string(), ..SendConfig::default() };
         let other = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
         fs::write(&path, pem(other.cert.der())).unwrap();
-        let refused = post(&client(&send, TIMEOUT).unwrap(), &send.webhook, "{}").await.unwrap_err();
-        assert!(refused.contains("certificate") && !refused.contains("ring"), "{refused}");
+        let refused =
+            post(&http::client(&send.webhook, &send.ca_file, TIMEOUT).unwrap(), &send.webhook, "{}").await.unwrap_err();
+        assert!(refused.contains("certificate in ca_file") && !refused.contains("ring"), "{refused}");
         fs::write(&path, own).unwrap();
-        assert_eq!(post(&client(&send, TIMEOUT).unwrap(), &send.webhook, "{}").await, Ok(()));
-    }
-
-    #[test]
-    fn a_file_without_authorities_is_refused() {
-        let dir = tempfile::tempdir().unwrap();
-        let path = dir.path().join("ca.pem");
-        let why = |path: &Path| authorities(path).unwrap_err();
-        assert!(why(&path).starts_with("cannot be read"));
-        fs::write(&path, "").unwrap();
-        assert!(why(&path).contains("no certificate"));
-        fs::write(&path, pem(b"certainly not")).unwrap();
-        assert!(why(&path).contains("damaged"));
+        assert_eq!(
+            post(&http::client(&send.webhook, &send.ca_file, TIMEOUT).unwrap(), &send.webhook, "{}").await,
+            Ok(())
+        );
     }
 }

@@ -9,7 +9,7 @@ use crate::config::duration::Span;
 use crate::config::locator::Locator;
 use crate::config::raw::RawNode;
 use crate::config::{ConfigError, error, fusion, paths, text};
-use crate::tls::ca_file::authorities;
+use crate::tls::ca_file;
 use sensorctl_core::alarm::rule::{Checked, NAME_BYTES_MAX, Rule, When};
 use sensorctl_core::fusion::params::Rules;
 
@@ -133,7 +133,7 @@ fn check_sends(raw: &RawNode, folder: &Path, mut add: impl FnMut(&[&str], String
             continue;
         }
         let found = paths::of_source(&send.ca_file, folder);
-        match found.and_then(|path| authorities(&path).map(|_| path)) {
+        match found.and_then(|path| ca_file::read(&path).map(|_| path)) {
             Ok(path) => send.ca_file = path.display().to_string(),
             Err(why) => add("ca_file", &why),
         }

@@ -63,11 +63,10 @@ pub(super) fn check(raw: &RawNode, mut add: impl FnMut(&[&str], String)) -> (Rul
 pub(super) fn doubts(raw: &RawNode, rules: &Rules) -> Vec<(Vec<String>, String)> {
     let r = &raw.fusion;
     let at = |steps: &[&str]| steps.iter().map(|step| (*step).to_owned()).collect::<Vec<_>>();
-    let of_groups = rules.doubts().into_iter().map(|why| {
-        let place = r.group.iter().position(|group| why.starts_with(&format!("group {:?}:", group.name)));
-        let key = if why.contains(": the unit ") { "unit" } else { "channels" };
-        (at(&["group", &place.unwrap_or_default().to_string(), key]), why)
-    });
+    let of_groups = rules
+        .warnings()
+        .into_iter()
+        .map(|warning| (at(&["group", &warning.group.to_string(), warning.setting]), warning.text));
     let mut found: Vec<_> = of_groups.collect();
     for (place, group) in r.group.iter().enumerate() {
         for text in &group.nodes {

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::config::paths;
 use crate::config::raw::RawNode;
-use crate::tls::ca_file::authorities;
+use crate::tls::ca_file;
 use sensorctl_core::pattern::Pattern;
 
 /// The ports of MQTT without TLS and with it.
@@ -140,7 +140,7 @@ impl BrokerSettings<'_> {
         let (host, port, tls) = self::server(server).map_err(|why| add("server", why)).ok()?;
         match &ca_file {
             Some(_) if !tls => add("ca_file", "needs TLS; write server = \"mqtts://…\"".to_owned()),
-            Some(file) => authorities(file).map_or_else(|why| add("ca_file", why), drop),
+            Some(file) => ca_file::read(file).map_or_else(|why| add("ca_file", why), drop),
             None => {}
         }
         Some(Broker { host, port, tls, user: (!user.is_empty()).then(|| user.to_owned()), password_file, ca_file })

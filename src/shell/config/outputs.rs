@@ -9,7 +9,7 @@ use toml::Value;
 
 use crate::config::raw::RawNode;
 use crate::config::{files, paths};
-use crate::tls::ca_file::authorities;
+use crate::tls::ca_file;
 use sensorctl_core::pattern::Pattern;
 
 /// One entry. Of a checked one all paths are whole.
@@ -121,7 +121,7 @@ pub(super) fn check(raw: &RawNode, folder: &Path, mut add: impl FnMut(&[&str], S
             match paths::of_source(file, folder) {
                 Ok(path) if !path.is_file() => add(key, format!("names {}, and there is no such file", path.display())),
                 Ok(path) => {
-                    if let Some(Err(why)) = (key == "ca_file").then(|| authorities(&path)) {
+                    if let Some(Err(why)) = (key == "ca_file").then(|| ca_file::read(&path)) {
                         add(key, why);
                     }
                     *file = path.display().to_string();

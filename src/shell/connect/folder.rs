@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use sensorctl_runtime::file;
 use tokio::sync::Semaphore;
 
 /// How long a disk may take, which may be a machine that is away.
@@ -40,11 +41,7 @@ impl Folder {
                 Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
                 _ => {}
             }
-            let mut file = File::create(&fresh)?;
-            file.write_all(&bytes)?;
-            file.sync_all()?;
-            fs::rename(&fresh, path)?;
-            sync(&below)
+            file::replace_with(&path, &bytes, &file::Options { temporary: Some(&fresh), ..Default::default() })
         })
         .await
     }
@@ -74,14 +71,6 @@ impl Folder {
             Ok(done) => done.expect("writing does not panic").map_err(|error| hint(&self.dir, &error)),
             Err(_) => Err(hangs()),
         }
-    }
-}
-
-/// Makes names durable. Some disks of other machines cannot do that, and need no such request.
-fn sync(dir: &Path) -> io::Result<()> {
-    match File::open(dir)?.sync_all() {
-        Err(error) if matches!(error.kind(), io::ErrorKind::InvalidInput | io::ErrorKind::Unsupported) => Ok(()),
-        done => done,
     }
 }
 

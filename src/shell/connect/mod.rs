@@ -1,6 +1,7 @@
 //! Connections to programs of others that gateways send to or listen to, one file for each protocol.
 
 pub mod folder;
+pub mod http;
 pub mod login;
 pub mod modbus;
 pub mod mqtt;

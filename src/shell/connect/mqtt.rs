@@ -3,7 +3,6 @@
 //! Each connection begins anew: a broker that was restarted may have forgotten what it was told, and a message that was being
 //! written when a connection broke may be lost. So whoever uses a connection says everything again on the next one.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use rumqttc::{
@@ -14,9 +13,8 @@ use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
 use crate::config::mqtt::Broker;
-use crate::connect::tls::hinted;
 use crate::text::chain;
-use crate::tls;
+use crate::tls::ca_file::{client_config, explain};
 
 /// A broker notices after one and a half times this that a gateway is gone without a word.
 const KEEP_ALIVE_S: u16 = 5;
@@ -127,7 +125,7 @@ async fn accepted(events: &mut EventLoop) -> Result<(), String> {
         match events.poll().await {
             Ok(Event::Incoming(Packet::ConnAck(_))) => return Ok(()),
             Ok(_) => {}
-            Err(error) => return Err(hinted(chain(&error))),
+            Err(error) => return Err(explain(&error)),
         }
     }
 }
@@ -157,13 +155,5 @@ fn password(broker: &Broker) -> Result<String, String> {
 }
 
 fn transport(broker: &Broker) -> Result<Transport, String> {
-    // Somebody may have done so before.
-    let _ = Arc::unwrap_or_clone(tls::provider()).install_default();
-    match &broker.ca_file {
-        Some(file) => {
-            let text = std::fs::read(file).map_err(|error| format!("{} cannot be read: {error}", file.display()))?;
-            Ok(Transport::tls(text, None, None))
-        }
-        None => Transport::try_tls_with_default_config().map_err(|error| chain(&error)),
-    }
+    Ok(Transport::tls_with_config(client_config(broker.ca_file.as_deref())?.into()))
 }

@@ -1,17 +1,13 @@
 //! Requests to databases that speak HTTP.
 
-use std::path::Path;
-use std::sync::Arc;
 use std::time::Duration;
 
-use reqwest::redirect::Policy;
 use reqwest::{Client, Method, RequestBuilder, StatusCode, Url};
 
 use crate::config::outputs::{OutputConfig, OutputKind};
+use crate::connect::http;
 use crate::connect::login::Login;
-use crate::text::chain;
-use crate::tls;
-use crate::tls::ca_file::authorities;
+use crate::tls::ca_file::explain;
 
 /// How long a request may take.
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -43,18 +39,8 @@ impl Target {
     /// # Errors
     /// What is wrong with the authorities.
     pub fn new(config: OutputConfig) -> Result<Self, String> {
-        // Somebody may have done so before.
-        let _ = Arc::unwrap_or_clone(tls::provider()).install_default();
         let url: Url = config.url.parse().map_err(|_| "the address is none".to_owned())?;
-        // Readings and passwords go where the configuration says, and nowhere else.
-        let client = Client::builder().timeout(TIMEOUT).redirect(Policy::none()).no_proxy();
-        let client = match config.ca_file.as_str() {
-            // A machine may have no authorities at all, and needs none for this.
-            _ if url.scheme() == "http" => client.tls_certs_only([]),
-            "" => client,
-            file => client.tls_certs_only(authorities(Path::new(file)).map_err(|why| format!("ca_file {why}"))?),
-        };
-        Ok(Self { client: client.build().map_err(|error| chain(&error))?, url, config })
+        Ok(Self { client: http::client(url.as_str(), &config.ca_file, TIMEOUT)?, url, config })
     }
 
     /// A request to an address of the target, which does not say who asks.
@@ -87,7 +73,7 @@ pub async fn ask(request: Result<RequestBuilder, String>) -> Answer {
     };
     let mut answer = match request.send().await {
         Ok(answer) => answer,
-        Err(error) => return Answer::Later(chain(&error.without_url())),
+        Err(error) => return Answer::Later(explain(&error.without_url())),
     };
     let status = answer.status();
     if status.is_success() {
@@ -100,12 +86,12 @@ pub async fn ask(request: Result<RequestBuilder, String>) -> Answer {
     let said: String = String::from_utf8_lossy(&said).trim().chars().take(SHOWN_MAX).collect();
     let why = format!("it answers {status}: {said}");
     match status {
-        // Whoever has a wrong password will have another one.
+        // A wrong password may be corrected, so the data waits.
         StatusCode::UNAUTHORIZED
         | StatusCode::FORBIDDEN
         | StatusCode::REQUEST_TIMEOUT
         | StatusCode::TOO_MANY_REQUESTS => Answer::Later(why),
-        // Nor does a path that leads elsewhere say anything about what was sent.
+        // A wrong path says nothing about the data either.
         StatusCode::NOT_FOUND | StatusCode::METHOD_NOT_ALLOWED => Answer::Later(why),
         _ if status.is_client_error() => Answer::Refused(status, why),
         _ => Answer::Later(why),

@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use tracing::warn;
 
 use crate::api::events::Event;
+use sensorctl_runtime::file;
 
 const FILE: &str = "events.jsonl";
 /// Events that are kept.
@@ -82,9 +83,7 @@ impl Log {
 
     /// Writes all events into a new file, which then takes the place of the old one.
     fn rewrite(&mut self, path: &Path) -> io::Result<File> {
-        let new = path.with_extension("new");
-        fs::write(&new, self.events.iter().map(line).collect::<String>())?;
-        fs::rename(&new, path)?;
+        file::replace(path, self.events.iter().map(line).collect::<String>().as_bytes())?;
         self.lines = self.events.len();
         append(path)
     }

@@ -62,7 +62,9 @@ pub async fn watch(node: NodeHandle, fuser: Fuser, events: Events) {
             changed.extend(rings.look(region, &before, &alarms.unwrap_or_default(), &names));
         }
         for event in changed.into_iter().chain(judge.judge(now.mono, standing)) {
-            events.note(event, now.wall);
+            // Now and then the file of events is written anew and synced.
+            let events = events.clone();
+            offload(async move { events.note(event, now.wall) }).await;
         }
     }
 }

@@ -236,12 +236,13 @@ pub fn with_time(line: &[u8], time: Wall) -> Cow<'_, [u8]> {
 /// What is wrong with the first that is none.
 pub fn read_batch(body: &[u8], now: Wall) -> Result<Readings, String> {
     let text = json(body)?;
-    let Batch(batch) = serde_json::from_str(&text).map_err(|error| match error.classify() {
+    let mut parser = serde_json::Deserializer::from_str(&text);
+    let Batch(batch) = Batch::deserialize(&mut parser).map_err(|error| match error.classify() {
         Category::Data => error.to_string(),
-        _ if error.to_string().starts_with("trailing characters") => {
-            format!("body is not JSON: {error}; readings that stand one a line go to /v1/readings/stream")
-        }
         _ => format!("body is not JSON: {error}"),
+    })?;
+    parser.end().map_err(|error| {
+        format!("body is not JSON: {error}; readings that stand one a line go to /v1/readings/stream")
     })?;
     if batch.is_empty() {
         return Err(format!("0 readings in one request; 1 to {BATCH_MAX} are allowed"));

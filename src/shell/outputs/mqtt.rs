@@ -26,13 +26,14 @@ use sensorctl_core::node::Node;
 use sensorctl_core::spelling::written;
 use sensorctl_core::time::Mono;
 use sensorctl_core::view::Liveness;
+use sensorctl_runtime::backoff::Backoff;
 use sensorctl_runtime::runner::{AskError, NodeHandle};
 
 /// Time between two looks at what is new.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 /// First wait before the next connection, and the longest.
-const AGAIN_MIN: Duration = Duration::from_millis(500);
-const AGAIN_MAX: Duration = Duration::from_secs(60);
+const RETRY_MIN: Duration = Duration::from_millis(500);
+const RETRY_MAX: Duration = Duration::from_secs(60);
 /// A connection that has stood for this long was no accident.
 const STOOD: Duration = Duration::from_secs(30);
 /// What Home Assistant shows is taken away if there has been nothing to send for it for this long.
@@ -42,7 +43,7 @@ const INBOX: usize = 100_000;
 
 /// Sends for as long as the gateway runs.
 pub async fn run(config: MqttConfig, node: NodeHandle, fuser: Fuser, troubles: Troubles) {
-    let mut wait = AGAIN_MIN;
+    let mut backoff = Backoff::new(RETRY_MIN, RETRY_MAX);
     let mut is_known = false;
     let server = format!("{}:{}", config.broker.host, config.broker.port);
     let name = format!("the MQTT broker {server}");
@@ -58,7 +59,7 @@ pub async fn run(config: MqttConfig, node: NodeHandle, fuser: Fuser, troubles: T
             Err(why) => why,
         };
         if node.clock().now().mono.since(began) > STOOD {
-            wait = AGAIN_MIN;
+            backoff.reset();
         }
         match is_known {
             true => debug!(server, err = %why, "the MQTT broker is tried again"),
@@ -66,8 +67,7 @@ pub async fn run(config: MqttConfig, node: NodeHandle, fuser: Fuser, troubles: T
         }
         is_known = true;
         troubles.begin(&name, &why, node.clock().now().mono);
-        sleep(wait).await;
-        wait = (wait * 2).min(AGAIN_MAX);
+        sleep(backoff.next_delay()).await;
     }
 }
 

@@ -21,14 +21,15 @@ use sensorctl_core::id::{Channel, ClusterId, GroupId, Index, Voter};
 use sensorctl_core::node::Node;
 use sensorctl_core::system::{ChainProgress, Serving};
 use sensorctl_core::time::{Mono, Now};
+use sensorctl_runtime::backoff::Backoff;
 use sensorctl_runtime::runner::{AskError, NodeHandle};
 use sensorctl_runtime::storage::ReadError;
 
 /// Time between two looks at what is new.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 /// First wait before a target is tried again, and the longest.
-const AGAIN_MIN: Duration = Duration::from_secs(1);
-const AGAIN_MAX: Duration = Duration::from_secs(60);
+const RETRY_MIN: Duration = Duration::from_secs(1);
+const RETRY_MAX: Duration = Duration::from_secs(60);
 /// Whoever is to send begins after this time: the one before may still be sending.
 const HANDOVER_DELAY: Duration = Duration::from_secs(2);
 /// A gateway that starts hears within this time what the others have sent, or is alone.
@@ -64,6 +65,7 @@ pub async fn run<O: Output>(
         counted: started,
         is_heard: false,
         reach: Reach::Unknown,
+        backoff: Backoff::new(RETRY_MIN, RETRY_MAX),
         told: None,
         taken: None,
         passed: BTreeMap::new(),
@@ -97,7 +99,7 @@ enum Reach {
     Unknown,
     Yes,
     /// It is tried again at this time, and the next wait is this long.
-    No(Mono, Duration),
+    No(Mono),
 }
 
 struct Sending<O> {
@@ -115,6 +117,7 @@ struct Sending<O> {
     /// Whether the others have told what they know.
     is_heard: bool,
     reach: Reach,
+    backoff: Backoff,
     /// What the others were told last, and when.
     told: Option<(Serving, Mono)>,
     /// What the target has taken from this gateway.
@@ -196,13 +199,14 @@ impl<O: Output> Sending<O> {
 
     /// Asks a target that did not answer whether it does now.
     async fn try_target(&mut self, table: &Table, now: Mono) -> Result<(), OutputError> {
-        if matches!(self.reach, Reach::No(again, _) if now < again) {
+        if matches!(self.reach, Reach::No(again) if now < again) {
             return Ok(());
         }
         match self.output.send(&[]).await {
             Sent::Later(why) => self.fail(table.position(), &why)?,
             Sent::Taken | Sent::Refused(_) | Sent::TooOld(_) => {
                 self.reach = Reach::Yes;
+                self.backoff.reset();
                 self.troubles.end(&self.name);
             }
         }
@@ -212,11 +216,10 @@ impl<O: Output> Sending<O> {
     /// The target does not answer. The next gateway may reach it.
     fn fail(&mut self, position: Option<Index>, why: &str) -> Result<(), OutputError> {
         let now = self.node.clock().now();
-        let wait = if let Reach::No(_, wait) = self.reach { (wait * 2).min(AGAIN_MAX) } else { AGAIN_MIN };
         if !matches!(self.reach, Reach::No(..)) {
             warn!(target = self.name, err = %why, "the database takes nothing; it is tried again and again");
         }
-        self.reach = Reach::No(now.mono + wait, wait);
+        self.reach = Reach::No(now.mono + self.backoff.next_delay());
         let since = match position.max(self.taken) {
             Some(position) => taken_at(self.node.storage(), &self.group, position)?,
             None => None,

@@ -1,11 +1,18 @@
 //! Released functions and types whose successors have another signature.
 
+use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
+use reqwest::{Certificate, Client};
 use tokio::task::JoinHandle;
 
 use crate::alarms::Notifier;
+use crate::config::SendConfig;
+use crate::connect::http;
 use crate::status::health::Health;
+use crate::text::chain;
+use crate::tls::ca_file;
 use sensorctl_core::alarm::post::Notification;
 use sensorctl_core::effect::StopReason;
 use sensorctl_core::params::Params;
@@ -15,10 +22,6 @@ use sensorctl_runtime::history::History;
 use sensorctl_runtime::runner::{self, NodeHandle, Observer, StopError};
 use sensorctl_runtime::storage::Opened;
 use sensorctl_runtime::transport::Listener;
-
-pub use crate::alarms::client;
-pub use crate::connect::tls::hinted;
-pub use sensorctl_runtime::access::seed::replace;
 
 /// [`runner::Start`], with the shell's notifier.
 pub struct Start {
@@ -38,6 +41,21 @@ pub fn start(start: Start) -> (NodeHandle, JoinHandle<Result<StopReason, StopErr
     let Start { params, clock, listener, keyring, opened, history, seed, teller, observer } = start;
     let notifier = Some(Box::new(teller) as _);
     runner::start(runner::Start { params, clock, listener, keyring, opened, history, seed, notifier, observer })
+}
+
+/// [`http::client`] for a webhook.
+pub fn client(send: &SendConfig, timeout: Duration) -> Result<Client, String> {
+    http::client(&send.webhook, &send.ca_file, timeout)
+}
+
+/// [`ca_file::read`], with reqwest's type of certificates.
+pub fn authorities(path: &Path) -> Result<Vec<Certificate>, String> {
+    ca_file::read(path)?.iter().map(|der| Certificate::from_der(der).map_err(|error| chain(&error))).collect()
+}
+
+/// [`ca_file::explain`] for an error that is text already.
+pub fn hinted(why: String) -> String {
+    if why.contains("UnknownIssuer") { format!("{why}; {}", ca_file::UNKNOWN_ISSUER_HINT) } else { why }
 }
 
 impl Notifier {

@@ -7,15 +7,13 @@ mod adapters;
 pub mod access {
     pub use sensorctl_runtime::access::{Identity, IdentityError, Keyring, Kind, Secret, Token, TokenError};
     pub mod seed {
-        pub use crate::released::adapters::replace;
-        pub use sensorctl_runtime::access::seed::{exists, read, write};
+        pub use sensorctl_runtime::access::seed::{exists, read, replace, write};
     }
 }
 
 pub mod alarms {
     pub use crate::alarms::{Names, Notifier as Teller, sentence};
-    pub use crate::released::adapters::client;
-    pub use crate::tls::ca_file::authorities;
+    pub use crate::released::adapters::{authorities, client};
 }
 
 pub mod chance {

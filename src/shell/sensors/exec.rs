@@ -3,6 +3,7 @@
 use std::process::Stdio;
 use std::time::Duration;
 
+use rustix::process::{Pid, Signal, kill_process_group};
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::process::{Child, Command};
 use tokio::time::{MissedTickBehavior, timeout};
@@ -93,9 +94,9 @@ struct Group(Child);
 impl Drop for Group {
     fn drop(&mut self) {
         // It has no id once its end was noticed.
-        if let Some(id) = self.0.id() {
-            // SAFETY: a plain system call. The child leads the group, and has not been waited for: its id is not taken anew.
-            unsafe { libc::kill(-(id as i32), libc::SIGKILL) };
+        if let Some(leader) = self.0.id().and_then(|id| Pid::from_raw(id as i32)) {
+            // The child has not been waited for, so no other group has its id.
+            let _ = kill_process_group(leader, Signal::KILL);
         }
     }
 }

@@ -13,11 +13,12 @@ use crate::formats::topics::Message;
 use crate::formats::{announced, topics};
 use crate::sensors::feed::Feed;
 use sensorctl_core::id::{Channel, NodeId};
+use sensorctl_runtime::backoff::Backoff;
 use sensorctl_runtime::entropy;
 
 /// First wait before the next connection, and the longest.
-const AGAIN_MIN: Duration = Duration::from_millis(500);
-const AGAIN_MAX: Duration = Duration::from_secs(60);
+const RETRY_MIN: Duration = Duration::from_millis(500);
+const RETRY_MAX: Duration = Duration::from_secs(60);
 /// Messages that may wait while the node is behind. Then the broker waits too.
 const INBOX: usize = 1000;
 /// Channels that one source feeds at most: a broker may carry everything that there is.
@@ -29,12 +30,12 @@ pub async fn run(config: MqttSource, node: &NodeId, feed: &Feed) {
     // The configuration was checked: there is one.
     let Some(broker) = config.broker.clone() else { return };
     let mut devices = Devices::default();
-    let mut wait = AGAIN_MIN;
+    let mut backoff = Backoff::new(RETRY_MIN, RETRY_MAX);
     loop {
         let why = match open(&config, &broker, node).await {
             Ok(mut link) => {
                 feed.find();
-                wait = AGAIN_MIN;
+                backoff.reset();
                 while let Some(heard) = link.hear().await {
                     devices.take(&config, &heard, feed).await;
                 }
@@ -43,8 +44,7 @@ pub async fn run(config: MqttSource, node: &NodeId, feed: &Feed) {
             Err(why) => why,
         };
         feed.lose(&format!("the MQTT broker {}:{}: {why}", broker.host, broker.port));
-        sleep(wait).await;
-        wait = (wait * 2).min(AGAIN_MAX);
+        sleep(backoff.next_delay()).await;
     }
 }
 

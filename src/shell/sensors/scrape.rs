@@ -7,14 +7,13 @@ use glob::Pattern;
 use reqwest::Client;
 use tokio::time::MissedTickBehavior;
 
-use crate::alarms::client;
-use crate::config::SendConfig;
 use crate::config::sources::scrape::ScrapeSource;
+use crate::connect::http;
 use crate::formats::exposition::Sample;
 use crate::formats::names::{Names, part};
 use crate::formats::{Readings, exposition};
 use crate::sensors::feed::Feed;
-use crate::text::chain;
+use crate::tls::ca_file::explain;
 use sensorctl_core::id::Channel;
 use sensorctl_core::reading::{Quality, Reading};
 use sensorctl_core::time::Wall;
@@ -32,12 +31,11 @@ pub async fn run(config: ScrapeSource, feed: &Feed) {
     let mut taken = Selection::new(&config);
     let mut ticks = tokio::time::interval(config.interval.0);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let way = SendConfig { webhook: config.url.clone(), ca_file: config.ca_file.clone(), ..SendConfig::default() };
     // Made anew after a failure: another authority may have signed the exporter's certificate by then.
     let mut open = None;
     loop {
         ticks.tick().await;
-        let client = open.take().map_or_else(|| client(&way, TIMEOUT), Ok);
+        let client = open.take().map_or_else(|| http::client(&config.url, &config.ca_file, TIMEOUT), Ok);
         let text = match &client {
             Ok(client) => fetch(client, &config.url).await,
             Err(why) => Err(why.clone()),
@@ -58,12 +56,7 @@ pub async fn run(config: ScrapeSource, feed: &Feed) {
 }
 
 async fn fetch(client: &Client, url: &str) -> Result<String, String> {
-    let failed = |error: reqwest::Error| {
-        let why = chain(&error.without_url());
-        let is_unknown = why.contains("UnknownIssuer");
-        let hint = if is_unknown { "; name the authority that has signed its certificate in ca_file" } else { "" };
-        format!("the exporter does not answer: {why}{hint}")
-    };
+    let failed = |error: reqwest::Error| format!("the exporter does not answer: {}", explain(&error.without_url()));
     let mut answer = client.get(url).header("accept", FORMAT).send().await.map_err(failed)?;
     if !answer.status().is_success() {
         return Err(format!("the exporter answers {}", answer.status()));
@@ -202,7 +195,7 @@ mod tests {
                 stream.write_all(answer.as_bytes()).await.unwrap();
             }
         });
-        let client = client(&SendConfig { webhook: url.clone(), ..SendConfig::default() }, TIMEOUT).unwrap();
+        let client = http::client(&url, "", TIMEOUT).unwrap();
         assert_eq!(fetch(&client, &url).await, Ok("up 1\n".to_owned()));
         assert_eq!(fetch(&client, &url).await, Err("the exporter answers 404 Not Found".to_owned()));
         let gone = fetch(&client, &url).await.unwrap_err();

@@ -5,6 +5,8 @@ use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use rustix::process::{Pid, Signal, kill_process, test_kill_process};
+
 use super::*;
 use crate::config::Span;
 use crate::config::sources::{ExecSource, FileSource, HwmonSource, ReplaySource, SimulatedSource, SystemSource};
@@ -234,8 +236,7 @@ async fn a_command_ends_with_all_that_it_started_and_waits_for_none_of_it() {
     let background = ExecSource { timeout: Span::secs(20), ..exec(&["sh", "-c", "sleep 1000 & echo $!"]) };
     let (readings, _) = collect(SourceConfig::Exec(background), |all| !all.is_empty()).await;
     let left = readings[0].1.value.expect("it does not wait for the process in the background") as i32;
-    // SAFETY: a plain system call on a process that this test started.
-    assert_eq!(unsafe { libc::kill(left, libc::SIGKILL) }, 0);
+    kill_process(Pid::from_raw(left).unwrap(), Signal::KILL).unwrap();
 
     let dir = tempfile::tempdir().unwrap();
     let pid = dir.path().join("pid");
@@ -244,8 +245,7 @@ async fn a_command_ends_with_all_that_it_started_and_waits_for_none_of_it() {
     assert!(readings[0].1.note.as_ref().unwrap().contains("took longer"));
     let started: i32 = fs::read_to_string(&pid).unwrap().trim().parse().unwrap();
     let ended = async {
-        // SAFETY: signal 0 only asks whether there is such a process.
-        while unsafe { libc::kill(started, 0) } == 0 && !is_zombie(started) {
+        while test_kill_process(Pid::from_raw(started).unwrap()).is_ok() && !is_zombie(started) {
             tokio::task::yield_now().await;
         }
     };

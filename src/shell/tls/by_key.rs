@@ -9,8 +9,8 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::sign::SingleCertAndKey;
 use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, Error, OtherError, SignatureScheme};
-use tokio::io;
 
+use crate::text::cause;
 use crate::tls::{certificate, provider};
 use sensorctl_core::id::Hash;
 use sensorctl_runtime::access::Keyring;
@@ -49,18 +49,7 @@ pub struct UnknownKey;
 impl UnknownKey {
     /// Whether a request came to nothing because of this.
     pub fn is_why(error: &reqwest::Error) -> bool {
-        let mut next: Option<&(dyn std::error::Error + 'static)> = Some(error);
-        while let Some(error) = next {
-            if let Some(Error::InvalidCertificate(CertificateError::Other(OtherError(why)))) = error.downcast_ref() {
-                return why.is::<Self>();
-            }
-            // An input error passes over what it was made of when it is asked for its source.
-            next = match error.downcast_ref::<io::Error>().and_then(io::Error::get_ref) {
-                Some(inner) => Some(inner),
-                None => error.source(),
-            };
-        }
-        false
+        matches!(cause(error), Some(Error::InvalidCertificate(CertificateError::Other(OtherError(why)))) if why.is::<Self>())
     }
 }
 

@@ -1,33 +1,86 @@
 //! The setting `ca_file`: certificates of the authorities that a client trusts.
 
+use std::error::Error;
 use std::fs;
 use std::path::Path;
 
-use reqwest::Certificate;
-use rustls::RootCertStore;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
+use rustls::{CertificateError, ClientConfig, RootCertStore};
 
-use crate::text::chain;
+use crate::text::{cause, chain};
+use crate::tls::provider;
+
+/// What helps if no trusted authority has signed a server's certificate.
+pub const UNKNOWN_ISSUER_HINT: &str = "name the authority that has signed its certificate in ca_file";
 
 /// Reads the certificates of authorities from a PEM file.
 ///
 /// # Errors
 /// What is wrong with the file, as words that follow the name of the setting.
-pub fn authorities(path: &Path) -> Result<Vec<Certificate>, String> {
+pub fn read(path: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
     let file = path.display();
     let text = fs::read(path).map_err(|error| format!("cannot be read: {file}: {error}"))?;
-    let damaged = |why: String| format!("names {file}, which is damaged: {why}");
-    let found: Vec<CertificateDer<'_>> =
-        CertificateDer::pem_slice_iter(&text).collect::<Result<_, _>>().map_err(|error| damaged(error.to_string()))?;
+    let damaged = |error: &dyn Error| format!("names {file}, which is damaged: {error}");
+    let found: Vec<_> =
+        CertificateDer::pem_slice_iter(&text).collect::<Result<_, _>>().map_err(|error| damaged(&error))?;
     if found.is_empty() {
         return Err(format!("names {file}, which has no certificate; write those of your authorities into it as PEM"));
     }
     let mut store = RootCertStore::empty();
-    let read = |certificate: CertificateDer<'_>| {
-        let read = Certificate::from_der(&certificate).map_err(|error| damaged(chain(&error)))?;
-        store.add(certificate.into_owned()).map_err(|error| damaged(error.to_string()))?;
-        Ok(read)
-    };
-    found.into_iter().map(read).collect()
+    found.iter().try_for_each(|certificate| store.add(certificate.clone())).map_err(|error| damaged(&error))?;
+    Ok(found)
+}
+
+/// TLS settings of a client that trusts the authorities in `ca_file` alone, or else those of this machine.
+///
+/// # Errors
+/// If the file is wrong, or this machine trusts no authority.
+pub fn client_config(ca_file: Option<&Path>) -> Result<ClientConfig, String> {
+    let mut store = RootCertStore::empty();
+    store.add_parsable_certificates(match ca_file {
+        Some(file) => read(file).map_err(|why| format!("ca_file {why}"))?,
+        None => rustls_native_certs::load_native_certs().certs,
+    });
+    if store.is_empty() {
+        return Err(
+            "no authority is known that could vouch for the server; install the package ca-certificates, or name a \
+                    file in ca_file"
+                .to_owned(),
+        );
+    }
+    Ok(trusting(store))
+}
+
+/// TLS settings of a client that trusts these authorities.
+pub fn trusting(authorities: RootCertStore) -> ClientConfig {
+    let config = ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions();
+    config.expect("the provider has suites for each version").with_root_certificates(authorities).with_no_client_auth()
+}
+
+/// The error of a connection in words, with a hint if no trusted authority has signed the server's certificate.
+pub fn explain(error: &(dyn Error + 'static)) -> String {
+    match cause(error) {
+        Some(rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer)) => {
+            format!("{}; {UNKNOWN_ISSUER_HINT}", chain(error))
+        }
+        _ => chain(error),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_without_authorities_is_refused() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("ca.pem");
+        let why = |path: &Path| read(path).unwrap_err();
+        assert!(why(&path).starts_with("cannot be read"));
+        fs::write(&path, "").unwrap();
+        assert!(why(&path).contains("no certificate"));
+        fs::write(&path, "-----BEGIN CERTIFICATE-----\nbm90IG9uZQ==\n-----END CERTIFICATE-----\n").unwrap();
+        assert!(why(&path).contains("damaged"));
+    }
 }

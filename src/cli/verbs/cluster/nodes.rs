@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
+use rustix::process::Signal;
 
 use crate::client::home::{LocalCluster, LocalNode};
 use crate::client::{Client, Target};
@@ -39,7 +40,7 @@ pub async fn kill(cx: &Context, args: KillArgs) -> Result<(), CliError> {
     if cluster.in_process {
         return Err(CliError::usage("all nodes of this cluster run in one process; one alone cannot be killed"));
     }
-    if !process::signal(node, libc::SIGKILL) {
+    if !process::signal(node, Signal::KILL) {
         return Err(CliError::failed(format!("{} does not run", node.id))
             .hint(format!("`sensorctl cluster restart {}` starts it", node.id)));
     }

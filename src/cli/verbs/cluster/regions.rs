@@ -7,6 +7,7 @@ use reqwest::Method;
 use serde_json::json;
 
 use crate::client::home::{LocalCluster, LocalNode};
+use crate::client::refusal::RequestError;
 use crate::client::{Client, Target};
 use crate::context::Context;
 use crate::error::CliError;
@@ -153,12 +154,12 @@ async fn start(cx: &Context, args: &AddRegionArgs, client: &Client) -> Result<Ve
 /// Asks until the region is out: the gateway that leads all regions may belong to it, and then stops leading.
 async fn take_out(client: &Client, region: &str) -> Result<(), CliError> {
     let path = format!("/v1/regions/{region}");
-    let mut asked: Result<serde_json::Value, CliError> =
-        client.command(Method::DELETE, &path, None::<&()>, COMMIT_TIMEOUT).await;
+    let mut asked: Result<serde_json::Value, RequestError> =
+        client.try_command(Method::DELETE, &path, None::<&()>, COMMIT_TIMEOUT).await;
     let mut ticks = tokio::time::interval(Duration::from_millis(200));
     for _ in 0..ATTEMPTS_MAX {
         match &asked {
-            Err(error) if error.message.contains("stopped leading") || error.message.contains("no leader") => {}
+            Err(error) if error.is("not_ready") => {}
             _ => break,
         }
         ticks.tick().await;
@@ -166,9 +167,9 @@ async fn take_out(client: &Client, region: &str) -> Result<(), CliError> {
         if !there {
             return Ok(());
         }
-        asked = client.command(Method::DELETE, &path, None::<&()>, COMMIT_TIMEOUT).await;
+        asked = client.try_command(Method::DELETE, &path, None::<&()>, COMMIT_TIMEOUT).await;
     }
-    asked.map(|_| ())
+    Ok(asked.map(|_| ())?)
 }
 
 pub async fn remove(cx: &Context, args: RemoveRegionArgs) -> Result<(), CliError> {

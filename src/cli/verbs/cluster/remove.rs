@@ -112,10 +112,11 @@ pub async fn forget(client: &Client, id: &str) -> Result<(), CliError> {
         let mut ticks = tokio::time::interval(LOOK);
         loop {
             ticks.tick().await;
-            let asked = client.command::<serde_json::Value>(Method::POST, &path, None::<&()>, GONE_TIMEOUT).await;
+            let asked = client.try_command::<serde_json::Value>(Method::POST, &path, None::<&()>, GONE_TIMEOUT).await;
             match asked {
-                Err(error) if error.message.contains("is alive") => {}
-                other => return other.map(|_| ()),
+                // The gateway that is asked still takes it for alive.
+                Err(error) if error.is("refused") => {}
+                other => return other.map(|_| ()).map_err(CliError::from),
             }
         }
     };

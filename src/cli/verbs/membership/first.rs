@@ -13,6 +13,7 @@ use crate::local::keys;
 use crate::print::time;
 use sensorctl_core::roster::{NotAdmitted, Welcome};
 use sensorctl_runtime::access::{Identity, Token, seed};
+use sensorctl_runtime::backoff::Backoff;
 use sensorctl_runtime::storage::Storage;
 use sensorctl_runtime::transport;
 use sensorctl_runtime::transport::JoinError;
@@ -64,16 +65,16 @@ fn is_in(dir: &Path) -> Result<bool, CliError> {
 /// Asks until there is an answer.
 async fn ask(config: &NodeConfig, dir: &Path, token: &Token) -> Result<Welcome, CliError> {
     let identity = Identity::open(dir).map_err(|error| CliError::failed(chain(&error)))?;
-    let mut wait = WAIT_MIN;
+    let mut backoff = Backoff::new(WAIT_MIN, WAIT_MAX);
     loop {
         let (node, region) = (config.chosen_node().cloned(), config.chosen_region().cloned());
         match transport::join(token, node, region, &identity).await {
             Ok((welcome, ..)) => return Ok(welcome),
             Err(JoinError::NotAdmitted(why)) => return Err(refused(&why)),
             Err(error) => {
-                warn!(err = %error, again_s = wait.as_secs(), "waits for the gateway that made its token");
+                let wait = backoff.next_delay();
+                warn!(err = %error, again_s = wait.as_secs_f64().ceil() as u64, "waits for the gateway that made its token");
                 tokio::time::sleep(wait).await;
-                wait = (2 * wait).min(WAIT_MAX);
             }
         }
     }

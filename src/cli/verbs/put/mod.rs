@@ -9,6 +9,7 @@ use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
 use reqwest::Method;
 
+use crate::client::refusal::RequestError;
 use crate::complete;
 use crate::context::Context;
 use crate::error::CliError;
@@ -84,18 +85,20 @@ pub async fn run(cx: &Context, args: PutArgs) -> Result<(), CliError> {
     let value = value.map(Into::into);
     let reading = PushReading { channel, value, unit, sigma, quality, note, time: None, device, recorded: false };
     let answer_timeout = timeout + Duration::from_secs(2);
-    let reply = client.command::<PutReply>(Method::POST, &path, Some(&reading), answer_timeout).await;
+    let reply = client.try_command::<PutReply>(Method::POST, &path, Some(&reading), answer_timeout).await;
     let again = "write it again if you like, that does no harm; `sensorctl status` shows what is wrong";
-    let reply = reply.map_err(|error| match error.message.contains("no answer within") {
-        // A gateway of an older version does not say what is missing.
-        true => CliError::unreachable(format!(
-            "not confirmed after {} s: the gateway has the reading, but it is not yet as \
+    let reply = reply.map_err(|error| match error {
+        // Gateways of e12b3b7 do not say what is missing, and only their text tells them apart.
+        RequestError::Refused(error) if error.kind == "timeout" && error.message.starts_with("no answer") => {
+            CliError::unreachable(format!(
+                "not confirmed after {} s: the gateway has the reading, but it is not yet as \
             safe as --ack {ack} asks",
-            seconds
-        ))
-        .hint(again),
-        false if error.message.contains("not confirmed after") => error.hint(again),
-        false => error,
+                seconds
+            ))
+            .hint(again)
+        }
+        error if error.is("timeout") => CliError::from(error).hint(again),
+        error => error.into(),
     })?;
     output::print_with(cx.format, &reply, std::slice::from_ref(&reply), |_| confirmation(&reading, &reply))
 }

@@ -17,6 +17,7 @@ use sensorctl_core::id::{NodeId, RegionId};
 use sensorctl_core::roster::{Assignment, Grant, Line, NotAdmitted, Welcome};
 use sensorctl_runtime::access::{Identity, Token, seed};
 use sensorctl_runtime::clock::Clock;
+use sensorctl_runtime::file::sync_dir;
 use sensorctl_runtime::transport;
 use sensorctl_runtime::transport::JoinError;
 use sensorctl_shell::config::joined;
@@ -175,7 +176,7 @@ fn move_over(dir: &Path) -> io::Result<()> {
     rest.sort_by_key(|name| name == TOLD);
     rest.iter().try_for_each(|name| fs::rename(nursery.join(name), dir.join(name)))?;
     fs::remove_dir(nursery)?;
-    File::open(dir)?.sync_all()
+    sync_dir(dir)
 }
 
 fn not_let_in(error: &JoinError) -> CliError {

@@ -2,9 +2,9 @@
 //! `setup` changes later.
 
 use std::fs::{self, OpenOptions};
-use std::io::{self, Write as _};
+use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
+use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -15,6 +15,7 @@ use crate::error::{CliError, Kind};
 use crate::verbs::membership::free_ports;
 use crate::verbs::setup::account::Account;
 use crate::verbs::setup::machine::{DATA_DIR, Machine};
+use sensorctl_runtime::file::{Options, replace_with};
 use sensorctl_shell::config::{NodeConfig, Overrides};
 
 const FOLDER: &str = "etc/sensorctl";
@@ -119,19 +120,13 @@ impl ConfigFile {
     }
 
     /// Replaces the file as a whole: there is the old one or the new one.
-    fn replace(&self, text: &str, mode: u32, own: impl FnOnce(&Path) -> io::Result<()>) -> io::Result<()> {
-        let fresh = self.path.with_extension("toml.new");
-        match fs::remove_file(&fresh) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-            _ => {}
-        }
-        let mut file = OpenOptions::new().write(true).create_new(true).mode(mode).open(&fresh)?;
-        file.write_all(text.as_bytes())?;
-        // The caller's mask may have taken something away.
-        file.set_permissions(fs::Permissions::from_mode(mode))?;
-        file.sync_all()?;
-        own(&fresh)?;
-        fs::rename(fresh, &self.path)
+    fn replace(&self, text: &str, mode: u32, own: impl Fn(&Path) -> io::Result<()>) -> io::Result<()> {
+        let prepare = |temporary: &Path| {
+            // The caller's umask may have taken a permission away.
+            fs::set_permissions(temporary, fs::Permissions::from_mode(mode))?;
+            own(temporary)
+        };
+        replace_with(&self.path, text.as_bytes(), &Options { mode, prepare: Some(&prepare), ..Options::default() })
     }
 
     fn failed(&self, done: &str, error: &io::Error) -> CliError {

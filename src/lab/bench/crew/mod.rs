@@ -14,6 +14,7 @@ use std::path::PathBuf;
 use std::process::Stdio;
 use std::time::Duration;
 
+use rustix::process::{Pid, Signal, kill_process};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::process::{Child, ChildStdin, Command};
 use tokio::sync::mpsc;
@@ -391,16 +392,15 @@ impl Crew {
     ///
     /// # Errors
     /// If the worker has ended already, or runs in this process.
-    pub fn signal(&self, i: usize, signal: libc::c_int) -> Result<(), CliError> {
+    pub fn signal(&self, i: usize, signal: Signal) -> Result<(), CliError> {
         let Orders::Process { process, .. } = &self.workers[i].orders else {
             return Err(CliError::failed("only a process can be sent a signal"));
         };
-        let pid = process.id().ok_or_else(|| CliError::failed("the process has ended"))?;
-        // SAFETY: it takes numbers; the process is a child of ours that has not been waited for.
-        match unsafe { libc::kill(pid as libc::pid_t, signal) } {
-            0 => Ok(()),
-            _ => Err(std::io::Error::last_os_error().into()),
-        }
+        let pid = process
+            .id()
+            .and_then(|id| Pid::from_raw(id as i32))
+            .ok_or_else(|| CliError::failed("the process has ended"))?;
+        Ok(kill_process(pid, signal).map_err(std::io::Error::from)?)
     }
 
     /// Kills a worker, without a chance to write anything.

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::config::mqtt::Broker;
 use crate::config::sources::{Finding, Source, interval};
 use crate::config::{Span, paths};
-use crate::tls::ca_file::authorities;
+use crate::tls::ca_file;
 use sensorctl_core::id::Channel;
 
 /// An exporter, and what is taken of it.
@@ -78,7 +78,7 @@ impl Source for ScrapeSource {
             return add("ca_file", "belongs to a url that begins with https://".to_owned());
         }
         let found = paths::of_source(&self.ca_file, folder);
-        match found.and_then(|path| authorities(&path).map(|_| path)) {
+        match found.and_then(|path| ca_file::read(&path).map(|_| path)) {
             Ok(path) => self.ca_file = path.display().to_string(),
             Err(why) => add("ca_file", why),
         }

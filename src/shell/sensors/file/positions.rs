@@ -18,6 +18,7 @@ use tracing::warn;
 
 use crate::sensors::file::piece::Piece;
 use sensorctl_core::time::Wall;
+use sensorctl_runtime::file::replace;
 use std::time::UNIX_EPOCH;
 
 const FILE: &str = "positions";
@@ -147,13 +148,9 @@ impl PositionFile {
 
     /// Writes the file anew.
     fn write_all(&self, held: &mut State) -> io::Result<()> {
-        let fresh = self.file.with_extension("new");
-        let mut file = File::create(&fresh)?;
-        for (path, places) in &held.places {
-            file.write_all(&written(&Line { path: path.clone(), news: Update::Files(places.clone()) }))?;
-        }
-        file.sync_all()?;
-        fs::rename(&fresh, &self.file)?;
+        let lines =
+            held.places.iter().map(|(path, places)| Line { path: path.clone(), news: Update::Files(places.clone()) });
+        replace(&self.file, &lines.flat_map(|line| written(&line)).collect::<Vec<u8>>())?;
         held.journal = Some(OpenOptions::new().append(true).open(&self.file)?);
         Ok(())
     }

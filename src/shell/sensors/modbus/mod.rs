@@ -17,9 +17,10 @@ use sensorctl_core::time::Wall;
 
 use crate::config::sources::modbus::{ModbusSource, Register};
 use plan::{Plan, ReadRange};
+use sensorctl_runtime::backoff::Backoff;
 
 /// Longest wait before a silent device is asked again, if it is not read more rarely anyway.
-const AGAIN_MAX: Duration = Duration::from_secs(60);
+const RETRY_MAX: Duration = Duration::from_secs(60);
 
 pub async fn run(config: ModbusSource, feed: &Feed) {
     // The configuration was checked: it has an address, and each register a place and a channel.
@@ -30,13 +31,13 @@ pub async fn run(config: ModbusSource, feed: &Feed) {
     let every = config.interval.0;
     let mut ticks = tokio::time::interval(every);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut wait = every;
+    let mut backoff = Backoff::new(every, RETRY_MAX);
     loop {
         ticks.tick().await;
         match plan.read(&server, config.unit).await {
             Ok(answers) => {
                 feed.find();
-                wait = every;
+                backoff.reset();
                 let (mut readings, mut refused) = (Readings::new(), Vec::new());
                 for (place, answer) in answers {
                     let (want, register, channel) = &wants[place];
@@ -55,8 +56,7 @@ pub async fn run(config: ModbusSource, feed: &Feed) {
                 let why = format!("{}: {why}", config.server);
                 feed.lose(&why);
                 feed.silence(wants.iter().map(|(.., channel)| channel.clone()), &why).await;
-                sleep(wait).await;
-                wait = (wait * 2).min(AGAIN_MAX.max(every));
+                sleep(backoff.next_delay()).await;
                 ticks.reset_immediately();
             }
         }

@@ -13,21 +13,22 @@ use crate::sensors::feed::Feed;
 use sensorctl_core::id::Channel;
 use sensorctl_core::reading::{Quality, Reading};
 use sensorctl_core::time::Wall;
+use sensorctl_runtime::backoff::Backoff;
 
 /// First wait before the next connection, and the longest.
-const AGAIN_MIN: Duration = Duration::from_secs(1);
-const AGAIN_MAX: Duration = Duration::from_secs(60);
+const RETRY_MIN: Duration = Duration::from_secs(1);
+const RETRY_MAX: Duration = Duration::from_secs(60);
 
 pub async fn run(config: OpcuaSource, feed: &Feed) {
     let channel = |variable: &Variable| Channel::new(&variable.channel).ok();
     // The configuration was checked: each has one.
     let channels: Vec<Channel> = config.read.iter().filter_map(channel).collect();
-    let mut wait = AGAIN_MIN;
+    let mut backoff = Backoff::new(RETRY_MIN, RETRY_MAX);
     loop {
         let why = match open(&config).await {
             Ok((link, places)) => {
                 feed.find();
-                wait = AGAIN_MIN;
+                backoff.reset();
                 let mut watched = Watched { config: &config, channels: &channels, places, last: BTreeMap::new() };
                 watched.follow(link, feed).await
             }
@@ -36,8 +37,7 @@ pub async fn run(config: OpcuaSource, feed: &Feed) {
         let why = format!("{}: {why}", config.server);
         feed.lose(&why);
         feed.silence(channels.iter().cloned(), &why).await;
-        sleep(wait).await;
-        wait = (wait * 2).min(AGAIN_MAX);
+        sleep(backoff.next_delay()).await;
     }
 }
 

@@ -3,6 +3,8 @@
 use std::process::Child;
 use std::time::Duration;
 
+use rustix::process::Signal;
+
 use crate::client::home::{LocalCluster, LocalNode};
 use crate::error::{CliError, Kind};
 use crate::local::process;
@@ -58,7 +60,7 @@ async fn stop(nodes: &[&LocalNode]) {
         }
         () = terminated() => {
             for node in nodes {
-                process::signal(node, libc::SIGKILL);
+                process::signal(node, Signal::KILL);
             }
             process::ended(nodes, KILL_TIMEOUT).await;
         }

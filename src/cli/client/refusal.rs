@@ -1,0 +1,65 @@
+//! Answers of gateways that are not 2xx, and the errors of commands that they become.
+
+use reqwest::Response;
+
+use crate::error::{CliError, Kind};
+use sensorctl_shell::api::model::{ApiError, ApiErrorBody};
+
+/// Why a request failed.
+#[derive(Debug)]
+pub enum RequestError {
+    /// The gateway answered with an error of the API.
+    Refused(ApiError),
+    /// There was no answer, or none of the API.
+    Other(CliError),
+}
+
+impl RequestError {
+    /// Whether the gateway answered with this `kind` of error (see `wire.md`).
+    pub fn is(&self, kind: &str) -> bool {
+        matches!(self, Self::Refused(error) if error.kind == kind)
+    }
+}
+
+impl From<CliError> for RequestError {
+    fn from(error: CliError) -> Self {
+        Self::Other(error)
+    }
+}
+
+impl From<RequestError> for CliError {
+    fn from(error: RequestError) -> Self {
+        let ApiError { kind, message, hint, api } = match error {
+            RequestError::Refused(error) => error,
+            RequestError::Other(error) => return error,
+        };
+        let hint = match (kind.as_str(), api) {
+            ("unauthorized", _) => Some(TOKEN_HINT.to_owned()),
+            (_, Some(api)) => Some(format!("ask the leader at {api}")),
+            (_, None) => hint,
+        };
+        let kind = match kind.as_str() {
+            // A gateway that is about to end still answers.
+            "timeout" | "stopped" => Kind::Unreachable,
+            "bad_request" => Kind::Usage,
+            "no_turn" => Kind::Unhealthy,
+            _ => Kind::Failed,
+        };
+        Self { kind, message, hint }
+    }
+}
+
+const TOKEN_HINT: &str = "`sensorctl context add NAME TOKEN` keeps it here, and SENSORCTL_TOKEN takes it from scripts";
+
+/// The response if it is a success, else its error.
+pub(super) async fn checked(response: Response) -> Result<Response, RequestError> {
+    let status = response.status();
+    if status.is_success() {
+        return Ok(response);
+    }
+    let text = response.text().await.unwrap_or_default();
+    Err(match serde_json::from_str(&text) {
+        Ok(ApiErrorBody { error }) => RequestError::Refused(error),
+        Err(_) => CliError::failed(format!("the node answered {status}: {}", text.trim())).into(),
+    })
+}
