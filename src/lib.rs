@@ -1,12 +1,31 @@
 //! A distributed sensor-fusion system: gateways that share readings, agree on checkpoints, and say how sure they are.
 //!
-//! Begin with [`docs::architecture`], then read [`core`] floor by floor; [`core::node::Node`] is the whole of it.
-//! `shell` performs what the core decides, on real sockets, disks and clocks; `cli` is the program `sensorctl`, and `lab`
-//! those of its verbs that measure, load, simulate and hurt clusters.
+//! The supported API is what this documentation shows:
+//!
+//! - [`fuse`] computes estimates from a list of measurements. It needs no cargo feature.
+//! - [`Gateway`] runs a gateway in your own program.
+//! - [`Client`] writes to and reads from running gateways.
+//!
+//! The last two need the feature `gateway` and a tokio runtime:
+//!
+//! ```toml
+//! sensorctl = { version = "0.1", default-features = false, features = ["gateway"] }
+//! ```
+//!
+//! [`docs`] is the manual of the program `sensorctl`.
+
+#![warn(missing_docs)]
 
 pub mod docs;
+mod library;
 #[cfg(feature = "gateway")]
 mod program;
+
+pub use library::error::{Error, ErrorKind};
+pub use library::fusion::{Estimate, Status, fuse};
+pub use library::measurement::Measurement;
+#[cfg(feature = "gateway")]
+pub use library::{client::Client, gateway::Gateway, reading::Reading};
 
 // The paths of released versions. They keep working, and are not part of the supported API.
 #[doc(hidden)]

@@ -6,6 +6,7 @@ mod chaos;
 mod figure;
 mod load;
 mod pace;
+mod profile;
 mod sim;
 mod threshold;
 

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
@@ -74,12 +75,24 @@ pub struct SharedProcess {
     pub depth: Depth,
 }
 
+/// The process in which a gateway runs.
+#[derive(Clone, Copy)]
+pub enum Host<'a> {
+    /// One of its own, which clients may restart.
+    OwnProcess,
+    /// Another program's.
+    Embedded,
+    /// One with many gateways.
+    Shared(&'a SharedProcess),
+}
+
 /// A running gateway.
 pub struct Gateway {
     /// Its node.
     pub node: NodeHandle,
     /// Where its store was moved because it was corrupt, if it was.
     pub set_aside: Option<PathBuf>,
+    intake: Intake,
     task: JoinHandle<Result<StopReason, StopError>>,
     stop: CancellationToken,
     /// The port of its API, which is open as long as this.
@@ -89,11 +102,26 @@ pub struct Gateway {
 }
 
 impl Gateway {
-    /// Takes the ports, opens the store, and starts everything, as one of those that are `process` in a process or alone.
+    /// Takes the ports, opens the store, and starts everything, alone or as one of many in a `process`.
     ///
     /// # Errors
     /// [`StartError`] says what to do.
-    pub async fn start(mut config: NodeConfig, process: Option<&SharedProcess>) -> Result<Self, StartError> {
+    pub async fn start(config: NodeConfig, process: Option<&SharedProcess>) -> Result<Self, StartError> {
+        Self::start_in(config, process.map_or(Host::OwnProcess, Host::Shared)).await
+    }
+
+    /// Like [`Gateway::start`], in any kind of process.
+    ///
+    /// The future is boxed so that it is compiled here, and not again in each crate that awaits it.
+    pub fn start_in(config: NodeConfig, host: Host<'_>) -> BoxFuture<'_, Result<Self, StartError>> {
+        Box::pin(Self::open(config, host))
+    }
+
+    async fn open(mut config: NodeConfig, host: Host<'_>) -> Result<Self, StartError> {
+        let process = match host {
+            Host::Shared(process) => Some(process),
+            Host::OwnProcess | Host::Embedded => None,
+        };
         let tcp = listen("peer", &config.listen).await?;
         let api_listener = match &config.api_listen {
             Some(addr) => Some(api_port(addr).await?),
@@ -171,7 +199,7 @@ impl Gateway {
         let troubles = Troubles::default();
         let outputs = outputs::start(config.mqtt, config.outputs, &node, &fuser, &troubles);
         let health = Health::new(node.clone(), shown.clone(), intake.clone(), troubles, why);
-        let door = if process.is_none() { Shutdown::of(Program::own()) } else { Shutdown::default() };
+        let door = if matches!(host, Host::OwnProcess) { Shutdown::of(Program::own()) } else { Shutdown::default() };
         let mut serving = None;
         if let Some(listener) = api_listener {
             let gate = OriginCheck::new(own_names(node.params()), config.api_hosts);
@@ -191,17 +219,22 @@ impl Gateway {
             }));
         }
         tokio::spawn(health.publish());
-        let stopped = stop.clone();
+        let (stopped, running) = (stop.clone(), intake.clone());
         tokio::spawn(async move {
             // The sources and outputs live as long as this task.
             let _both = (sources, outputs);
             tokio::select! {
                 // It ends at once without sources, and outputs go on.
-                () = intake.run(sensed) => stopped.cancelled().await,
+                () = running.run(sensed) => stopped.cancelled().await,
                 () = stopped.cancelled() => {}
             }
         });
-        Ok(Self { node, set_aside: set_aside.map(|(path, _)| path), task, stop, port, door, serving })
+        Ok(Self { node, set_aside: set_aside.map(|(path, _)| path), intake, task, stop, port, door, serving })
+    }
+
+    /// Takes readings into its node, after the check for faulty sensors.
+    pub fn intake(&self) -> &Intake {
+        &self.intake
     }
 
     /// The port of its API. Whoever holds a copy keeps it open, and connections wait there for the next process.
@@ -245,7 +278,7 @@ async fn api_port(addr: &str) -> Result<TcpListener, ListenError> {
 
 /// Waits until a node can take readings, so that nobody is refused who comes just after a restart. Whoever asks why it cannot
 /// is answered all the same.
-async fn begun(node: NodeHandle) {
+pub async fn begun(node: NodeHandle) {
     let begins = async {
         let mut looks = tokio::time::interval(LOOK);
         while !node.inspect(|node, _| node.start().is_some()).await.unwrap_or(true) {

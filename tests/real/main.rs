@@ -14,6 +14,7 @@ mod grown;
 mod guide;
 mod harness;
 mod history;
+mod library;
 mod life;
 mod pages;
 mod regions;

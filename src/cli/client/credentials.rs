@@ -30,7 +30,7 @@ pub(super) struct Credentials {
 }
 
 impl Credentials {
-    fn new(kept: &SavedToken) -> Result<Self, CliError> {
+    pub fn new(kept: &SavedToken) -> Result<Self, CliError> {
         let token: Token = kept.token.parse().map_err(|error| CliError::usage(format!("{error}")))?;
         if token.kind != TokenKind::Client {
             let hint =
@@ -107,18 +107,18 @@ pub fn is_token(text: &str) -> bool {
 /// If it is no such token, or the cluster does not take it. If nobody answers it is kept all the same.
 pub async fn keep(text: &str, mut addrs: Vec<String>) -> Result<(SavedToken, Vec<String>), CliError> {
     let mut kept = SavedToken { token: text.to_owned(), keys: Vec::new() };
-    let pass = Credentials::new(&kept)?;
-    kept.token = pass.token();
+    let credentials = Credentials::new(&kept)?;
+    kept.token = credentials.token();
     let add = |addrs: &mut Vec<String>, addr: String| {
         if !addrs.contains(&addr) {
             addrs.push(addr);
         }
     };
-    pass.addrs().into_iter().for_each(|addr| add(&mut addrs, addr));
+    credentials.addrs().into_iter().for_each(|addr| add(&mut addrs, addr));
     if addrs.is_empty() {
         return Err(CliError::usage("this token names no address").hint("write HOST:PORT of a gateway after it"));
     }
-    let client = Client::with_pass(Target { addrs: addrs.clone(), cluster: None }, pass);
+    let client = Client::with_credentials(Target { addrs: addrs.clone(), cluster: None }, credentials);
     match client.get::<GatewayKeys>("/v1/roster", TIMEOUT).await {
         Ok(roster) => {
             for gateway in roster.gateways {
@@ -154,7 +154,7 @@ mod tests {
         other.grant(token, Role::Read);
         let client = |addr: &str| {
             let kept = SavedToken { token: token.to_string(), keys: Vec::new() };
-            Client::with_pass(target(addr), Credentials::new(&kept).unwrap())
+            Client::with_credentials(target(addr), Credentials::new(&kept).unwrap())
         };
         client(&maker.addr).get::<NodeStatus>("/v1/node", SECONDS).await.unwrap();
         let stranger = client(&other.addr).get::<NodeStatus>("/v1/node", SECONDS).await.unwrap_err();

@@ -19,7 +19,7 @@ use serde::de::DeserializeOwned;
 use tokio::sync::OnceCell;
 
 use crate::client::credentials::Credentials;
-use crate::client::home::Home;
+use crate::client::home::{Home, SavedToken};
 use crate::client::refusal::{RequestError, checked};
 use crate::error::{CliError, chain};
 use sensorctl_shell::api::model::{ApiError, Status};
@@ -57,7 +57,7 @@ pub struct Client {
     /// The one gateway of a cluster elsewhere that is meant.
     only: Option<Arc<NamedGateway>>,
     /// Lets it into a closed cluster from elsewhere. With it, gateways are asked over TLS.
-    pass: Option<Arc<Credentials>>,
+    credentials: Option<Arc<Credentials>>,
 }
 
 /// A gateway whose address the others tell.
@@ -97,7 +97,7 @@ impl Client {
     /// A client for these addresses.
     pub fn new(target: Target) -> Self {
         let http = by_key::client(|_| false, None).connect_timeout(CONNECT_TIMEOUT).build();
-        Self { http: http.expect("TLS is set up already"), target, only: None, pass: None }
+        Self { http: http.expect("TLS is set up already"), target, only: None, credentials: None }
     }
 
     /// The same, with the token that is kept for this cluster or stated in the environment.
@@ -114,17 +114,27 @@ impl Client {
             }
             _ => Target::find(home, node, context)?,
         };
-        let pass = stated.map_or_else(|| Credentials::kept(home, node, context), |pass| Ok(Some(pass)))?;
-        Ok(match pass {
-            Some(pass) => Self::with_pass(target, pass),
+        let credentials =
+            stated.map_or_else(|| Credentials::kept(home, node, context), |credentials| Ok(Some(credentials)))?;
+        Ok(match credentials {
+            Some(credentials) => Self::with_credentials(target, credentials),
             None => Self::new(target),
         })
     }
 
+    /// A client of a closed cluster that asks the gateway which made `token`.
+    ///
+    /// # Errors
+    /// If the text is no token for clients.
+    pub fn of_token(token: &str) -> Result<Self, CliError> {
+        let credentials = Credentials::new(&SavedToken { token: token.to_owned(), keys: Vec::new() })?;
+        Ok(Self::with_credentials(Target { addrs: credentials.addrs(), cluster: None }, credentials))
+    }
+
     /// A client that shows a token to gateways that it knows by their keys, and to nobody else.
-    fn with_pass(target: Target, pass: Credentials) -> Self {
-        let http = pass.http().connect_timeout(CONNECT_TIMEOUT).build().expect("TLS is set up already");
-        Self { http, target, only: None, pass: Some(Arc::new(pass)) }
+    fn with_credentials(target: Target, credentials: Credentials) -> Self {
+        let http = credentials.http().connect_timeout(CONNECT_TIMEOUT).build().expect("TLS is set up already");
+        Self { http, target, only: None, credentials: Some(Arc::new(credentials)) }
     }
 
     /// The same, asking only the gateway of this name, whose address the target tells.
@@ -145,16 +155,18 @@ impl Client {
     }
 
     fn request(&self, addr: &str, method: Method, path: &str) -> RequestBuilder {
-        match &self.pass {
-            Some(pass) => self.http.request(method, format!("https://{addr}{path}")).bearer_auth(pass.token()),
+        match &self.credentials {
+            Some(credentials) => {
+                self.http.request(method, format!("https://{addr}{path}")).bearer_auth(credentials.token())
+            }
             None => self.http.request(method, format!("http://{addr}{path}")),
         }
     }
 
     /// Sends a request. If a gateway is not known that others may know, they are asked for its key first.
     async fn try_at(&self, addr: &str, build: impl Fn(&str) -> RequestBuilder) -> reqwest::Result<Response> {
-        match (build(addr).send().await, &self.pass) {
-            (Err(error), Some(pass)) if UnknownKey::is_why(&error) && pass.learn(&self.http).await => {
+        match (build(addr).send().await, &self.credentials) {
+            (Err(error), Some(credentials)) if UnknownKey::is_why(&error) && credentials.learn(&self.http).await => {
                 build(addr).send().await
             }
             (answer, _) => answer,
@@ -322,7 +334,7 @@ impl Client {
         let page =
             |addr: &str| self.request(addr, Method::GET, "/").header(ACCEPT, "text/html").timeout(CONNECT_TIMEOUT);
         let answer = self.reach(page).await?;
-        let is_free = self.pass.is_none() && answer.status().is_success();
+        let is_free = self.credentials.is_none() && answer.status().is_success();
         Ok(is_free.then(|| answer.url().authority().to_owned()))
     }
 

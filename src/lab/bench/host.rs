@@ -43,7 +43,7 @@ impl Host {
             memory_mib: system.as_ref().map_or(0, System::total_memory) / (1024 * 1024),
             system: format!("{} {kernel}", System::name().unwrap_or_default()).trim().to_owned(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
-            build: if cfg!(debug_assertions) { "debug" } else { "release" }.to_owned(),
+            build: if crate::profile::IS_DEBUG { "debug" } else { "release" }.to_owned(),
             commit: commit().unwrap_or_default(),
             started_at: jiff::Timestamp::now().strftime("%Y-%m-%dT%H:%M:%SZ").to_string(),
         }

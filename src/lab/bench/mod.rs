@@ -56,6 +56,9 @@ enum Benchmark {
 }
 
 pub fn run(cx: &Context, args: BenchArgs) -> Result<(), CliError> {
+    if !matches!(args.what, Benchmark::Worker) {
+        crate::profile::warn_if_unoptimized();
+    }
     match args.what {
         Benchmark::Convergence(args) => measure(convergence::run(cx, *args)),
         Benchmark::Failover(args) => measure(failover::run(cx, args)),

@@ -23,6 +23,7 @@ use futures_util::future::BoxFuture;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
 use tracing::{Instrument, Span, info_span};
 
 use crate::access::Keyring;
@@ -237,13 +238,14 @@ pub fn start(start: Start) -> (NodeHandle, JoinHandle<Result<StopReason, StopErr
         params: Arc::new(params),
         leaving: Arc::default(),
     };
-    let accept = tokio::spawn(transport::serve(listener, shared).instrument(span));
+    // These end the peer port and the links, also if the task is aborted.
+    let accept = AbortOnDropHandle::new(tokio::spawn(transport::serve(listener, shared).instrument(span)));
+    let stopped = stopped.drop_guard();
     let task = async move {
         let outcome = drive(driver).await;
         // What was to be kept is on disk before the process ends.
         let _ = kept.await;
-        accept.abort();
-        stopped.cancel();
+        drop((accept, stopped));
         outcome
     };
     (handle, tokio::spawn(task))

@@ -1,4 +1,13 @@
 //! Parsers of what sensors, devices and loggers write. They know no node and no async runtime.
+//!
+//! | module | reads |
+//! |---|---|
+//! | [`lines`] | lines of a limited length, out of bytes |
+//! | [`json`] | a reading in JSON. Only this module decides what a unit, a time or a missing value means |
+//! | [`value`], [`times`], [`names`] | numbers with units, dates, and channel names as devices write them |
+//! | [`table`], [`logger`], [`columns`] | tables of spreadsheets and data loggers |
+//! | [`topics`], [`announced`] | MQTT messages, and the units that devices announce once |
+//! | [`registers`], [`exposition`], [`line_protocol`] | Modbus registers, Prometheus exporters, InfluxDB lines |
 
 pub mod announced;
 pub mod columns;

@@ -1,16 +1,7 @@
 //! The way of readings into the node, for everything that brings some: sources, HTTP requests, streams and recordings.
 //!
-//! 1. [`lines`] cuts bytes into lines of a limited length.
-//! 2. [`format`](mod@format) says how a reading is written in JSON, and checks one that was. What a unit, a time or a
-//!    missing value means is decided there and nowhere else.
-//! 3. [`value`] reads numbers with their units.
-//! 4. [`names`] makes channels of names that devices and recordings have.
-//! 5. [`table`] reads tables as spreadsheets write them, [`recording`] those of recorded readings, and [`logger`] those
-//!    that old loggers have written, whose [`columns`] and [`times`] it has to make out.
-//! 6. [`topics`] reads what devices publish by MQTT, and [`announced`] the units that they leave out there.
-//! 7. [`registers`] reads numbers of Modbus devices, and [`exposition`] what exporters write for Prometheus.
-//! 8. [`diagnosis`] marks readings of faulty sensors.
-//! 9. [`Intake`] gives them to the node.
+//! [`crate::formats`] parses them, [`recording`] reads recorded ones, [`diagnosis`] marks those of faulty sensors, and
+//! [`Intake`] gives them to the node.
 
 pub mod diagnosis;
 pub mod recording;

@@ -149,9 +149,6 @@ pub async fn run(cx: &Context, args: ConvergenceArgs) -> Result<(), CliError> {
         closed: args.closed,
     };
     let host = Host::here();
-    if host.build == "debug" {
-        eprintln!("this is a debug build: its times mean nothing");
-    }
     let progress = bar(settings.iter().map(|setting| real::updates(setting, effort)).sum(), "starting");
     let mut runs = Vec::new();
     for setting in settings {

@@ -12,17 +12,14 @@ use serde::Deserialize;
 use crate::api::model::{PutReply, ReadingRow, Readings};
 use crate::formats::json::{PushReading, read_batch};
 use crate::http::error::Failure;
-use crate::http::routes::{checkpoints, forward, rows};
+use crate::http::routes::{checkpoints, forward};
 use crate::http::signature::JsonBytes;
 use crate::http::state::Api;
-use crate::regions::Regions;
+use crate::status::readings::matching;
 use sensorctl_core::event::{Ack, Reply};
 use sensorctl_core::id::NodeId;
-use sensorctl_core::node::Node;
 use sensorctl_core::pattern::Pattern;
 use sensorctl_core::state::entry::Scope;
-use sensorctl_core::time::Wall;
-use sensorctl_core::view::Liveness;
 use sensorctl_runtime::runner::{AskError, answer};
 
 /// How long a write waits for the safety it asked for, unless told otherwise.
@@ -70,28 +67,6 @@ pub(crate) async fn list(
 
 pub(crate) fn parse_pattern(text: Option<&str>) -> Result<Pattern, Failure> {
     Pattern::parse(text.unwrap_or("**")).map_err(|error| Failure::bad_request(error.to_string()))
-}
-
-/// Rows of what the node holds, by node and channel.
-pub(crate) fn matching(node: &Node, pattern: &Pattern, now: Wall) -> Vec<ReadingRow> {
-    let (regions, own) = (Regions::known_to(node), &node.params().region);
-    let entries = node.replica().iter().filter(|(key, _)| !key.channel.is_system());
-    entries
-        .filter_map(|(key, entry)| {
-            let region = regions.get(key.origin).unwrap_or(own).as_str();
-            if !pattern.matches(region, key.origin.as_str(), &key.channel.written()) {
-                return None;
-            }
-            let row = rows::reading_row(&key.to_key(), entry, region, now)?;
-            Some(ReadingRow { liveness: liveness(node, key.origin), ..row })
-        })
-        .collect()
-}
-
-/// Whether a reading's gateway is there; a node that answers is.
-fn liveness(node: &Node, origin: &NodeId) -> Option<String> {
-    let life = if *origin == node.params().node { Some(Liveness::Alive) } else { node.life_of(origin) };
-    life.map(|life| life.as_str().to_owned())
 }
 
 #[derive(Default, Deserialize, JsonSchema)]

@@ -2,37 +2,16 @@
 
 use jiff::Timestamp;
 
-use crate::api::model::{CheckpointRow, ReadingRow};
+use crate::api::model::CheckpointRow;
 use crate::api::rfc3339;
+use crate::status::readings::reading_row;
 use sensorctl_core::id::{GroupId, Index, RegionId};
 use sensorctl_core::ledger::document::Document;
 use sensorctl_core::reading::json::write_part;
 use sensorctl_core::reading::usual::RawReading;
-use sensorctl_core::reading::{Quality, Reading};
+use sensorctl_core::reading::Quality;
 use sensorctl_core::state::entry::{Entry, Key};
 use sensorctl_core::time::Wall;
-
-/// A row of `get`, or `None` if the entry is no reading.
-pub(super) fn reading_row(key: &Key, entry: &Entry, region: &str, now: Wall) -> Option<ReadingRow> {
-    if key.channel.is_system() {
-        return None;
-    }
-    let reading: Reading = entry.value.reading()?;
-    Some(ReadingRow {
-        node: key.origin.to_string(),
-        region: region.to_owned(),
-        channel: key.channel.to_string(),
-        value: reading.value,
-        unit: reading.unit,
-        sigma: reading.sigma,
-        quality: reading.quality.as_str().to_owned(),
-        note: reading.note,
-        stamp: entry.stamp.to_string(),
-        time: rfc3339(reading.time),
-        age_ms: now.millis_after(reading.time).max(0) as u64,
-        liveness: None,
-    })
-}
 
 /// Writes the JSON of a [`reading_row`] without making one: watchers are sent a row for every reading.
 #[derive(Default)]
@@ -122,6 +101,7 @@ pub(super) fn checkpoint_row(group: &GroupId, index: Index, document: &Document,
 #[cfg(test)]
 mod tests {
     use super::*;
+    use sensorctl_core::reading::Reading;
     use crate::api::hash_or_index;
     use sensorctl_core::hlc::Hlc;
     use sensorctl_core::id::Hash;

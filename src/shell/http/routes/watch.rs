@@ -13,11 +13,12 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 
 use crate::http::error::Failure;
-use crate::http::routes::readings::{matching, parse_pattern};
+use crate::http::routes::readings::parse_pattern;
 use crate::http::routes::rows::RowWriter;
 use crate::http::signature::{Operation, Responder};
 use crate::http::state::Api;
 use crate::regions::Regions;
+use crate::status::readings::matching;
 use sensorctl_core::id::RegionId;
 use sensorctl_core::node::Node;
 use sensorctl_core::pattern::Pattern;

@@ -1,0 +1,119 @@
+//! Fusion without a gateway.
+
+use std::collections::BTreeMap;
+
+use crate::{Error, Measurement};
+use sensorctl_core::fusion::estimate;
+use sensorctl_core::fusion::groups::Groups;
+use sensorctl_core::fusion::params::Rules;
+use sensorctl_core::id::{NodeId, RegionId};
+use sensorctl_core::time::Wall;
+
+/// One value from the sensors of one channel.
+#[derive(Clone, Debug, PartialEq)]
+#[non_exhaustive]
+pub struct Estimate {
+    /// The channel.
+    pub channel: String,
+    /// The value; `None` if the status is [`Status::Insufficient`].
+    pub value: Option<f64>,
+    /// The standard uncertainty of the value. States such as on and off have none.
+    pub sigma: Option<f64>,
+    /// The unit of `value` and `sigma`.
+    pub unit: Option<String>,
+    /// Whether the value can be believed.
+    pub status: Status,
+    /// The number of measurements that are part of the value.
+    pub used: usize,
+    /// The number of measurements that were rejected.
+    pub rejected: usize,
+    /// Indices of rejected measurements in the list, ascending. Of very many, only some are listed.
+    pub outliers: Vec<usize>,
+}
+
+/// Whether an [`Estimate`] can be believed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Status {
+    /// No more sensors contradict the others than are tolerated.
+    Ok,
+    /// Too many sensors contradict each other. The numbers only show how they scatter.
+    Inconsistent,
+    /// There is no value, for instance because no uncertainty is known.
+    Insufficient,
+}
+
+/// Fuses measurements as gateways do with their default settings: one estimate for each channel.
+///
+/// Each measurement counts as a sensor of its own. Units are converted; a channel whose units cannot be converted to each
+/// other gets an estimate for each kind of unit. [`docs::fusion`](crate::docs::fusion) explains the method.
+///
+/// ```
+/// use sensorctl::{Measurement, Status, fuse};
+///
+/// let room = [21.0, 21.2, 60.0, 21.1].map(|value| Measurement::new("temp", value).unit("°C").sigma(0.2));
+/// let estimate = &fuse(&room)?[0];
+/// assert!((estimate.value.unwrap() - 21.1).abs() < 0.01);
+/// assert_eq!((estimate.status, &estimate.outliers[..]), (Status::Ok, &[2][..]));
+/// # Ok::<(), sensorctl::Error>(())
+/// ```
+///
+/// # Errors
+/// [`ErrorKind::Invalid`](crate::ErrorKind::Invalid) if a channel's name, a value or a sigma is not allowed.
+pub fn fuse(measurements: &[Measurement]) -> Result<Vec<Estimate>, Error> {
+    let (now, region) = (Wall::default(), RegionId::new("main").expect("a valid name"));
+    let mut groups = Groups::new(Rules::default());
+    let mut indices = BTreeMap::new();
+    for (index, measurement) in measurements.iter().enumerate() {
+        let (channel, reading) = measurement.checked(now)?;
+        let sensor = NodeId::new(&format!("sensor-{index}")).expect("a valid name");
+        groups.put(&region, &sensor, &channel, &reading);
+        indices.insert(sensor, index);
+    }
+    let estimate = |(key, region): (_, Option<RegionId>)| {
+        let fused = groups.estimate(&key, region.as_ref(), now);
+        let mut outliers: Vec<usize> = fused.rejected.iter().map(|rejected| indices[&rejected.node]).collect();
+        outliers.sort_unstable();
+        Estimate {
+            channel: fused.subject.quantity,
+            value: fused.value,
+            sigma: fused.sigma,
+            unit: fused.subject.unit,
+            status: match fused.status {
+                estimate::Status::Ok => Status::Ok,
+                estimate::Status::Inconsistent => Status::Inconsistent,
+                estimate::Status::Insufficient => Status::Insufficient,
+            },
+            used: fused.used as usize,
+            rejected: (fused.n - fused.used) as usize,
+            outliers,
+        }
+    };
+    Ok(groups.subjects().into_iter().map(estimate).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::ErrorKind;
+
+    #[test]
+    fn units_are_converted_and_channels_stay_apart() {
+        let all = [("temp", 20.0, "°C"), ("temp", 293.15, "K"), ("humidity", 40.0, "%")];
+        let fused =
+            fuse(&all.map(|(channel, value, unit)| Measurement::new(channel, value).unit(unit).sigma(0.5))).unwrap();
+        let found: Vec<_> = fused.iter().map(|estimate| (estimate.channel.as_str(), estimate.used)).collect();
+        assert_eq!(found, [("humidity", 1), ("temp", 2)]);
+        assert_eq!(fused[1].unit.as_deref(), Some("°C"));
+        assert!((fused[1].value.unwrap() - 20.0).abs() < 1e-9, "{fused:?}");
+    }
+
+    #[test]
+    fn a_measurement_that_is_not_allowed_is_an_error() {
+        for wrong in
+            [Measurement::new("temp", f64::NAN), Measurement::new("", 1.0), Measurement::new("temp", 1.0).sigma(-1.0)]
+        {
+            assert_eq!(fuse(&[wrong]).unwrap_err().kind(), ErrorKind::Invalid);
+        }
+    }
+}

@@ -1,0 +1,56 @@
+//! The latest readings that a node holds, as rows of the API.
+
+use crate::api::model::ReadingRow;
+use crate::api::rfc3339;
+use crate::regions::Regions;
+use sensorctl_core::id::NodeId;
+use sensorctl_core::node::Node;
+use sensorctl_core::pattern::Pattern;
+use sensorctl_core::reading::Reading;
+use sensorctl_core::state::entry::{Entry, Key};
+use sensorctl_core::time::Wall;
+use sensorctl_core::view::Liveness;
+
+/// Rows of what the node holds, by node and channel.
+pub fn matching(node: &Node, pattern: &Pattern, now: Wall) -> Vec<ReadingRow> {
+    let (regions, own) = (Regions::known_to(node), &node.params().region);
+    let entries = node.replica().iter().filter(|(key, _)| !key.channel.is_system());
+    entries
+        .filter_map(|(key, entry)| {
+            let region = regions.get(key.origin).unwrap_or(own).as_str();
+            if !pattern.matches(region, key.origin.as_str(), &key.channel.written()) {
+                return None;
+            }
+            let row = reading_row(&key.to_key(), entry, region, now)?;
+            Some(ReadingRow { liveness: liveness(node, key.origin), ..row })
+        })
+        .collect()
+}
+
+/// Whether a reading's gateway is there; a node that answers is.
+fn liveness(node: &Node, origin: &NodeId) -> Option<String> {
+    let life = if *origin == node.params().node { Some(Liveness::Alive) } else { node.life_of(origin) };
+    life.map(|life| life.as_str().to_owned())
+}
+
+/// A row of `get`, or `None` if the entry is no reading.
+pub(crate) fn reading_row(key: &Key, entry: &Entry, region: &str, now: Wall) -> Option<ReadingRow> {
+    if key.channel.is_system() {
+        return None;
+    }
+    let reading: Reading = entry.value.reading()?;
+    Some(ReadingRow {
+        node: key.origin.to_string(),
+        region: region.to_owned(),
+        channel: key.channel.to_string(),
+        value: reading.value,
+        unit: reading.unit,
+        sigma: reading.sigma,
+        quality: reading.quality.as_str().to_owned(),
+        note: reading.note,
+        stamp: entry.stamp.to_string(),
+        time: rfc3339(reading.time),
+        age_ms: now.millis_after(reading.time).max(0) as u64,
+        liveness: None,
+    })
+}
