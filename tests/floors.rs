@@ -12,7 +12,7 @@ type Floors = &'static [&'static [&'static str]];
 type Imports = BTreeMap<String, BTreeSet<String>>;
 
 const CORE: Floors = &[
-    &["time", "rng", "spelling", "base64_bytes", "id", "hlc", "reading", "pattern", "lookup"],
+    &["time", "rng", "spelling", "base64_bytes", "id", "hlc", "reading", "pattern", "lookup", "vec_map"],
     &["voters", "roster", "state", "fusion", "alarm", "ledger", "system", "replica", "series"],
     &["message", "hard_state", "keeping", "notice", "work", "event", "effect", "params", "cx", "view", "writes"],
     &["consensus", "archive", "access", "session", "gossip", "liveness", "history"],
@@ -34,7 +34,7 @@ const CORE_EXCEPTIONS: &[(&str, &str)] = &[
 ];
 
 const RUNTIME: Floors = &[
-    &["clock", "entropy", "file", "waiting"],
+    &["clock", "entropy", "file", "task", "waiting"],
     &["access", "backoff", "storage", "telemetry"],
     &["history", "transport"],
     &["runner"],

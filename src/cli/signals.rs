@@ -1,5 +1,7 @@
 //! The signals that end a command.
 
+use futures_util::future::LocalBoxFuture;
+
 use crate::error::{CliError, Kind};
 
 /// Waits until the program is told to end: by Ctrl-C, by SIGTERM, or because its terminal was closed.
@@ -32,6 +34,11 @@ fn ignores_hangup() -> bool {
 
 /// Runs a verb that asks nodes; Ctrl-C ends it.
 pub fn wait_for(verb: impl Future<Output = Result<(), CliError>>) -> Result<(), CliError> {
+    // The runtime is compiled once, and not for each verb.
+    block_on(Box::pin(verb))
+}
+
+fn block_on(verb: LocalBoxFuture<'_, Result<(), CliError>>) -> Result<(), CliError> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let done = runtime.block_on(async {
         tokio::select! {

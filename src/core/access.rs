@@ -8,7 +8,7 @@
 //! Invariants: nobody hears of a newcomer before the use of its token is on disk, so a crash gives no token a second use.
 //! A removal counts as soon as it is known.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::cx::Cx;
@@ -21,6 +21,7 @@ use crate::message::access::Roster as RosterMessage;
 use crate::message::session::Hello;
 use crate::roster::{Change, Grant, Roster};
 use crate::time::Mono;
+use crate::vec_map::VecMap;
 
 /// Lines in one message, so that it fits a frame many times over. A line counts once more for each use of its token.
 const LINES_SENT: usize = 2000;
@@ -36,7 +37,7 @@ pub struct Access {
     /// The key of this node.
     me: Option<Hash>,
     /// All links, with what their peers have proved.
-    keys: BTreeMap<LinkId, Option<Hash>>,
+    keys: VecMap<LinkId, Option<Hash>>,
     /// Links that stood before the cluster was closed, and are still to be replaced, until `old_due`.
     old: BTreeSet<LinkId>,
     old_due: Mono,
@@ -79,7 +80,7 @@ impl Access {
         Self {
             roster,
             me,
-            keys: BTreeMap::new(),
+            keys: VecMap::new(),
             old: BTreeSet::new(),
             old_due: Mono::NEVER,
             offered: Roster::default(),

@@ -18,7 +18,6 @@ mod serve;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::cx::Cx;
@@ -29,6 +28,7 @@ use crate::ledger::document::Document;
 use crate::message::ContentMessage;
 use crate::message::content::Content;
 use crate::system::CheckpointRef;
+use crate::vec_map::VecMap;
 use crate::view::Footprint;
 
 use cache::Cache;
@@ -60,7 +60,7 @@ pub struct Archive {
     cache: Cache,
     retention: Retention,
     /// Documents and bodies that peers have been asked for.
-    fetches: BTreeMap<Key, Fetch>,
+    fetches: VecMap<Key, Fetch>,
     /// Peers that have asked us and are not answered yet.
     waiting: Waiting,
     differences: Differences,
@@ -89,7 +89,7 @@ impl Archive {
         let mut archive = Self {
             cache: Cache::default(),
             retention: Retention::recover(bodies_kept, held, documents.iter().filter(elsewhere)),
-            fetches: BTreeMap::new(),
+            fetches: VecMap::new(),
             waiting: Waiting::default(),
             differences: Differences::default(),
             proposals: Proposals::default(),

@@ -12,6 +12,7 @@ pub mod hlc;
 pub mod reading;
 pub mod pattern;
 pub mod lookup;
+mod vec_map;
 // Floor 1: data, no protocol.
 pub mod voters;
 pub mod roster;

@@ -7,7 +7,7 @@
 //! Invariant: nothing here goes through all members. Suspects are kept in the order of their deadlines.
 
 use std::cell::Cell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::cx::Cx;
@@ -24,6 +24,7 @@ use crate::state::entry::Value;
 use crate::system;
 use crate::system::{NodeInfo, Suspicion};
 use crate::time::Mono;
+use crate::vec_map::VecMap;
 use crate::view::{Footprint, Liveness as Life};
 
 /// Something that the node has to act on.
@@ -49,7 +50,7 @@ const DOUBT_DELAY_MAX: Duration = Duration::from_secs(60);
 pub struct Liveness {
     params: Params,
     members: Lookup<NodeId, MemberState>,
-    links: BTreeMap<LinkId, Watched>,
+    links: VecMap<LinkId, Watched>,
     /// The link with the earliest deadline, kept until that deadline changes.
     first: Cell<Option<(Mono, LinkId)>>,
     /// Members with a deadline, the earliest first.
@@ -72,7 +73,7 @@ struct MemberState {
 #[derive(Debug)]
 struct Trouble {
     /// The suspicions of its neighbours.
-    doubts: BTreeMap<NodeId, Suspicion>,
+    doubts: VecMap<NodeId, Suspicion>,
     /// When our link to it broke, or a dial failed; `None` after we have acted on that.
     broken: Option<Mono>,
     /// How many times in a row it has objected to our suspicion.
@@ -87,7 +88,7 @@ struct Trouble {
 
 impl Default for Trouble {
     fn default() -> Self {
-        Self { doubts: BTreeMap::new(), broken: None, refuted: 0, sought: false, kept: None, due: Mono::NEVER }
+        Self { doubts: VecMap::new(), broken: None, refuted: 0, sought: false, kept: None, due: Mono::NEVER }
     }
 }
 
@@ -119,7 +120,7 @@ impl Liveness {
         Self {
             params: params.clone(),
             members: Lookup::default(),
-            links: BTreeMap::new(),
+            links: VecMap::new(),
             first: Cell::default(),
             due: BTreeSet::new(),
             facts: Vec::new(),

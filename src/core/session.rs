@@ -22,6 +22,7 @@ use crate::notice::Notice;
 use crate::params::Params;
 use crate::system::Addr;
 use crate::time::Mono;
+use crate::vec_map::VecMap;
 
 use breaks::Breaks;
 use refusals::Refusals;
@@ -100,13 +101,13 @@ pub struct Sessions {
     cluster: Option<ClusterId>,
     /// True if something is committed in it.
     committed: bool,
-    links: BTreeMap<LinkId, Link>,
+    links: VecMap<LinkId, Link>,
     /// Links that are neither in use nor closing, by a time before which they need no attention.
     dues: BTreeSet<(Mono, LinkId)>,
     /// Links in [`State::Trial`].
     trials: BTreeSet<LinkId>,
     /// The link in use for each peer.
-    in_use: BTreeMap<NodeId, LinkId>,
+    in_use: VecMap<NodeId, LinkId>,
     /// A first voter that we still wait for. As long as it has not come, the others need not be counted.
     awaited: Option<NodeId>,
     refusals: Refusals,
@@ -158,10 +159,10 @@ impl Sessions {
             life,
             cluster,
             committed: false,
-            links: BTreeMap::new(),
+            links: VecMap::new(),
             dues: BTreeSet::new(),
             trials: BTreeSet::new(),
-            in_use: BTreeMap::new(),
+            in_use: VecMap::new(),
             awaited: None,
             refusals: Refusals::default(),
             breaks: Breaks::default(),

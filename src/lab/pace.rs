@@ -5,6 +5,7 @@ use std::num::NonZeroU64;
 use rustix::thread::{ClockId, Timespec, clock_nanosleep_absolute, set_current_timer_slack};
 
 use sensorctl_runtime::clock::machine_micros;
+use sensorctl_runtime::task;
 
 /// Blocks this thread until a moment of the machine's monotonic clock. Returns at once if the moment has passed.
 ///
@@ -32,7 +33,7 @@ pub async fn on_own_thread<T: Send + 'static>(work: impl FnOnce() -> T + Send + 
         be_punctual();
         work()
     };
-    tokio::task::spawn_blocking(paced).await.expect("the pacing thread does not panic")
+    task::spawn_blocking(paced).await.expect("the pacing thread does not panic")
 }
 
 #[cfg(test)]

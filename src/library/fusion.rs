@@ -99,11 +99,11 @@ mod tests {
 
     #[test]
     fn units_are_converted_and_channels_stay_apart() {
-        let all = [("temp", 20.0, "°C"), ("temp", 293.15, "K"), ("humidity", 40.0, "%")];
+        let all = [("temp", 20.0, "°C"), ("temp", 293.15, "K"), ("temp", 20.0, "°C"), ("humidity", 40.0, "%")];
         let fused =
             fuse(&all.map(|(channel, value, unit)| Measurement::new(channel, value).unit(unit).sigma(0.5))).unwrap();
         let found: Vec<_> = fused.iter().map(|estimate| (estimate.channel.as_str(), estimate.used)).collect();
-        assert_eq!(found, [("humidity", 1), ("temp", 2)]);
+        assert_eq!(found, [("humidity", 1), ("temp", 3)]);
         assert_eq!(fused[1].unit.as_deref(), Some("°C"));
         assert!((fused[1].value.unwrap() - 20.0).abs() < 1e-9, "{fused:?}");
     }

@@ -51,7 +51,11 @@ impl Measurement {
             value: Some(value.into()),
             unit,
             sigma,
-            quality: None, note: None, time: None, device: None, recorded: false
+            quality: None,
+            note: None,
+            time: None,
+            device: None,
+            recorded: false,
         })
     }
 }

@@ -11,6 +11,7 @@ pub mod file;
 pub mod history;
 pub mod runner;
 pub mod storage;
+pub mod task;
 pub mod telemetry;
 pub mod transport;
 pub mod waiting;

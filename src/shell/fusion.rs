@@ -23,6 +23,7 @@ use sensorctl_core::state::entry::{Entry, Key};
 use sensorctl_core::system;
 use sensorctl_core::time::{Mono, Wall};
 use sensorctl_runtime::runner::{AskError, Change, Changes, NodeHandle};
+use sensorctl_runtime::task;
 
 /// After this long without a question a fuser stops following.
 const IDLE_MAX: Duration = Duration::from_secs(60);
@@ -226,7 +227,7 @@ impl Fuser {
     /// Reads on while nobody asks for a moment, so that nothing runs over, and stops when nobody asks for long.
     fn stop_when_idle(&self) {
         let (state, clock) = (Arc::downgrade(&self.state), self.node.clock());
-        tokio::spawn(async move {
+        task::spawn(async move {
             let mut ticks = tokio::time::interval(DRAIN_INTERVAL);
             loop {
                 ticks.tick().await;

@@ -38,7 +38,7 @@ use sensorctl_runtime::history::History;
 use sensorctl_runtime::runner::{NodeHandle, Start, StopError};
 use sensorctl_runtime::storage::{Depth, OpenError, Storage};
 use sensorctl_runtime::transport::{ListenError, Listener, MemoryNet, listen};
-use sensorctl_runtime::{entropy, history, runner};
+use sensorctl_runtime::{entropy, history, runner, task};
 
 /// Batches of readings that may wait for the node.
 const SENSED_MAX: usize = 1024;
@@ -186,7 +186,7 @@ impl Gateway {
             observer: None,
         });
         if let Some(old) = old_key {
-            tokio::spawn(rekey::finish(node.clone(), keyring.clone(), old));
+            task::spawn(rekey::finish(node.clone(), keyring.clone(), old));
         }
         let stop = CancellationToken::new();
         let fuser = Fuser::new(node.clone(), config.fusion.smoothing);
@@ -208,19 +208,19 @@ impl Gateway {
             let events = Events::open(config.data_dir.as_deref());
             if process.is_none() {
                 // Many gateways in one process would look at each other all the time.
-                tokio::spawn(events::watch(node.clone(), fuser.clone(), events.clone()));
+                task::spawn(events::watch(node.clone(), fuser.clone(), events.clone()));
             }
             let beginning = begun(node.clone());
             let api = Api::new(node, shown, health, fuser, intake, auth, events);
             let stop = stop.clone();
-            serving = Some(tokio::spawn(async move {
+            serving = Some(task::spawn(async move {
                 beginning.await;
                 server::serve(listener, api, stop).await;
             }));
         }
-        tokio::spawn(health.publish());
+        task::spawn(health.publish());
         let (stopped, running) = (stop.clone(), intake.clone());
-        tokio::spawn(async move {
+        task::spawn(async move {
             // The sources and outputs live as long as this task.
             let _both = (sources, outputs);
             tokio::select! {

@@ -3,19 +3,25 @@
 use std::sync::Arc;
 use std::task::{Context, Poll, Wake, Waker};
 
+use futures_util::future::BoxFuture;
+use sensorctl_runtime::task;
 use tokio::sync::Notify;
-use tokio::task::{JoinError, spawn_blocking};
+use tokio::task::JoinError;
 use tracing::Span;
 
 /// Does work that may take long, such as writing an answer of many megabytes, on another thread.
 ///
 /// The work holds no thread while it waits. If this future is dropped, the work ends where it next waits.
 pub async fn offload<F: Future<Output: Send> + Send + 'static>(work: F) -> F::Output {
-    let (mut work, woken) = (Box::pin(work), Arc::new(Woken::default()));
+    poll_on_other_threads(Box::pin(work)).await
+}
+
+async fn poll_on_other_threads<T: Send + 'static>(mut work: BoxFuture<'static, T>) -> T {
+    let woken = Arc::new(Woken::default());
     loop {
         let (waker, span) = (Waker::from(woken.clone()), Span::current());
         let step = move || (span.in_scope(|| work.as_mut().poll(&mut Context::from_waker(&waker))), work);
-        work = match spawn_blocking(step).await.map_err(JoinError::try_into_panic) {
+        work = match task::spawn_blocking(step).await.map_err(JoinError::try_into_panic) {
             Ok((Poll::Ready(output), _)) => return output,
             Ok((Poll::Pending, work)) => work,
             Err(Ok(panic)) => std::panic::resume_unwind(panic),
@@ -45,7 +51,7 @@ mod tests {
     #[tokio::test]
     async fn other_tasks_go_on_while_work_aside_blocks_or_waits() {
         let ((begin, begun), (give, given)) = (oneshot::channel(), std::sync::mpsc::channel());
-        tokio::spawn(async move { give.send(begun.await.unwrap()) });
+        task::spawn(async move { give.send(begun.await.unwrap()) });
         let work = async move {
             tokio::task::yield_now().await;
             begin.send(7).unwrap();
@@ -57,7 +63,7 @@ mod tests {
     #[tokio::test]
     async fn work_aside_ends_when_nobody_waits_for_it() {
         let ((begin, begun), (mut give, given)) = (oneshot::channel(), oneshot::channel::<()>());
-        let asker = tokio::spawn(offload(async move { (begin.send(()), given.await) }));
+        let asker = task::spawn(offload(async move { (begin.send(()), given.await) }));
         begun.await.unwrap();
         asker.abort();
         give.closed().await;

@@ -23,6 +23,7 @@ use sensorctl_core::id::{Hash, NodeId};
 use sensorctl_core::roster::{Assignment, Grant, Line, Role, Roster};
 use sensorctl_core::time::Wall;
 use sensorctl_runtime::access::{Identity, Keyring, Kind, Token};
+use sensorctl_runtime::task;
 
 /// A gateway of a closed cluster with its API.
 pub struct Closed {
@@ -67,7 +68,7 @@ pub async fn closed(access: &str) -> Closed {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let addr = listener.local_addr().unwrap().to_string();
     let stop = CancellationToken::new();
-    tokio::spawn(server::serve(listener, api, stop.clone()));
+    task::spawn(server::serve(listener, api, stop.clone()));
     let mut closed = Closed { addr, keyring, tokens: BTreeMap::new(), gateway, stop };
     closed.admit(closed.keyring.key(), "gw-1");
     for role in [Role::Read, Role::Write, Role::Admin] {

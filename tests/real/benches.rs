@@ -160,7 +160,7 @@ fn a_real_office_is_fused_and_the_sun_condemns_nobody() {
         eprintln!("SKIPPED: no recording in ../shared/data, and SENSORCTL_DATA names none");
         return;
     };
-    let c = Cluster::prepare().optimized();
+    let c = Cluster::prepare();
     let file = |name: &str| data.join(name).display().to_string();
     let (recording, places) = (file("intel-lab-2004-03-04-05.csv.gz"), file("intel-lab-nodes.csv"));
     let measured = c.json(&["bench", "fusion", &recording, "--truth", &places, "--windows", "10", "--every", "12"]);

@@ -66,14 +66,6 @@ impl Cluster {
         Self { program: env!("CARGO_BIN_EXE_sensorctl").into(), home, peers, apis }
     }
 
-    /// With the program that `OPTIMIZED_SENSORCTL` names, if it names one: for commands that compute for long.
-    pub fn optimized(mut self) -> Self {
-        if let Some(program) = std::env::var_os("OPTIMIZED_SENSORCTL") {
-            self.program = program.into();
-        }
-        self
-    }
-
     pub fn file(&self) -> String {
         self.home.path().join("test.toml").display().to_string()
     }

@@ -423,12 +423,13 @@ mod tests {
     use tokio::net::TcpListener;
 
     use super::*;
+    use sensorctl_runtime::task;
 
     /// Asks a gateway that answers with `answer` for bytes that it may have thrown away.
     async fn ask(answer: &'static str) -> Result<Option<Vec<u8>>, CliError> {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let addr = listener.local_addr().unwrap().to_string();
-        let server = tokio::spawn(async move {
+        let server = task::spawn(async move {
             let (mut stream, _) = listener.accept().await.unwrap();
             let mut head = Vec::new();
             while !head.ends_with(b"\r\n\r\n") {

@@ -18,11 +18,20 @@ use crate::print::escape;
 ///
 /// # Errors
 /// If an item is no JSON object, or `out` cannot be written.
-pub fn write_rows<T: Serialize>(out: impl Write, fields: &[&str], items: &[T]) -> Result<(), csv::Error> {
+pub fn write_rows<T: Serialize>(mut out: impl Write, fields: &[&str], items: &[T]) -> Result<(), csv::Error> {
+    write_cells(&mut out, fields, &mut items.iter().map(cells))
+}
+
+/// The part of the writers that is compiled once, and not for each type of item.
+fn write_cells(
+    out: &mut dyn Write,
+    fields: &[&str],
+    rows: &mut dyn Iterator<Item = Result<Cells, serde_json::Error>>,
+) -> Result<(), csv::Error> {
     let mut csv = csv::Writer::from_writer(out);
     csv.write_record(fields)?;
-    for item in items {
-        let row: BTreeMap<String, Option<String>> = cells(item).map_err(std::io::Error::from)?.into_iter().collect();
+    for row in rows {
+        let row: BTreeMap<String, Option<String>> = row.map_err(std::io::Error::from)?.into_iter().collect();
         csv.write_record(fields.iter().map(|field| row.get(*field).and_then(Option::as_deref).unwrap_or_default()))?;
     }
     Ok(csv.flush()?)
@@ -32,18 +41,20 @@ pub fn write_rows<T: Serialize>(out: impl Write, fields: &[&str], items: &[T]) -
 ///
 /// # Errors
 /// If an item is no JSON object, or `out` cannot be written.
-pub fn write_csv<T: Serialize>(out: impl Write, items: &[T]) -> Result<(), csv::Error> {
-    let rows = items.iter().map(cells).collect::<Result<Vec<_>, _>>().map_err(std::io::Error::from)?;
-    let mut csv = csv::Writer::from_writer(out);
+pub fn write_csv<T: Serialize>(mut out: impl Write, items: &[T]) -> Result<(), csv::Error> {
+    write_all_columns(&mut out, &mut items.iter().map(cells))
+}
+
+fn write_all_columns(
+    out: &mut dyn Write,
+    rows: &mut dyn Iterator<Item = Result<Cells, serde_json::Error>>,
+) -> Result<(), csv::Error> {
+    let rows = rows.collect::<Result<Vec<_>, _>>().map_err(std::io::Error::from)?;
     let columns = columns(&rows);
-    if !columns.is_empty() {
-        csv.write_record(&columns)?;
+    if columns.is_empty() {
+        return Ok(());
     }
-    for row in rows {
-        let row: BTreeMap<String, Option<String>> = row.into_iter().collect();
-        csv.write_record(columns.iter().map(|column| row.get(column).and_then(Option::as_deref).unwrap_or_default()))?;
-    }
-    Ok(csv.flush()?)
+    write_cells(out, &columns.iter().map(String::as_str).collect::<Vec<_>>(), &mut rows.into_iter().map(Ok))
 }
 
 /// One row of a stream below a header that was written before, with the end of its line: `columns` and no others.

@@ -10,7 +10,7 @@ use crate::context::Context;
 use crate::error::{CliError, Kind, chain};
 use crate::signals::terminated;
 use crate::verbs::membership::first;
-use sensorctl_runtime::telemetry;
+use sensorctl_runtime::{task, telemetry};
 use sensorctl_shell::config::{NodeConfig, Overrides};
 use sensorctl_shell::gateway::{Gateway, StartError};
 use sensorctl_shell::manager::Manager;
@@ -98,7 +98,7 @@ async fn serve(config: NodeConfig, manager: &Manager) -> Result<End, CliError> {
     if let Some(port) = gateway.port() {
         manager.keep(port);
     }
-    tokio::spawn(manager.clone().follow(gateway.node.clone()));
+    task::spawn(manager.clone().follow(gateway.node.clone()));
     let door = gateway.door();
     let (mut leaves, mut again) = (false, false);
     loop {

@@ -189,7 +189,7 @@ fn parse(event: &str) -> Option<WatchEvent> {
     let field = |name: &str| event.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(": "));
     let data = field("data")?;
     match field("event")? {
-        "reading" => serde_json::from_str(data).ok().map(WatchEvent::Reading),
+        "reading" => serde_json::from_slice(data.as_bytes()).ok().map(WatchEvent::Reading),
         "missed" => data.parse().ok().map(WatchEvent::Missed),
         _ => None,
     }

@@ -1,6 +1,6 @@
 //! The documents and bodies in memory: the newest few of each, never the history.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
 use crate::archive::Key;
 use crate::archive::retention::Retention;
@@ -9,6 +9,7 @@ use crate::id::Hash;
 use crate::ledger::body::Body;
 use crate::ledger::document::Document;
 use crate::message::content::Content;
+use crate::vec_map::VecMap;
 
 /// Most documents in memory.
 pub(super) const DOCUMENTS_CACHED: usize = 64;
@@ -23,12 +24,12 @@ const BODIES_CACHED: usize = 2;
 /// Documents and bodies in memory.
 #[derive(Debug, Default)]
 pub(super) struct Cache {
-    documents: BTreeMap<Hash, Cached>,
+    documents: VecMap<Hash, Cached>,
     /// The documents in memory, the oldest first.
     document_age: VecDeque<Hash>,
     /// Bytes of all documents in memory.
     document_bytes: usize,
-    bodies: BTreeMap<Hash, Body>,
+    bodies: VecMap<Hash, Body>,
     /// The bodies in memory, the oldest first.
     body_age: VecDeque<Hash>,
 }

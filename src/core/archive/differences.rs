@@ -13,6 +13,7 @@ use crate::ledger::difference::{DifferenceError, apply, between, put_varint, tak
 use crate::ledger::document::{DOCUMENT_BYTES_MAX, Document, RegionCheckpoint};
 use crate::message::content::Content;
 use crate::system::CheckpointRef;
+use crate::vec_map::VecMap;
 
 /// Newest checkpoints of each region that are remembered. More than one, because a global document may name a
 /// checkpoint that is a few behind the newest one known.
@@ -25,10 +26,10 @@ const YOUNG_MS: i64 = 500;
 #[derive(Debug, Default)]
 pub(super) struct Differences {
     /// The newest checkpoints of each region that gossip has told of, the newest last.
-    heard: BTreeMap<RegionId, VecDeque<CheckpointRef>>,
+    heard: VecMap<RegionId, VecDeque<CheckpointRef>>,
     /// The last difference between two documents and the last between two bodies, with the hashes of both. Most peers
     /// ask for the same one.
-    made: BTreeMap<Content, (Hash, Hash, Vec<u8>)>,
+    made: VecMap<Content, (Hash, Hash, Vec<u8>)>,
 }
 
 impl Differences {

@@ -4,8 +4,6 @@
 //! on their way in. A voter is sent the difference once, and the whole document every time after that. A voter that
 //! cannot make the document from the difference fetches it.
 
-use std::collections::BTreeMap;
-
 use crate::archive::Archive;
 use crate::cx::Cx;
 use crate::id::{GroupId, Hash, NodeId, Voter};
@@ -14,14 +12,15 @@ use crate::message::agreement::{CheckpointPropose, Refusal};
 use crate::message::content::Content;
 use crate::message::relay::Carried;
 use crate::message::{AgreementMessage, Message, RelayMessage};
+use crate::vec_map::VecMap;
 
 /// The newest proposal of each group, on its way out and in.
 #[derive(Debug, Default)]
 pub(super) struct Proposals {
     /// What we propose, and in which form each voter was sent it.
-    sent: BTreeMap<GroupId, (Hash, BTreeMap<NodeId, Form>)>,
+    sent: VecMap<GroupId, (Hash, VecMap<NodeId, Form>)>,
     /// Received proposals whose document we could not make from the difference, and fetch.
-    incomplete: BTreeMap<GroupId, CheckpointPropose>,
+    incomplete: VecMap<GroupId, CheckpointPropose>,
 }
 
 /// How a proposal was sent.
@@ -51,9 +50,9 @@ impl Archive {
     /// Replaces the document by the difference, if none of the voters `to` was sent this proposal before and the parent
     /// is in memory.
     fn shorten(&mut self, propose: &CheckpointPropose, to: &[NodeId]) -> CheckpointPropose {
-        let sent = self.proposals.sent.entry(propose.group.clone()).or_insert((propose.hash, BTreeMap::new()));
+        let sent = self.proposals.sent.entry(propose.group.clone()).or_insert((propose.hash, VecMap::new()));
         if sent.0 != propose.hash {
-            *sent = (propose.hash, BTreeMap::new());
+            *sent = (propose.hash, VecMap::new());
         }
         let again = to.iter().any(|voter| sent.1.contains_key(voter));
         let form = if again { Form::Whole } else { Form::Difference };

@@ -11,6 +11,7 @@ use crate::hard_state::HeldBody;
 use crate::id::{Hash, Index};
 use crate::ledger::document::Document;
 use crate::time::Wall;
+use crate::vec_map::VecMap;
 
 /// How far back one body an hour is kept, in hours.
 const HOURS_KEPT: usize = 7 * 24;
@@ -23,7 +24,7 @@ pub(super) struct Retention {
     /// Bodies that are on disk, or whose write has been asked for.
     written: BTreeSet<Hash>,
     /// Bodies of documents that are not committed yet, with the document's index.
-    tentative: BTreeMap<Hash, Index>,
+    tentative: VecMap<Hash, Index>,
     of_region: Rotation,
     of_globals: Rotation,
     /// Bodies of documents that were accepted in a region which this node has left.
@@ -66,7 +67,7 @@ impl Retention {
         let mut retention = Self {
             newest_kept,
             written: held.iter().map(|held| held.hash).collect(),
-            tentative: BTreeMap::new(),
+            tentative: VecMap::new(),
             of_region: Rotation::default(),
             of_globals: Rotation::default(),
             elsewhere: left.filter_map(|document| document.header().body).collect(),

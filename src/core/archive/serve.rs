@@ -1,7 +1,5 @@
 //! Answering peers that ask for documents and bodies: from memory at once, else after a look on the disk.
 
-use std::collections::BTreeMap;
-
 use crate::archive::{Archive, Fact, Key};
 use crate::cx::Cx;
 use crate::effect::Effect;
@@ -9,6 +7,7 @@ use crate::id::{Hash, NodeId};
 use crate::ledger::body::{Body, COMPARED_BYTES_MAX};
 use crate::message::ContentMessage;
 use crate::message::content::{CheckpointBody, CheckpointFetch, Content};
+use crate::vec_map::VecMap;
 use crate::work::{Source, Work};
 
 /// Bytes of a document or body carried by one CHECKPOINT_BODY, before base64.
@@ -22,17 +21,17 @@ const LOADS_MAX: usize = 64;
 #[derive(Debug, Default)]
 pub(super) struct Waiting {
     /// For our disk.
-    loads: BTreeMap<Key, Vec<Request>>,
+    loads: VecMap<Key, Vec<Request>>,
     /// For an answer of the peer that we have asked ourselves. A document spreads along the same tree as its
     /// announcement, so a node is often asked before the document has reached it.
-    fetches: BTreeMap<Key, Vec<Request>>,
+    fetches: VecMap<Key, Vec<Request>>,
     /// For the comparison of two bodies: the one that they hold with the one that they ask for.
-    comparisons: BTreeMap<(Hash, Hash), Vec<Request>>,
+    comparisons: VecMap<(Hash, Hash), Vec<Request>>,
 }
 
 impl Waiting {
     pub(super) fn len(&self) -> usize {
-        let by_key = [&self.loads, &self.fetches].into_iter().flat_map(BTreeMap::values);
+        let by_key = [&self.loads, &self.fetches].into_iter().flat_map(VecMap::values);
         by_key.chain(self.comparisons.values()).map(Vec::len).sum()
     }
 }

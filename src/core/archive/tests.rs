@@ -15,6 +15,7 @@ use crate::time::{Mono, Now, Wall};
 use crate::voters::Voters;
 use crate::work::{Done, Work};
 use crate::writes::Writes;
+use std::collections::BTreeMap;
 
 type Regions = BTreeMap<RegionId, RegionCheckpoint>;
 

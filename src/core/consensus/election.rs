@@ -1,6 +1,6 @@
 //! Elections: pre-votes, votes and heartbeats (C1, C2, C3, C8).
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use crate::consensus::{AfterWrite, Campaign, Documents, Fact, Group, LastAnswer, Leading, Part};
 use crate::cx::Cx;
@@ -12,6 +12,7 @@ use crate::message::agreement::{ElectionRequest, ElectionVote, Heartbeat, Heartb
 use crate::message::content::Content;
 use crate::notice::{Notice, StepDown};
 use crate::time::Mono;
+use crate::vec_map::VecMap;
 use crate::voters::Voters;
 
 /// A voter that has granted a pre-vote does not campaign for this part of its shortest election timeout (a sixth). That
@@ -112,7 +113,7 @@ impl Group {
             resend_due: now,
             checkpoint_due: now,
             checkpoint_made: now,
-            last_answers: BTreeMap::new(),
+            last_answers: VecMap::new(),
             since: now,
             reads: Vec::new(),
             learners: BTreeSet::new(),

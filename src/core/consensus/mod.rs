@@ -24,7 +24,7 @@ pub use checkpoint::{Contents, Snapshot};
 pub use encoding::{Encoder, Names, Token};
 pub use membership::{Member, VoterChange};
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::cx::Cx;
@@ -37,6 +37,7 @@ use crate::message::content::Content;
 use crate::notice::{Notice, StepDown};
 use crate::params::ConsensusParams;
 use crate::time::Mono;
+use crate::vec_map::VecMap;
 use crate::view::Role;
 use crate::voters::Voters;
 
@@ -92,7 +93,7 @@ pub struct Group {
     /// The write that made the present accepted pair, document and body durable.
     accepted_write: PersistSeq,
     /// What is done as soon as each write is durable.
-    deferred: BTreeMap<PersistSeq, Vec<AfterWrite>>,
+    deferred: VecMap<PersistSeq, Vec<AfterWrite>>,
     /// A proposal whose body is being fetched.
     bodyless: Option<CheckpointPropose>,
     /// The document that a voter has accepted which refused us. We fetch it (C3).
@@ -163,7 +164,7 @@ struct Leading {
     checkpoint_due: Mono,
     /// When the last one was due.
     checkpoint_made: Mono,
-    last_answers: BTreeMap<Voter, LastAnswer>,
+    last_answers: VecMap<Voter, LastAnswer>,
     since: Mono,
     reads: Vec<Read>,
     /// Nodes that are to become voters. They get heartbeats as well.
@@ -221,7 +222,7 @@ impl Group {
             election_due: Mono::ZERO,
             term_write: PersistSeq(0),
             accepted_write: PersistSeq(0),
-            deferred: BTreeMap::new(),
+            deferred: VecMap::new(),
             bodyless: None,
             raise_to: None,
             learning: None,
@@ -341,11 +342,8 @@ impl Group {
 
     /// Does what waited for the disk.
     pub fn on_persisted(&mut self, cx: &mut Cx<'_>) {
-        while let Some(first) = self.deferred.first_entry() {
-            if !cx.writes.is_durable(*first.key()) {
-                break;
-            }
-            for held in first.remove() {
+        while let Some((_, durable)) = self.deferred.pop_first_if(|seq| cx.writes.is_durable(*seq)) {
+            for held in durable {
                 self.on_durable(cx, held);
             }
         }

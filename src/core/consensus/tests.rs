@@ -15,6 +15,7 @@ use crate::message::agreement::{
 use crate::rng::Rng;
 use crate::time::{Now, Wall};
 use crate::writes::Writes;
+use std::collections::BTreeMap;
 
 const REPLACE_AFTER: Duration = Duration::from_secs(30);
 

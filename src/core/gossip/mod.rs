@@ -28,6 +28,7 @@ use crate::session::Peer;
 use crate::state::entry::{Entry, EntryRefusal, Key, KeyedEntry, Scope};
 use crate::system::{Addr, Meaning, NodeInfo};
 use crate::time::Mono;
+use crate::vec_map::VecMap;
 use crate::view::{Footprint, Liveness as Life};
 
 /// Something that the node has to act on.
@@ -51,7 +52,7 @@ pub enum Fact {
 #[derive(Debug)]
 pub struct Gossip {
     params: Params,
-    peers: BTreeMap<LinkId, Peer>,
+    peers: VecMap<LinkId, Peer>,
     overlay: Overlay,
     push: Push,
     repair: Repair,
@@ -70,7 +71,7 @@ impl Gossip {
     pub fn new(params: &Params, last_seen: BTreeMap<NodeId, Addr>) -> Self {
         Self {
             params: params.clone(),
-            peers: BTreeMap::new(),
+            peers: VecMap::new(),
             overlay: Overlay::new(params, last_seen),
             push: Push::new(params),
             repair: Repair::new(params),

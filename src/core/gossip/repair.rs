@@ -14,7 +14,7 @@
 //! one chunk of entries at a time, so that push gets its turn. An entry that has expired at one of the two counts at
 //! neither.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
 use crate::cx::Cx;
@@ -30,6 +30,7 @@ use crate::state::filter::Filter;
 use crate::state::sketch;
 use crate::state::sketch::{Difference, Run};
 use crate::time::{Mono, Wall};
+use crate::vec_map::VecMap;
 
 /// Number of symbols in the first answer, enough to find a few differences.
 const FIRST_SYMBOLS: usize = 32;
@@ -70,7 +71,7 @@ pub(super) struct Repair {
     delay: Duration,
     session: u64,
     rounds: u64,
-    partners: BTreeMap<LinkId, Partner>,
+    partners: VecMap<LinkId, Partner>,
     /// New links whose first repair is still to begin.
     owed: BTreeSet<LinkId>,
 }
@@ -165,7 +166,7 @@ impl Repair {
             delay: Duration::ZERO,
             session: 0,
             rounds: 0,
-            partners: BTreeMap::new(),
+            partners: VecMap::new(),
             owed: BTreeSet::new(),
         }
     }

@@ -25,6 +25,7 @@ use crate::message::relay::{Carried, Relay, RelayAnswer};
 use crate::message::{AgreementMessage, ContentMessage, Message, RelayMessage};
 use crate::params::ConsensusParams;
 use crate::time::Mono;
+use crate::vec_map::VecMap;
 use crate::voters::Voters;
 
 use relay::Relays;
@@ -87,8 +88,8 @@ pub struct Hierarchy {
     group: Group,
     relays: Relays,
     regions: Regions,
-    routes: BTreeMap<RegionId, Route>,
-    returns: BTreeMap<(NodeId, Question), Return>,
+    routes: VecMap<RegionId, Route>,
+    returns: VecMap<(NodeId, Question), Return>,
     seq: u64,
     facts: Vec<Fact>,
 }
@@ -117,8 +118,8 @@ impl Hierarchy {
             group,
             relays: Relays::default(),
             regions: Regions::default(),
-            routes: BTreeMap::new(),
-            returns: BTreeMap::new(),
+            routes: VecMap::new(),
+            returns: VecMap::new(),
             seq: 0,
             facts: Vec::new(),
         }
@@ -253,7 +254,7 @@ impl Hierarchy {
             return None;
         }
         while self.returns.len() >= RETURNS_MAX {
-            self.returns.pop_first();
+            self.returns.pop_first_if(|_| true);
         }
         self.returns.insert((relay.asker.clone(), question), Return { via: via.clone(), seq: relay.seq });
         Some(relay.message.clone())

@@ -9,6 +9,7 @@ use crate::id::{Index, NodeId, RegionId, Term, Voter};
 use crate::ledger::document::{Counts, Document, RegionCheckpoint};
 use crate::system::{CheckpointRef, RegionVoters};
 use crate::time::Wall;
+use crate::vec_map::VecMap;
 use crate::voters::Voters;
 
 /// A node that says that it leads a region, or the top.
@@ -23,9 +24,9 @@ pub struct Claim {
 /// The state of all regions.
 #[derive(Clone, Debug, Default)]
 pub struct Regions {
-    claims: BTreeMap<RegionId, Claim>,
-    checkpoints: BTreeMap<RegionId, CheckpointRef>,
-    voters: BTreeMap<RegionId, (Index, BTreeSet<Voter>)>,
+    claims: VecMap<RegionId, Claim>,
+    checkpoints: VecMap<RegionId, CheckpointRef>,
+    voters: VecMap<RegionId, (Index, BTreeSet<Voter>)>,
     /// Regions that an operator wants to add, with their first voters.
     added: BTreeMap<RegionId, BTreeSet<Voter>>,
     /// Regions that an operator wants to remove.

@@ -2,12 +2,13 @@
 //!
 //! If something is lost here, for instance in a crash, the question is asked again.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::id::NodeId;
 use crate::message::relay::Carried;
 use crate::time::Mono;
+use crate::vec_map::VecMap;
 
 /// After a majority has answered, the others have this long: a few round trips and writes within a region.
 const GRACE: Duration = Duration::from_millis(20);
@@ -22,7 +23,7 @@ const PASSING_MAX: usize = 1024;
 /// All questions under way.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Relays {
-    passing: BTreeMap<(NodeId, u64), Passing>,
+    passing: VecMap<(NodeId, u64), Passing>,
     ready: Vec<(NodeId, u64, Vec<Carried>)>,
 }
 

@@ -31,6 +31,7 @@ use crate::series;
 use crate::series::{Kind, Sample, Series, Source};
 use crate::system::{Chain, Chains};
 use crate::time::Mono;
+use crate::vec_map::VecMap;
 
 use copies::Copy;
 use fetch::Fetching;
@@ -91,12 +92,12 @@ pub struct History {
     /// Whether a part of our chain is being summed up.
     sums_up: bool,
     /// Blocks that the driver was asked to keep.
-    keeping: BTreeMap<u64, Arc<Block>>,
+    keeping: VecMap<u64, Arc<Block>>,
     seq: u64,
     /// The heads of all chains that are durable here.
     heads: BTreeMap<Voter, Head>,
     /// Tails of other gateways.
-    copies: BTreeMap<Voter, Copy>,
+    copies: VecMap<Voter, Copy>,
     /// Those that are alive: they get our tail.
     ring: Ring,
     /// The same, with those that have been dead for a short time only: they keep our blocks.
@@ -136,10 +137,10 @@ impl History {
             seal_due: Mono::NEVER,
             sealing: None,
             sums_up: false,
-            keeping: BTreeMap::new(),
+            keeping: VecMap::new(),
             seq: 0,
             heads: found.heads,
-            copies: BTreeMap::new(),
+            copies: VecMap::new(),
             ring: Ring::default(),
             steady: Ring::default(),
             fetching: Fetching::default(),

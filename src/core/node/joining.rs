@@ -17,13 +17,14 @@ use crate::node::Node;
 use crate::notice::Notice;
 use crate::session;
 use crate::session::Standing;
+use crate::vec_map::VecMap;
 
 /// The cluster and the groups that this node is about to join.
 #[derive(Debug, Default)]
 pub(super) struct Joining {
     cluster: Option<JoiningCluster>,
     /// Clusters that this node has not joined, by the standing of those who showed them, and why.
-    declined: BTreeMap<Hash, (Standing, String)>,
+    declined: VecMap<Hash, (Standing, String)>,
     /// Documents by which this node joins the top, and its region's group. They may still have to be fetched.
     top_sought: Option<Hash>,
     region_sought: Option<Hash>,

@@ -30,7 +30,6 @@ mod viewing;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -55,6 +54,7 @@ use crate::roster::Roster;
 use crate::session::Sessions;
 use crate::state::entry::Value;
 use crate::time::{Mono, Now};
+use crate::vec_map::VecMap;
 use crate::writes::Writes;
 
 use alarms::Alarming;
@@ -80,7 +80,7 @@ pub struct Node {
     sharing: Sharing,
     archive: Archive,
     /// The highest known position of each ledger. Missing documents below it are being fetched.
-    ledger_top: BTreeMap<GroupId, Position>,
+    ledger_top: VecMap<GroupId, Position>,
     region: Region,
     /// The top level, if the cluster has one.
     hierarchy: Option<Hierarchy>,
@@ -117,7 +117,7 @@ impl Node {
             sharing: Sharing::new(&params, &me, recovered.clock_mark, recovered.last_seen),
             archive: Archive::recover(&params.region, kept, documents.clone(), bodies.clone(), &recovered.bodies_held)
                 .thinned_after(params.consensus.documents_kept),
-            ledger_top: BTreeMap::new(),
+            ledger_top: VecMap::new(),
             region: Region::new(&params, &me),
             hierarchy: None,
             joining: Joining::default(),

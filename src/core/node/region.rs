@@ -2,7 +2,7 @@
 
 mod naming;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,6 +22,7 @@ use crate::state::entry::Value;
 use crate::system;
 use crate::system::{LeaderClaim, RegionVoters};
 use crate::time::{Mono, Wall};
+use crate::vec_map::VecMap;
 use crate::work::{Made, Readings, Work};
 
 use naming::Named;
@@ -36,9 +37,9 @@ pub(super) struct Region {
     /// The group, once this store belongs to a cluster that has the region.
     group: Option<Group>,
     /// The newest claim to lead each region.
-    claims: BTreeMap<RegionId, (Term, NodeId)>,
+    claims: VecMap<RegionId, (Term, NodeId)>,
     /// What operators have asked since this node leads, until a document says it.
-    asked: BTreeMap<NodeId, Wish>,
+    asked: VecMap<NodeId, Wish>,
     /// Nodes that never vote.
     outposts: BTreeSet<NodeId>,
     plan_due: Mono,
@@ -77,8 +78,8 @@ impl Region {
     pub fn new(params: &Arc<Params>, me: &Voter) -> Self {
         Self {
             group: None,
-            claims: BTreeMap::new(),
-            asked: BTreeMap::new(),
+            claims: VecMap::new(),
+            asked: VecMap::new(),
             outposts: BTreeSet::new(),
             plan_due: Mono::ZERO,
             making: Making::default(),

@@ -16,6 +16,7 @@ mod throughput;
 mod world;
 
 use clap::{Args, Subcommand};
+use futures_util::future::LocalBoxFuture;
 use hdrhistogram::Histogram;
 use indicatif::{ProgressBar, ProgressStyle};
 use serde::{Deserialize, Serialize};
@@ -60,21 +61,21 @@ pub fn run(cx: &Context, args: BenchArgs) -> Result<(), CliError> {
         crate::profile::warn_if_unoptimized();
     }
     match args.what {
-        Benchmark::Convergence(args) => measure(convergence::run(cx, *args)),
-        Benchmark::Failover(args) => measure(failover::run(cx, args)),
-        Benchmark::Death(args) => measure(death::run(cx, args)),
-        Benchmark::Disk(args) => measure(disk::run(cx, args)),
-        Benchmark::Checkpoint(args) => measure(checkpoint::run(cx, args)),
+        Benchmark::Convergence(args) => measure(Box::pin(convergence::run(cx, *args))),
+        Benchmark::Failover(args) => measure(Box::pin(failover::run(cx, args))),
+        Benchmark::Death(args) => measure(Box::pin(death::run(cx, args))),
+        Benchmark::Disk(args) => measure(Box::pin(disk::run(cx, args))),
+        Benchmark::Checkpoint(args) => measure(Box::pin(checkpoint::run(cx, args))),
         Benchmark::Fusion(args) => fusion::run(cx, args),
         Benchmark::Reconcile(args) => reconcile::run(cx, &args),
-        Benchmark::Catchup(args) => measure(catchup::run(cx, args)),
-        Benchmark::Throughput(args) => measure(throughput::run(cx, args)),
+        Benchmark::Catchup(args) => measure(Box::pin(catchup::run(cx, args))),
+        Benchmark::Throughput(args) => measure(Box::pin(throughput::run(cx, args))),
         Benchmark::Worker => crew::worker::run(),
     }
 }
 
 /// Runs a benchmark on all cores, since its gateways may run in this process. Ctrl-C ends it.
-fn measure(bench: impl Future<Output = Result<(), CliError>>) -> Result<(), CliError> {
+fn measure(bench: LocalBoxFuture<'_, Result<(), CliError>>) -> Result<(), CliError> {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     let done = runtime.block_on(async {
         tokio::select! {

@@ -8,6 +8,7 @@ use futures_util::StreamExt;
 use hyper::client::conn::http1::{self, SendRequest};
 use hyper::{Method, Request, StatusCode, header};
 use hyper_util::rt::TokioIo;
+use sensorctl_runtime::task;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
@@ -74,7 +75,7 @@ impl Conn {
             let _ = stream.set_nodelay(true);
             let (sender, connection) =
                 http1::handshake(TokioIo::new(stream)).await.map_err(|_| RequestError::Connection)?;
-            tokio::spawn(connection);
+            task::spawn(connection);
             self.sender = Some(sender);
         }
         Ok(self.sender.as_mut().expect("it was made just now"))

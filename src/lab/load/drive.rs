@@ -16,6 +16,7 @@ use crate::load::stats::{Arrivals, Outcome, Stats};
 use crate::pace;
 use sensorctl_cli::error::CliError;
 use sensorctl_runtime::clock::machine_micros;
+use sensorctl_runtime::task;
 
 /// What to send, and to which gateways.
 #[derive(Clone)]
@@ -131,7 +132,7 @@ fn async_queue() -> (mpsc::UnboundedSender<Op>, Ops) {
 /// Hands out every operation when it is due, on its own thread.
 fn pace_out(job: &Job, queues: Vec<mpsc::UnboundedSender<Op>>, begun_us: u64, stop: Arc<AtomicBool>) -> JoinHandle<()> {
     let (plan, leader) = (job.plan.clone(), job.leader);
-    tokio::task::spawn_blocking(move || {
+    task::spawn_blocking(move || {
         pace::be_punctual();
         for op in plan.ops() {
             pace::wait_until(begun_us + op.due_us);
@@ -199,7 +200,7 @@ impl Watcher {
         let mut events = opened
             .map_err(|trouble| CliError::unreachable(format!("{addr} cannot be watched: {}", trouble.as_str())))?;
         let seen = Arc::new(Mutex::new(WatchedSoFar::default()));
-        let task = tokio::spawn({
+        let task = task::spawn({
             let seen = seen.clone();
             async move {
                 // Keep the connection open as long as this task runs.

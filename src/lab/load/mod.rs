@@ -30,6 +30,7 @@ use sensorctl_cli::print::output::{Column, NONE, duration_us, number, text};
 use sensorctl_core::reading::NOTE_BYTES_MAX;
 use sensorctl_core::spelling::encode;
 use sensorctl_runtime::clock::{Clock, machine_micros};
+use sensorctl_runtime::task;
 use sensorctl_shell::api::model::Status;
 use sensorctl_shell::config::Span;
 
@@ -199,7 +200,7 @@ async fn load(cx: &Context, args: LoadArgs) -> Result<(), CliError> {
     check(&args)?;
     let (status, job) = job(cx, &args).await?;
     let stop = Arc::new(AtomicBool::new(false));
-    tokio::spawn({
+    task::spawn({
         let stop = stop.clone();
         async move {
             let _ = tokio::signal::ctrl_c().await;
@@ -310,7 +311,7 @@ async fn one(args: &LoadArgs, status: &Status, job: &Job, stop: &Arc<AtomicBool>
     let scheduled = job.plan.ramp.readings(job.plan.takes);
     let style = ProgressStyle::with_template("{bar:24} {percent}% {eta} to go | {msg}").expect("a good template");
     let bar = ProgressBar::new(scheduled).with_style(style);
-    let watching = tokio::spawn(animate(bar.clone(), live.clone()));
+    let watching = task::spawn(animate(bar.clone(), live.clone()));
     let ran = drive::run(job, &live, stop).await;
     watching.abort();
     bar.finish_and_clear();

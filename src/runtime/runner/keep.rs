@@ -7,6 +7,7 @@ use tracing::warn;
 use crate::history::History;
 use crate::runner::Input;
 use crate::storage::Storage;
+use crate::task;
 use sensorctl_core::event::Event;
 use sensorctl_core::id::Voter;
 use sensorctl_core::keeping::Keep;
@@ -46,7 +47,7 @@ impl Keeper {
                     false => {
                         let history = history.clone();
                         // Nothing comes of a thread that the end of the process has taken away.
-                        let Ok(events) = tokio::task::spawn_blocking(move || work(&history, jobs)).await else {
+                        let Ok(events) = task::spawn_blocking(move || work(&history, jobs)).await else {
                             return;
                         };
                         events
@@ -58,7 +59,7 @@ impl Keeper {
                 }
             }
         };
-        (keeper, tokio::spawn(task))
+        (keeper, task::spawn(task))
     }
 
     /// Keeps these after all earlier ones.
@@ -75,7 +76,7 @@ impl Keeper {
     pub fn sum_up(&self, now: Wall) {
         let Some(history) = self.history.clone() else { return };
         let inputs = self.inputs.clone();
-        tokio::task::spawn_blocking(move || {
+        task::spawn_blocking(move || {
             let _ = inputs.blocking_send(Input::Event(Event::SummedUp { sums: history.sum_up(now) }));
         });
     }

@@ -31,8 +31,8 @@ use crate::clock::Clock;
 use crate::history::History;
 use crate::storage::{Opened, WriteError};
 use crate::telemetry::Metrics;
-use crate::transport;
 use crate::transport::{LinkHandle, Listener, MemoryNet, Sink};
+use crate::{task, transport};
 use sensorctl_core::alarm::post::Notification;
 use sensorctl_core::effect::StopReason;
 use sensorctl_core::event::{Command, Event, RefusedCommand, Reply};
@@ -239,7 +239,7 @@ pub fn start(start: Start) -> (NodeHandle, JoinHandle<Result<StopReason, StopErr
         leaving: Arc::default(),
     };
     // These end the peer port and the links, also if the task is aborted.
-    let accept = AbortOnDropHandle::new(tokio::spawn(transport::serve(listener, shared).instrument(span)));
+    let accept = AbortOnDropHandle::new(task::spawn(transport::serve(listener, shared).instrument(span)));
     let stopped = stopped.drop_guard();
     let task = async move {
         let outcome = drive(driver).await;
@@ -248,7 +248,7 @@ pub fn start(start: Start) -> (NodeHandle, JoinHandle<Result<StopReason, StopErr
         drop((accept, stopped));
         outcome
     };
-    (handle, tokio::spawn(task))
+    (handle, task::spawn(task))
 }
 
 /// Links by number.

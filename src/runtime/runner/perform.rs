@@ -12,8 +12,8 @@ use crate::runner::keep::Keeper;
 use crate::runner::{Change, Input, Links, Observer, Shared, Watchers};
 use crate::storage::{Storage, Writer};
 use crate::telemetry::{Metrics, log_notice};
-use crate::transport;
 use crate::transport::LinkHandle;
+use crate::{task, transport};
 use sensorctl_core::alarm::post::Notification;
 use sensorctl_core::effect::{Effect, StopReason};
 use sensorctl_core::event::{Event, Reply};
@@ -71,7 +71,7 @@ impl Performer {
             // The queue is bounded, and its owner never waits for the writer: this ends.
             let inputs = inputs.clone();
             if let Err(error) = inputs.try_send(Input::Stored(done)) {
-                tokio::spawn(async move { inputs.send(error.into_inner()).await });
+                task::spawn(async move { inputs.send(error.into_inner()).await });
             }
         });
         Self {
@@ -254,14 +254,14 @@ impl Performer {
             return self.at_once.push(Event::Computed { done });
         }
         let (inputs, shared) = (self.shared.inputs.clone(), self.shared.clone());
-        tokio::spawn(async move {
+        task::spawn(async move {
             // Many nodes may share this process: no more of them compute at a time than there are processors.
             let turn = TURNS.acquire().await.expect("it is never closed");
             if inputs.is_closed() {
                 return;
             }
             // What is not done is that of a process that ends: a panic has ended it already.
-            let Ok(done) = tokio::task::spawn_blocking(move || shared.common.run(work)).await else { return };
+            let Ok(done) = task::spawn_blocking(move || shared.common.run(work)).await else { return };
             drop(turn);
             let done = Box::new(done);
             let _ = inputs.send(Input::Event(Event::Computed { done })).await;
@@ -272,7 +272,7 @@ impl Performer {
     #[inline(never)]
     fn notify(&self, notification: Box<Notification>) {
         let shared = self.shared.clone();
-        tokio::spawn(async move {
+        task::spawn(async move {
             let sending = async {
                 match &shared.notifier {
                     Some(notifier) => notifier.notify(&notification).await,
@@ -291,7 +291,7 @@ impl Performer {
     #[inline(never)]
     fn load(&self, content: Content, hash: Hash) {
         let (storage, inputs) = (self.storage.clone(), self.shared.inputs.clone());
-        tokio::task::spawn_blocking(move || {
+        task::spawn_blocking(move || {
             let bytes = match content {
                 Content::Document => storage.document(&hash).map(|held| held.map(|d| d.bytes().as_bytes().to_vec())),
                 Content::Body => storage.body(&hash).map(|held| held.map(|body| body.packed().to_vec())),

@@ -4,6 +4,7 @@ use std::time::Duration;
 use super::*;
 use crate::access::{Identity, Kind, Token};
 use crate::storage::Storage;
+use crate::task;
 use sensorctl_core::event::Ack;
 use sensorctl_core::id::{Channel, NodeId, RegionId};
 use sensorctl_core::reading::Reading;
@@ -70,7 +71,7 @@ async fn why_an_address_cannot_be_reached_is_told() {
     let addr = |at: std::io::Result<std::net::SocketAddr>| Addr::from(at.unwrap().to_string());
     let (web_addr, closed_addr, own) = (addr(web.local_addr()), addr(closed.local_addr()), addr(listener.local_addr()));
     drop(closed);
-    let page = tokio::spawn(async move {
+    let page = task::spawn(async move {
         loop {
             let (mut stream, _) = web.accept().await.unwrap();
             let _ = tokio::io::AsyncWriteExt::write_all(&mut stream, b"HTTP/1.1 400 Bad Request\r\n\r\n").await;

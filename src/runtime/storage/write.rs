@@ -8,12 +8,12 @@ use tokio::sync::mpsc;
 use tracing::warn;
 
 use crate::clock::Clock;
-use crate::entropy;
 use crate::storage::change::{Change, In, apply, encode};
 use crate::storage::journal::Journal;
 use crate::storage::open::io_hint;
 use crate::storage::tables::seal;
 use crate::storage::{Storage, Writing, tables};
+use crate::{entropy, task};
 use sensorctl_core::hard_state::Record;
 use sensorctl_core::id::PersistSeq;
 
@@ -38,7 +38,7 @@ impl Writer {
     /// its commit took, or once with the error after which nothing more is written.
     pub fn start(storage: Storage, done: impl Fn(Result<(PersistSeq, Duration), WriteError>) + Send + 'static) -> Self {
         let (jobs, mut waiting) = mpsc::unbounded_channel::<(PersistSeq, Vec<Record>)>();
-        tokio::spawn(async move {
+        task::spawn(async move {
             let mut batch = Vec::new();
             while waiting.recv_many(&mut batch, COMMIT_BATCHES_MAX).await > 0 {
                 let jobs = std::mem::take(&mut batch);
@@ -49,7 +49,7 @@ impl Writer {
                     None => storage.commit(jobs),
                     Some(_) => {
                         let storage = storage.clone();
-                        tokio::task::spawn_blocking(move || storage.commit(jobs)).await.unwrap_or_else(|panic| {
+                        task::spawn_blocking(move || storage.commit(jobs)).await.unwrap_or_else(|panic| {
                             Err(WriteError { dir: String::new(), hint: format!("the writer died: {panic}") })
                         })
                     }

@@ -14,6 +14,7 @@ use tokio::sync::Notify;
 use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
 
+use crate::task;
 use crate::transport::frames::Frames;
 use crate::transport::socket::{Outlet, WriteProgress, halves};
 use crate::transport::{
@@ -135,7 +136,7 @@ where
     let handle = LinkHandle { id, out: out.clone() };
     sink.up(handle.clone(), dialed.clone(), key).await;
     let reading = read_frames(read, handle, dialed, sink.clone());
-    let mut reader = AbortOnDropHandle::new(tokio::spawn(reading));
+    let mut reader = AbortOnDropHandle::new(task::spawn(reading));
     let ended = tokio::select! {
         _ = &mut reader => true,
         () = write_frames(write, id, &out, &sink) => {

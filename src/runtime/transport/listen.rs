@@ -6,6 +6,7 @@ use std::sync::Arc;
 use tokio::net::TcpListener;
 use tracing::warn;
 
+use crate::task;
 use crate::transport::peer_port::PeerPort;
 use crate::transport::{MemoryListener, Sink, link};
 
@@ -64,7 +65,7 @@ async fn serve_memory<S: Sink>(listener: Option<MemoryListener>, sink: &Arc<S>) 
     let Some(mut listener) = listener else { return };
     loop {
         let (stream, key) = listener.accept().await;
-        tokio::spawn(link::run_in_memory(stream, None, key, sink.clone()));
+        task::spawn(link::run_in_memory(stream, None, key, sink.clone()));
     }
 }
 
@@ -76,7 +77,7 @@ async fn serve_tcp<S: Sink>(listener: Option<TcpListener>, sink: &Arc<S>) {
         match listener.accept().await {
             Ok((stream, from)) => {
                 let door = door.clone();
-                tokio::spawn(async move { door.open(stream, from, room).await });
+                task::spawn(async move { door.open(stream, from, room).await });
             }
             Err(error) => {
                 // Out of descriptors, mostly: the ones that end make room again.

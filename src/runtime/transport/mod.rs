@@ -25,6 +25,7 @@ use std::time::Duration;
 use tokio::net::TcpStream;
 
 use crate::access::Keyring;
+use crate::task;
 use sensorctl_core::event::Event;
 use sensorctl_core::id::{Hash, LinkId};
 use sensorctl_core::message::Message;
@@ -104,7 +105,7 @@ pub fn dial<S: Sink>(addr: Addr, sink: Arc<S>) {
             }
         }
     };
-    tokio::spawn(dialing);
+    task::spawn(dialing);
 }
 
 /// Runs the link that was dialed: by TLS if the cluster is closed.

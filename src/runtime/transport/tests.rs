@@ -11,6 +11,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::*;
 use crate::access::{Identity, Kind, Token};
+use crate::task;
 use sensorctl_core::id::{NodeId, RegionId};
 use sensorctl_core::message::SessionMessage;
 use sensorctl_core::message::session::{ErrorCode, ErrorMessage};
@@ -131,7 +132,7 @@ impl Gateway {
         let addr = listener.local_addr().unwrap().to_string().into();
         let (tell, heard) = mpsc::unbounded_channel();
         let ears = Arc::new(Ears { keyring, heard: tell, next: AtomicU64::new(1), token: OnceLock::new() });
-        let serving = AbortOnDropHandle::new(tokio::spawn(serve(listener.into(), ears.clone())));
+        let serving = AbortOnDropHandle::new(task::spawn(serve(listener.into(), ears.clone())));
         Self { ears, heard: Mutex::new(heard), addr, _serving: serving }
     }
 

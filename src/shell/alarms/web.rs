@@ -29,6 +29,7 @@ mod tests {
     use crate::config::SendConfig;
     use crate::connect::http;
     use crate::tls;
+    use sensorctl_runtime::task;
     use std::fs;
     use std::sync::Arc;
     use std::time::Duration;
@@ -44,7 +45,7 @@ mod tests {
         let config = config.with_no_client_auth().with_single_cert(vec![pair.cert.der().clone()], key).unwrap();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("https://localhost:{}/ring", listener.local_addr().unwrap().port());
-        tokio::spawn(async move {
+        task::spawn(async move {
             loop {
                 let (stream, _) = listener.accept().await.unwrap();
                 // Clients that do not trust it go away.

@@ -3,9 +3,10 @@
 use std::fmt;
 
 use serde::de::DeserializeOwned;
+use serde_path_to_error::Segment;
 use toml::{Table, Value};
 
-use crate::config::locator::{Locator, Path, path_at};
+use crate::config::locator::{Locator, Path};
 use crate::config::token::masked;
 use crate::config::{sources, text};
 
@@ -58,21 +59,42 @@ fn shortened(finding: String) -> String {
 
 /// Reads TOML as `T`; `at` finds the lines of its settings.
 pub(super) fn parse<T: DeserializeOwned>(toml: &str, at: &Locator<'_>) -> Result<T, ConfigError> {
-    toml::from_str(toml).map_err(|error| {
-        let mut findings = mistakes::<T>(toml, at, &error);
-        findings.extend(at.hidden());
-        ConfigError { findings: findings.into_iter().map(shortened).collect() }
+    let findings = match toml.parse::<Table>() {
+        Ok(file) => match typed(file.clone()) {
+            Ok(read) => return Ok(read),
+            Err(first) => mistakes::<T>(&file, at, first),
+        },
+        Err(error) => broken_lines::<T>(toml, at, &error),
+    };
+    Err(ConfigError { findings: findings.into_iter().chain(at.hidden()).map(shortened).collect() })
+}
+
+/// Reads a table as `T`, or gives the path and the text of its first mistake.
+///
+/// All settings are read this way: each other deserializer would add a megabyte of code.
+pub(super) fn typed<T: DeserializeOwned>(table: Table) -> Result<T, (Path, String)> {
+    serde_path_to_error::deserialize(Value::Table(table)).map_err(|error| {
+        let step = |segment: &Segment| match segment {
+            Segment::Seq { index } => Some(index.to_string()),
+            Segment::Map { key } | Segment::Enum { variant: key } => Some(key.clone()),
+            Segment::Unknown => None,
+        };
+        (error.path().iter().map_while(step).collect(), error.inner().message().to_owned())
     })
 }
 
-/// Everything in a file that cannot be read, in the order of its lines. `error` is what the library says of the whole.
-fn mistakes<T: DeserializeOwned>(toml: &str, at: &Locator<'_>, error: &toml::de::Error) -> Vec<String> {
-    let Ok(file) = toml.parse::<Table>() else { return broken_lines::<T>(toml, at, error) };
-    let mut found = sources::mistakes(&file);
+/// Whether a mistake is only that a required setting is left out. Serde has no type for that, only this text.
+fn is_missing(why: &str) -> bool {
+    why.starts_with("missing field")
+}
+
+/// Everything in a file that cannot be read, in the order of its lines. `first` is the mistake that ended the reading.
+fn mistakes<T: DeserializeOwned>(file: &Table, at: &Locator<'_>, first: (Path, String)) -> Vec<String> {
+    let mut found = sources::mistakes(file);
     let mut check = |path: &Path, lone: Table| {
-        let why = T::deserialize(lone).err().map(|error| error.message().to_owned());
+        let why = typed::<T>(lone).err().map(|(_, why)| why);
         // Other settings that must be there are left out on purpose.
-        let why = why.filter(|why| !why.starts_with("missing field"));
+        let why = why.filter(|why| !is_missing(why));
         let is_wrong = why.is_some();
         found.extend(why.map(|why| (path.clone(), why)));
         is_wrong
@@ -81,8 +103,7 @@ fn mistakes<T: DeserializeOwned>(toml: &str, at: &Locator<'_>, error: &toml::de:
         check_alone(&mut vec![key.clone()], value, &|inner| Table::from_iter([(key.clone(), inner)]), &mut check);
     }
     if found.is_empty() {
-        let start = error.span().map_or(0, |span| span.start);
-        found.extend(path_at(toml, start).map(|path| (path, error.message().to_owned())));
+        found.push(first);
     }
     found.sort_by_key(|(path, _)| at.start(path));
     let mut findings: Vec<String> =
@@ -147,8 +168,10 @@ fn broken_lines<T: DeserializeOwned>(toml: &str, at: &Locator<'_>, error: &toml:
         findings.push(text);
         rest = blanked(&rest, start);
     }
-    let others = toml::from_str::<T>(&rest).err().filter(|error| !error.message().starts_with("missing field"));
-    findings.extend(others.iter().flat_map(|error| mistakes::<T>(&rest, &at.of_text(&rest), error)));
+    let Ok(file) = rest.parse::<Table>() else { return findings };
+    if let Some(first) = typed::<T>(file.clone()).err().filter(|(_, why)| !is_missing(why)) {
+        findings.extend(mistakes::<T>(&file, &at.of_text(&rest), first));
+    }
     findings
 }
 

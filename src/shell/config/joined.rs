@@ -7,7 +7,7 @@ use std::{fs, io};
 
 use toml::{Table, Value};
 
-use crate::config::error::ConfigError;
+use crate::config::error::{ConfigError, typed};
 use crate::config::raw::{RawCluster, RawIdentity, RawNode};
 use crate::config::{Overrides, text};
 use sensorctl_core::roster::Welcome;
@@ -45,8 +45,9 @@ pub(super) fn fill(raw: &mut RawNode, said: &ExplicitSettings, dir: &Path) -> Re
     if fs::metadata(&path).is_err_and(|error| absent.contains(&error.kind())) {
         return Ok(());
     }
-    let told = text::read(&path)?.parse::<Table>().and_then(Table::try_into::<RawNode>).map_err(|error| {
-        let (path, why) = (path.display(), error.message());
+    let table = text::read(&path)?.parse::<Table>().map_err(|error| error.message().to_owned());
+    let told = table.and_then(|table| typed::<RawNode>(table).map_err(|(_, why)| why)).map_err(|why| {
+        let path = path.display();
         ConfigError::new(format!("{path} is damaged: {why}. Delete it, and write {} yourself", SETTINGS.join(", ")))
     })?;
     let (node, cluster) = (&mut raw.node, &mut raw.cluster);

@@ -1,7 +1,6 @@
 //! Where a setting stands in a file, by TOML's own spans.
 
 use std::cell::OnceCell;
-use std::ops::Range;
 
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
@@ -132,49 +131,8 @@ fn line_of(text: &str, at: usize) -> usize {
     text.as_bytes()[..at.min(text.len())].iter().filter(|byte| **byte == b'\n').count() + 1
 }
 
-/// The way to what stands at a byte of `text`; `None` if that is no TOML.
-pub(super) fn path_at(text: &str, at: usize) -> Option<Path> {
-    let mut innermost = Innermost { at, length: usize::MAX, path: Path::new() };
-    innermost.look_into(&document(text)?, &mut Path::new());
-    Some(innermost.path)
-}
-
 fn document(text: &str) -> Option<DeValue<'_>> {
     DeTable::parse(text).ok().map(|table| DeValue::Table(table.into_inner()))
-}
-
-/// The shortest part of a document that has a byte in it.
-struct Innermost {
-    at: usize,
-    length: usize,
-    path: Path,
-}
-
-impl Innermost {
-    fn look_into(&mut self, value: &DeValue<'_>, path: &mut Path) {
-        match value {
-            DeValue::Table(table) => {
-                table
-                    .iter()
-                    .for_each(|(key, value)| self.look_at(key.get_ref(), &[key.span(), value.span()], value, path));
-            }
-            DeValue::Array(list) => {
-                let places = list.iter().enumerate();
-                places.for_each(|(place, value)| self.look_at(&place.to_string(), &[value.span()], value, path));
-            }
-            _ => {}
-        }
-    }
-
-    fn look_at(&mut self, step: &str, spans: &[Range<usize>], value: &Spanned<DeValue<'_>>, path: &mut Path) {
-        path.push(step.to_owned());
-        let here = spans.iter().filter(|span| span.contains(&self.at)).map(ExactSizeIterator::len).min();
-        if let Some(length) = here.filter(|length| *length < self.length) {
-            (self.length, self.path) = (length, path.clone());
-        }
-        self.look_into(value.get_ref(), path);
-        path.pop();
-    }
 }
 
 #[cfg(test)]
@@ -194,14 +152,5 @@ mod tests {
         assert_eq!(line("sources.1.timeout"), "f:12");
         assert_eq!(line("sources.1.command"), "f:10", "where it would stand");
         assert_eq!(line("gossip.flush_bytes"), "f");
-    }
-
-    #[test]
-    fn a_byte_leads_back_to_its_setting() {
-        let path = |part: &str| path_at(TEXT, TEXT.find(part).unwrap()).unwrap().join(".");
-        assert_eq!(path("level"), "log.level");
-        assert_eq!(path("\"c\""), "cluster.bootstrap.1");
-        assert_eq!(path("\"exec\""), "sources.1.kind");
-        assert_eq!(path_at("a =", 0), None);
     }
 }

@@ -3,7 +3,7 @@
 use toml::{Table, Value};
 
 use crate::config::RawNode;
-use crate::config::error::{ConfigError, did_you_mean, words};
+use crate::config::error::{ConfigError, did_you_mean, typed, words};
 use crate::config::token::is_token;
 
 /// Settings that take precedence over the file, weakest first.
@@ -103,13 +103,10 @@ impl Overrides {
         let mut read = raw;
         for setting in &self.set {
             put(&mut table, &setting.path, value(&setting.value));
-            let typed: Result<RawNode, toml::de::Error> = table.clone().try_into();
-            read = typed.or_else(|error| {
+            read = typed(table.clone()).or_else(|(_, why)| {
                 // `2024` may be a number, and the name of a cluster.
                 put(&mut table, &setting.path, setting.value.as_str().into());
-                table.clone().try_into().map_err(|_: toml::de::Error| {
-                    ConfigError::new(format!("{}: {}", setting.from, words(error.message())))
-                })
+                typed(table.clone()).map_err(|_| ConfigError::new(format!("{}: {}", setting.from, words(&why))))
             })?;
         }
         Ok(read)

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use sensorctl_runtime::file;
+use sensorctl_runtime::{file, task};
 use tokio::sync::Semaphore;
 
 /// How long a disk may take, which may be a machine that is away.
@@ -62,7 +62,7 @@ impl Folder {
     async fn run(&self, work: impl FnOnce() -> io::Result<()> + Send + 'static) -> Result<(), String> {
         let hangs = || format!("{} does not answer; is its disk on a machine that is away?", self.dir.display());
         let permit = self.free.clone().try_acquire_owned().map_err(|_| hangs())?;
-        let working = tokio::task::spawn_blocking(move || {
+        let working = task::spawn_blocking(move || {
             let done = work();
             drop(permit);
             done

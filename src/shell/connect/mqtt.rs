@@ -15,6 +15,7 @@ use tokio::time::timeout;
 use crate::config::mqtt::Broker;
 use crate::text::chain;
 use crate::tls::ca_file::{client_config, explain};
+use sensorctl_runtime::task;
 
 /// A broker notices after one and a half times this that a gateway is gone without a word.
 const KEEP_ALIVE_S: u16 = 5;
@@ -70,7 +71,7 @@ impl Link {
         let answer = timeout(CONNECT_TIMEOUT, accepted(&mut events)).await;
         answer.map_err(|_| format!("no answer in {} s", CONNECT_TIMEOUT.as_secs()))??;
         let (hear, heard) = mpsc::channel(inbox);
-        let task = tokio::spawn(pass_on(events, hear));
+        let task = task::spawn(pass_on(events, hear));
         Ok(Self { client, heard, task })
     }
 

@@ -21,6 +21,7 @@ use tracing::subscriber::NoSubscriber;
 
 use sensorctl_core::reading::Quality;
 use sensorctl_core::time::Wall;
+use sensorctl_runtime::task;
 
 /// How long a server may take to let a client in, and to answer a request.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -100,7 +101,7 @@ impl Link {
         let connected = client.connect_to_matching_endpoint(endpoint, token).await;
         let (session, events) = connected.map_err(|error| error.to_string())?;
         let session = session.close_on_drop();
-        let mut task = tokio::spawn(events.run().with_subscriber(NoSubscriber::default()));
+        let mut task = task::spawn(events.run().with_subscriber(NoSubscriber::default()));
         tokio::select! {
             ended = &mut task => return Err(end(ended)),
             _ = session.wait_for_connection() => {}

@@ -106,6 +106,7 @@ mod tests {
     use tokio::net::TcpListener;
 
     use super::*;
+    use sensorctl_runtime::task;
 
     /// Answers with the status that its path names, and says who asked.
     async fn answer(Asked(status): Asked<u16>, headers: HeaderMap) -> (StatusCode, String) {
@@ -117,7 +118,7 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
         let routes = Router::new().route("/{status}", axum::routing::post(answer));
-        tokio::spawn(async move { axum::serve(listener, routes).await });
+        task::spawn(async move { axum::serve(listener, routes).await });
         Target::new(toml::from_str(&format!("kind = \"influx\"\nurl = \"{url}\"\n{output}")).unwrap()).unwrap()
     }
 

@@ -247,6 +247,7 @@ mod tests {
     use super::*;
     use crate::config::{NodeConfig, Overrides};
     use crate::gateway::Gateway;
+    use sensorctl_runtime::task;
 
     #[tokio::test]
     async fn a_gateway_notes_who_leads() {
@@ -255,7 +256,7 @@ mod tests {
         let gateway = Gateway::start(config, None).await.unwrap();
         let events = Events::default();
         let fuser = Fuser::new(gateway.node.clone(), 0.0);
-        let watching = tokio::spawn(watch(gateway.node.clone(), fuser, events.clone()));
+        let watching = task::spawn(watch(gateway.node.clone(), fuser, events.clone()));
         let noted = async {
             let mut turns = tokio::time::interval(Duration::from_millis(50));
             loop {

@@ -9,6 +9,7 @@ use futures_util::{FutureExt, StreamExt};
 use hyper::body::Body as _;
 
 use crate::http::error::Failure;
+use sensorctl_runtime::task;
 
 /// Largest body of a request, in bytes.
 const BYTES_MAX: usize = 4 * 1024 * 1024;
@@ -80,6 +81,6 @@ async fn read(body: Body) -> Result<Bytes, Unread> {
 pub(super) fn discard(waits: bool, body: Body) {
     if !waits && !body.is_end_stream() {
         let rest = body.into_data_stream().take_while(|part| std::future::ready(part.is_ok()));
-        tokio::spawn(tokio::time::timeout(DISCARD_TIMEOUT, rest.for_each(|_| std::future::ready(()))));
+        task::spawn(tokio::time::timeout(DISCARD_TIMEOUT, rest.for_each(|_| std::future::ready(()))));
     }
 }

@@ -12,6 +12,7 @@ use axum::middleware::Next;
 use axum::response::Response;
 use flate2::Compression;
 use flate2::write::GzEncoder;
+use sensorctl_runtime::task;
 
 /// A shorter answer fits into one packet anyway.
 const BYTES_MIN: u64 = 1024;
@@ -36,7 +37,7 @@ pub(super) async fn json(request: Request, next: Next) -> Response {
     let packed = match bytes.len() {
         0..=QUICK_BYTES_MAX => gzip(&bytes, Compression::fast()),
         _ => {
-            let work = tokio::task::spawn_blocking(move || gzip(&bytes, Compression::fast()));
+            let work = task::spawn_blocking(move || gzip(&bytes, Compression::fast()));
             work.await.expect("compressing does not panic")
         }
     };
@@ -95,7 +96,7 @@ mod tests {
         let routes = Router::new().route("/long", get(long)).route("/short", get(short)).route("/stream", get(stream));
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let addr = listener.local_addr().unwrap();
-        let server = tokio::spawn(async move { axum::serve(listener, routes.layer(from_fn(json))).await });
+        let server = task::spawn(async move { axum::serve(listener, routes.layer(from_fn(json))).await });
         let request = by_key::client(|_| true, None)
             .build()
             .unwrap()

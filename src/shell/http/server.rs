@@ -25,6 +25,7 @@ use crate::http::service::ApiService;
 use crate::http::shutdown::Shutdown;
 use crate::http::state::Api;
 use crate::http::tls::Tls;
+use sensorctl_runtime::task;
 use sensorctl_runtime::waiting::PollOnWake;
 
 /// Connections at a time; the next waits until one ends.
@@ -67,7 +68,7 @@ pub async fn serve(listener: TcpListener, api: Api, stop: CancellationToken) {
         let _ = stream.set_nodelay(true);
         let (tls, api_service, room, stop, shutdown) =
             (tls.clone(), api_service.clone(), room.clone(), stop.clone(), shutdown.clone());
-        tokio::spawn(async move {
+        task::spawn(async move {
             tokio::select! {
                 biased;
                 () = serve_connection(stream, peer, &tls, api_service, room, &shutdown) => {}

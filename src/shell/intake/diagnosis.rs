@@ -22,6 +22,7 @@ use sensorctl_core::reading::{NOTE_BYTES_MAX, Quality, Reading};
 use sensorctl_core::state::entry::Key;
 use sensorctl_core::time::{Mono, Now};
 use sensorctl_runtime::runner::{AskError, NodeHandle};
+use sensorctl_runtime::task;
 use sensorctl_runtime::telemetry::fusion::StandingFault;
 
 /// Time between two estimates of what the peers say.
@@ -90,7 +91,7 @@ impl Diagnoser {
             }
             if !sensors.peers_are_asked {
                 sensors.peers_are_asked = true;
-                tokio::spawn(ask_peers(Arc::downgrade(&self.0)));
+                task::spawn(ask_peers(Arc::downgrade(&self.0)));
             }
         }
     }

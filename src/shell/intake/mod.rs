@@ -16,6 +16,7 @@ use crate::intake::diagnosis::Diagnoser;
 use sensorctl_core::event::{Ack, Command, Reply};
 use sensorctl_core::time::Mono;
 use sensorctl_runtime::runner::{AskError, NodeHandle};
+use sensorctl_runtime::task;
 use sensorctl_runtime::telemetry::fusion::StandingFault;
 
 /// How long the delay of the last readings counts, if no more come.
@@ -81,7 +82,7 @@ impl Intake {
                 return;
             }
             if let Some(question) = question {
-                tokio::spawn(reply(self.node.clone(), question));
+                task::spawn(reply(self.node.clone(), question));
                 continue;
             }
             let now = self.node.clock().now().mono;

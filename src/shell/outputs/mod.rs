@@ -29,6 +29,7 @@ use crate::config::mqtt::MqttConfig;
 use crate::config::outputs::{OutputConfig, OutputKind};
 use crate::fusion::Fuser;
 use sensorctl_runtime::runner::NodeHandle;
+use sensorctl_runtime::task;
 
 use influx::Influx;
 use nats::Nats;
@@ -54,7 +55,7 @@ pub fn start(
 ) -> Outputs {
     let run = |config| {
         let sending = mqtt::run(config, node.clone(), fuser.clone(), troubles.clone());
-        tokio::spawn(sending.instrument(tracing::info_span!("mqtt")))
+        task::spawn(sending.instrument(tracing::info_span!("mqtt")))
     };
     let mut tasks: Vec<_> = mqtt.map(run).into_iter().collect();
     for config in outputs {
@@ -89,7 +90,7 @@ fn tell<O: Output>(output: O, config: &OutputConfig, node: &NodeHandle, troubles
         wanted,
         history: node.history().clone(),
     });
-    tokio::spawn(run::run(output, readings, name(config), target, node.clone(), troubles.clone()))
+    task::spawn(run::run(output, readings, name(config), target, node.clone(), troubles.clone()))
 }
 
 /// What people call a target.

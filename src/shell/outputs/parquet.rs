@@ -16,6 +16,7 @@ use sensorctl_core::params::Params;
 use sensorctl_core::series::{Header, Series};
 use sensorctl_core::time::Wall;
 use sensorctl_runtime::clock::Clock;
+use sensorctl_runtime::task;
 
 /// Digits of a store's name in that of a file: enough for stores of one gateway.
 const STORE_DIGITS: usize = 8;
@@ -88,7 +89,7 @@ impl Output for Parquet {
         }
         let region = self.region.clone();
         let write = move || parquet::write(region.as_str(), &samples);
-        let bytes = tokio::task::spawn_blocking(write).await.expect("writing does not panic");
+        let bytes = task::spawn_blocking(write).await.expect("writing does not panic");
         self.put(File { day: day(block.from), name: name(block), bytes }).await
     }
 }

@@ -21,6 +21,7 @@ use sensorctl_core::series::{Kind, Sample, Series, Source};
 use sensorctl_core::state::entry::KeyRef;
 use sensorctl_core::system::ChainProgress;
 use sensorctl_runtime::history::History;
+use sensorctl_runtime::task;
 
 /// Readings that make a request.
 const READINGS: usize = 5_000;
@@ -216,7 +217,7 @@ async fn deliver_all(output: &impl Output, mut points: Vec<Point>) -> Result<Del
 }
 
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
-    tokio::task::spawn_blocking(work).await.expect("reading does not panic")
+    task::spawn_blocking(work).await.expect("reading does not panic")
 }
 
 #[cfg(test)]

@@ -24,6 +24,7 @@ use sensorctl_core::time::{Mono, Now};
 use sensorctl_runtime::backoff::Backoff;
 use sensorctl_runtime::runner::{AskError, NodeHandle};
 use sensorctl_runtime::storage::ReadError;
+use sensorctl_runtime::task;
 
 /// Time between two looks at what is new.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
@@ -262,7 +263,7 @@ impl<O: Output> Sending<O> {
             let now = self.node.clock().now();
             let may_skip = self.hole.is_some_and(|since| now.mono.since(since) >= HOLE_MAX);
             let read = move || Batch::read(&storage, &group, &cluster, position, now, may_skip);
-            let batch = tokio::task::spawn_blocking(read).await.expect("reading does not panic")?;
+            let batch = task::spawn_blocking(read).await.expect("reading does not panic")?;
             self.hole = batch.has_hole.then(|| self.hole.unwrap_or(now.mono));
             let Some(last) = batch.last else { return Ok(()) };
             let delivered = match deliver(&self.output, &batch.points).await {

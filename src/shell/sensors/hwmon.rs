@@ -20,6 +20,7 @@ use crate::sensors::feed::Feed;
 use sensorctl_core::id::Channel;
 use sensorctl_core::reading::{Quality, Reading};
 use sensorctl_core::time::Wall;
+use sensorctl_runtime::task;
 
 /// How long the drivers may take, all together. Some read slow buses.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -61,7 +62,7 @@ async fn read_devices(
 ) -> (Vec<Sensor>, Vec<PathBuf>) {
     let known: BTreeSet<PathBuf> = late.keys().cloned().collect();
     let deadline = Instant::now() + ANSWER_TIMEOUT;
-    let ask = |device: PathBuf| (device.clone(), tokio::task::spawn_blocking(move || read_device(&device)));
+    let ask = |device: PathBuf| (device.clone(), task::spawn_blocking(move || read_device(&device)));
     let asked: Vec<_> = devices.into_iter().filter(|device| !known.contains(device)).map(ask).collect();
     let mut sensors = Vec::new();
     for (device, mut answer) in std::mem::take(late).into_iter().chain(asked) {

@@ -27,6 +27,7 @@ use crate::config::SourceConfig;
 use crate::intake::Sensed;
 use sensorctl_core::id::NodeId;
 use sensorctl_runtime::clock::Clock;
+use sensorctl_runtime::task;
 
 use feed::Feed;
 pub use file::positions::Positions;
@@ -57,7 +58,7 @@ pub fn start_from(
         let span = tracing::info_span!("source", name = config.name());
         sources
             .tasks
-            .push(tokio::spawn(run(config.clone(), node.clone(), feed.clone(), places.clone()).instrument(span)));
+            .push(task::spawn(run(config.clone(), node.clone(), feed.clone(), places.clone()).instrument(span)));
         sources.feeds.push(feed);
     }
     sources

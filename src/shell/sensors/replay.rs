@@ -13,6 +13,7 @@ use crate::sensors::feed::Feed;
 use sensorctl_core::reading::Reading;
 use sensorctl_core::time::Mono;
 use sensorctl_runtime::clock::Clock;
+use sensorctl_runtime::task;
 
 /// Rows read ahead.
 const AHEAD: usize = 1024;
@@ -36,7 +37,7 @@ pub async fn run(mut config: ReplaySource, feed: Arc<Feed>) {
         let (rows, mut waiting) = mpsc::channel(AHEAD);
         let (reading, refusing, span) = (config.clone(), feed.clone(), Span::current());
         // Files and decompression block; the reader ends when nobody takes its rows any more.
-        let reader = tokio::task::spawn_blocking(move || {
+        let reader = task::spawn_blocking(move || {
             let _entered = span.enter();
             read(&reading, &rows, &refusing).map_err(|error| format!("{}: {error}", reading.path))
         });

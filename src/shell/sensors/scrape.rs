@@ -146,6 +146,7 @@ mod tests {
 
     use super::*;
     use crate::config::sources::Source as _;
+    use sensorctl_runtime::task;
     use std::path::Path;
 
     const TEXT: &str = "# TYPE node_hwmon_temp_celsius gauge\n\
@@ -184,7 +185,7 @@ mod tests {
     async fn an_exporter_that_refuses_says_why() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}/metrics?token=secret", listener.local_addr().unwrap());
-        tokio::spawn(async move {
+        task::spawn(async move {
             for answer in ["200 OK\r\ncontent-length: 5\r\n\r\nup 1\n", "404 Not Found\r\ncontent-length: 0\r\n\r\n"] {
                 let (mut stream, _) = listener.accept().await.unwrap();
                 let mut heard = Vec::new();

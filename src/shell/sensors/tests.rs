@@ -15,6 +15,7 @@ use crate::intake::recording::{Row, read_rows};
 use sensorctl_core::id::Channel;
 use sensorctl_core::reading::{Quality, Reading};
 use sensorctl_core::time::Wall;
+use sensorctl_runtime::task;
 
 const NOW: Wall = Wall::from_millis(1_700_000_000_000);
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -335,7 +336,7 @@ async fn a_named_pipe_is_read_by_whoever_writes_into_it() {
     for line in ["{\"channel\":\"a\",\"value\":1}\n", "{\"channel\":\"b\",\"value\":2}"] {
         let (path, line) = (path.clone(), line.to_owned());
         // It waits until the source has opened the pipe.
-        tokio::task::spawn_blocking(move || fs::write(path, line).unwrap()).await.unwrap();
+        task::spawn_blocking(move || fs::write(path, line).unwrap()).await.unwrap();
         let next = tokio::time::timeout(TIMEOUT, sensed.recv()).await.unwrap().unwrap().readings;
         assert!(next[0].1.value.is_some(), "{next:?}");
     }

@@ -158,7 +158,7 @@ async fn watch(cx: &Context, client: &Client, args: &FuseArgs) -> Result<(), Cli
             let event: Vec<u8> = buffer.drain(..end + 2).collect();
             let event = String::from_utf8_lossy(&event);
             let Some(data) = event.lines().find_map(|line| line.strip_prefix("data: ")) else { continue };
-            let Ok(row) = serde_json::from_str::<EstimateRow>(data) else { continue };
+            let Ok(row) = serde_json::from_slice::<EstimateRow>(data.as_bytes()) else { continue };
             match cx.format {
                 Format::Table | Format::Wide => println!("{}", output::printable(&line(&row))),
                 Format::Json | Format::Ndjson => println!("{}", json_line("sensorctl/fuse-watch/v1", &row)),

@@ -18,6 +18,7 @@ use crate::error::{CliError, Kind};
 use crate::print::output::say;
 use crate::verbs::put::lines;
 use sensorctl_core::time::Wall;
+use sensorctl_runtime::task;
 use sensorctl_shell::api::rfc3339;
 use sensorctl_shell::formats::json::CLOCKS_SET;
 use sensorctl_shell::formats::logger::Settings;
@@ -71,11 +72,11 @@ pub async fn run(cx: &Context, args: ImportArgs) -> Result<(), CliError> {
     let path = file.clone();
     let named = move |why: String| CliError::usage(format!("{}: {why}", file.display()));
     let settings = Settings { times, zone, order, prefix };
-    let opened = tokio::task::spawn_blocking(move || Source::open(&path, settings)).await;
+    let opened = task::spawn_blocking(move || Source::open(&path, settings)).await;
     let opened = opened.map_err(|error| CliError::because("reading the file", &error))?;
     let mut source = opened.map_err(&named)?;
     if dry_run {
-        let planned = tokio::task::spawn_blocking(move || {
+        let planned = task::spawn_blocking(move || {
             let mut refused = Refused::default();
             let plan = Plan::of(&mut source, |why| refused.add(&why));
             plan.map(|plan| (plan, refused))
@@ -87,7 +88,7 @@ pub async fn run(cx: &Context, args: ImportArgs) -> Result<(), CliError> {
     }
     source.remarks().iter().for_each(|remark| say(remark));
     let (batches, waiting) = mpsc::channel::<Vec<u8>>(AHEAD);
-    let reader = tokio::task::spawn_blocking(move || read(&mut source, &batches));
+    let reader = task::spawn_blocking(move || read(&mut source, &batches));
     let rows = stream::unfold(waiting, |mut waiting| async { waiting.recv().await.map(|batch| (Ok(batch), waiting)) });
     let sent = lines::send(cx, &format!("ack=disk&timeout_ms={}", DISK_TIMEOUT.as_millis()), DISK_TIMEOUT, rows).await;
     let refused = reader.await.map_err(|error| CliError::because("reading the file", &error))?;

@@ -1,6 +1,6 @@
 //! Dials under way, addresses that are never dialed, and the time until a dial is repeated.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::cx::Cx;
@@ -9,6 +9,7 @@ use crate::id::{LinkId, NodeId};
 use crate::rng::Rng;
 use crate::system::Addr;
 use crate::time::Mono;
+use crate::vec_map::VecMap;
 
 /// For this long a dial counts as a neighbour, so that no other one is dialed in its place.
 pub(super) const COUNTS_FOR: Duration = Duration::from_secs(1);
@@ -16,7 +17,7 @@ pub(super) const COUNTS_FOR: Duration = Duration::from_secs(1);
 /// Dials under way, and connections that came of them, by address.
 #[derive(Debug)]
 pub(super) struct Dials {
-    all: BTreeMap<Addr, Dial>,
+    all: VecMap<Addr, Dial>,
     /// Our own addresses.
     own: BTreeSet<Addr>,
 }
@@ -40,7 +41,7 @@ pub(super) struct Retry {
 impl Dials {
     /// No dials yet. `own` is our own address.
     pub fn new(own: Addr) -> Self {
-        Self { all: BTreeMap::new(), own: BTreeSet::from([own]) }
+        Self { all: VecMap::new(), own: BTreeSet::from([own]) }
     }
 
     /// Dials an address, at which `node` is thought to be.

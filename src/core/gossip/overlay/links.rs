@@ -1,16 +1,15 @@
 //! The links in use, found by their number or by the node at the other end.
 
-use std::collections::BTreeMap;
-
 use crate::id::{LinkId, NodeId};
 use crate::system::Addr;
 use crate::time::Mono;
+use crate::vec_map::VecMap;
 
 /// All links in use.
 #[derive(Debug, Default)]
 pub(super) struct Links {
-    all: BTreeMap<LinkId, Neighbour>,
-    by_node: BTreeMap<NodeId, LinkId>,
+    all: VecMap<LinkId, Neighbour>,
+    by_node: VecMap<NodeId, LinkId>,
 }
 
 /// A peer on a link in use.

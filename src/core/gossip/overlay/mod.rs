@@ -39,6 +39,7 @@ use crate::rng::Rng;
 use crate::session::Peer;
 use crate::system::Addr;
 use crate::time::Mono;
+use crate::vec_map::VecMap;
 use crate::view::Liveness as Life;
 
 /// Time between rounds that correct the number of neighbours. Others dial us as well, and need this time to do so.
@@ -55,7 +56,7 @@ pub(super) struct Overlay {
     members: Members,
     links: Links,
     dials: Dials,
-    bootstrap: BTreeMap<Addr, Contact>,
+    bootstrap: VecMap<Addr, Contact>,
     founders: Founders,
     last_seen: LastSeen,
     untold: Untold,

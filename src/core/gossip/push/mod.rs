@@ -16,7 +16,7 @@ mod lane;
 mod outbox;
 mod search;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::cx::Cx;
@@ -33,6 +33,7 @@ use crate::params::Params;
 use crate::replica::Replica;
 use crate::state::entry::{Key, Scope};
 use crate::time::Mono;
+use crate::vec_map::VecMap;
 
 /// PRUNEs are collected for this many times `push_delay`, since many come at once when trees are learned.
 const WISHES_WAIT: u32 = 5;
@@ -57,7 +58,7 @@ pub(super) struct Push {
     origins: Vec<Origin>,
     /// Numbers of forgotten origins, to be given again.
     free: Vec<u32>,
-    lanes: BTreeMap<LinkId, Lane>,
+    lanes: VecMap<LinkId, Lane>,
     /// Links with something to send. A leader has many links, and most of them have nothing most of the time.
     busy: Busy,
     lag: Lag,
@@ -109,7 +110,7 @@ impl Push {
             last_number: 0,
             origins: Vec::new(),
             free: Vec::new(),
-            lanes: BTreeMap::new(),
+            lanes: VecMap::new(),
             busy: Busy::default(),
             lag: Lag::new(params.gossip.settle_after),
             pause: Duration::ZERO,

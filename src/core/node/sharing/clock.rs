@@ -1,6 +1,6 @@
 //! The clock for stamps: our own wall clock, or the median of the neighbours' if ours is wrong (T4, T5).
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use crate::cx::Cx;
@@ -10,6 +10,7 @@ use crate::id::{NodeId, PersistSeq};
 use crate::notice::Notice;
 use crate::params::Params;
 use crate::time::{Mono, Now, Wall};
+use crate::vec_map::VecMap;
 
 /// Our hybrid clock, and the wall clocks of the neighbours.
 #[derive(Debug)]
@@ -18,7 +19,7 @@ pub(super) struct Timekeeper {
     skew_max: Duration,
     /// Milliseconds by which each neighbour's wall clock is ahead of our *monotonic* one. So we notice at once when our
     /// wall clock is set.
-    neighbours: BTreeMap<NodeId, i64>,
+    neighbours: VecMap<NodeId, i64>,
     /// The same numbers in order.
     ordered: Vec<i64>,
     /// The two in the middle; the same one twice if their number is odd.
@@ -42,7 +43,7 @@ impl Timekeeper {
         Self {
             clock: Clock::recover(mark),
             skew_max: params.clock_skew_max,
-            neighbours: BTreeMap::new(),
+            neighbours: VecMap::new(),
             ordered: Vec::new(),
             middle: None,
             unused: false,

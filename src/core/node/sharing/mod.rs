@@ -28,6 +28,7 @@ use crate::session::Peer;
 use crate::state::entry::{Entry, EntryRefusal, Key, KeyRef, KeyedEntry};
 use crate::system::{Addr, Meaning, NodeInfo, Suspicion};
 use crate::time::{Mono, Now, Wall};
+use crate::vec_map::VecMap;
 use crate::view::{Footprint, Liveness as Life};
 use crate::{gossip, liveness, system};
 
@@ -49,7 +50,7 @@ pub(super) struct Sharing {
     liveness: Liveness,
     own: Own,
     /// Number of refused entries for each reason, with the origin of the last one.
-    refusals: BTreeMap<&'static str, (u64, NodeId)>,
+    refusals: VecMap<&'static str, (u64, NodeId)>,
     /// True once a repair has ended since the start: then the replica has what the others have.
     filled: bool,
     /// When old entries are searched for next.
@@ -78,7 +79,7 @@ impl Sharing {
             gossip: Gossip::new(params, last_seen),
             liveness: Liveness::new(params),
             own: Own::default(),
-            refusals: BTreeMap::new(),
+            refusals: VecMap::new(),
             filled: false,
             age_due: Mono::ZERO,
             aged: Wall::from_millis(0),

@@ -22,6 +22,7 @@ use sensorctl_cli::context::Context;
 use sensorctl_cli::error::CliError;
 use sensorctl_cli::print::output;
 use sensorctl_cli::print::output::{Column, duration_us, number, text, wide};
+use sensorctl_runtime::task;
 use sensorctl_sim::crowd::{Crowd, Plan};
 
 use stages::{Stages, Watched, watch};
@@ -155,7 +156,7 @@ pub async fn run(cx: &Context, args: CheckpointArgs) -> Result<(), CliError> {
             for far_ms in args.world.far_ms.0.clone() {
                 let plan = args.world.plan(args.nodes, args.regions, far_ms, args.seed);
                 let (wanted, bar) = (args.checkpoints as usize, progress.clone());
-                let computing = tokio::task::spawn_blocking(move || simulated(&plan, wanted, &bar));
+                let computing = task::spawn_blocking(move || simulated(&plan, wanted, &bar));
                 let watched =
                     computing.await.unwrap_or_else(|error| Err(CliError::because("the simulation broke", &error)))?;
                 figures.push(Timed::of(&args, Some(far_ms), &watched));

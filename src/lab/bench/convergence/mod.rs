@@ -22,6 +22,7 @@ use sensorctl_cli::context::Context;
 use sensorctl_cli::error::CliError;
 use sensorctl_cli::print::output;
 use sensorctl_cli::print::output::{Column, NONE, duration_us, number, text, wide};
+use sensorctl_runtime::task;
 
 use real::Effort;
 use result::{FIGURES, Report, Run};
@@ -200,7 +201,7 @@ async fn measure(setting: Setting, effort: Effort, progress: &ProgressBar) -> Ru
         Transport::Tcp | Transport::Memory => real::measure(setting, effort, progress).await,
         Transport::Sim | Transport::Model => {
             let bar = progress.clone();
-            let computing = tokio::task::spawn_blocking(move || match setting.transport {
+            let computing = task::spawn_blocking(move || match setting.transport {
                 Transport::Model => virtual_time::model(setting, effort, &bar),
                 _ => virtual_time::crowd(setting, effort, &bar),
             });

@@ -26,6 +26,7 @@ use sensorctl_core::params::CROWD;
 use sensorctl_core::roster;
 use sensorctl_core::roster::{Change, Grant, Line};
 use sensorctl_core::time::Wall;
+use sensorctl_runtime::task;
 use sensorctl_runtime::transport::MemoryNet;
 
 use orders::{Order, WorkerMessage};
@@ -189,9 +190,9 @@ impl Crew {
     fn run_here(&self, i: usize, memory: Option<MemoryNet>) -> Orders {
         let (order, orders) = mpsc::unbounded_channel();
         let (say, mut said) = mpsc::unbounded_channel();
-        let task = tokio::spawn(worker::obey(Worker::new(memory), orders, say));
+        let task = task::spawn(worker::obey(Worker::new(memory), orders, say));
         let tell = self.tell.clone();
-        tokio::spawn(async move {
+        task::spawn(async move {
             while let Some(told) = said.recv().await {
                 if tell.send((i, told)).is_err() {
                     return;
@@ -208,7 +209,7 @@ impl Crew {
         let (stdin, out) = (process.stdin.take(), process.stdout.take());
         let (stdin, out) = stdin.zip(out).expect("both were asked for");
         let tell = self.tell.clone();
-        tokio::spawn(async move {
+        task::spawn(async move {
             let mut lines = BufReader::new(out).lines();
             while let Ok(Some(line)) = lines.next_line().await {
                 let told = serde_json::from_str(&line);

@@ -11,6 +11,7 @@ use crate::bench::crew::plan::Schedule;
 use crate::pace;
 use sensorctl_cli::error::CliError;
 use sensorctl_runtime::clock::machine_micros;
+use sensorctl_runtime::task;
 
 /// Time to wait after a connection could not be accepted.
 const ACCEPT_AGAIN: Duration = Duration::from_millis(10);
@@ -19,7 +20,7 @@ const ACCEPT_AGAIN: Duration = Duration::from_millis(10);
 pub async fn receive(listener: TcpListener) {
     loop {
         match listener.accept().await {
-            Ok((stream, _)) => drop(tokio::spawn(async move {
+            Ok((stream, _)) => drop(task::spawn(async move {
                 // The writer going away is the end.
                 let _ = answer(stream).await;
             })),

@@ -28,7 +28,7 @@ use sensorctl_runtime::history::History;
 use sensorctl_runtime::runner::{NodeHandle, Start};
 use sensorctl_runtime::storage::{Depth, Storage};
 use sensorctl_runtime::transport::{Listener, MemoryNet};
-use sensorctl_runtime::{entropy, history, runner};
+use sensorctl_runtime::{entropy, history, runner, task};
 use sensorctl_shell::process;
 
 /// How long the last updates may take to reach all gateways.
@@ -49,7 +49,7 @@ pub fn run() -> Result<(), CliError> {
 
 async fn obey_stdin() -> Result<(), CliError> {
     let (tell, mut told) = mpsc::unbounded_channel::<WorkerMessage>();
-    tokio::spawn(async move {
+    task::spawn(async move {
         let mut out = tokio::io::stdout();
         while let Some(told) = told.recv().await {
             let mut line = serde_json::to_vec(&told).expect("what is told is JSON");
@@ -60,7 +60,7 @@ async fn obey_stdin() -> Result<(), CliError> {
         }
     });
     let (order, orders) = mpsc::unbounded_channel();
-    tokio::spawn(obey(Worker::new(None), orders, tell));
+    task::spawn(obey(Worker::new(None), orders, tell));
     let mut lines = BufReader::new(tokio::io::stdin()).lines();
     while let Some(line) = lines.next_line().await? {
         let read = serde_json::from_str(&line).map_err(|error| CliError::because("an order is not one", &error))?;
@@ -171,7 +171,7 @@ impl Worker {
         }
         let receiver = TcpListener::bind("127.0.0.1:0").await?;
         let raw = receiver.local_addr()?.to_string();
-        tokio::spawn(raw::receive(receiver));
+        task::spawn(raw::receive(receiver));
         Ok(WorkerMessage::Bound { peers, keys, raw })
     }
 
@@ -242,7 +242,7 @@ impl Worker {
                 observer: Some(observer),
             });
             if let Some(interval) = background_ms {
-                tokio::spawn(sense(handle.clone(), Duration::from_millis(interval)));
+                task::spawn(sense(handle.clone(), Duration::from_millis(interval)));
             }
             self.own.held.push(held);
             self.own.nodes.push((plan.place, handle));

@@ -20,6 +20,7 @@ use sensorctl_cli::context::Context;
 use sensorctl_cli::error::CliError;
 use sensorctl_cli::print::output;
 use sensorctl_cli::print::output::{Column, NONE, number, text, wide};
+use sensorctl_runtime::task;
 use sensorctl_sim::crowd::Plan;
 
 use trial::{Failover, Victim};
@@ -183,7 +184,7 @@ pub async fn run(cx: &Context, args: FailoverArgs) -> Result<(), CliError> {
             let plan = |far: f64| args.world.plan(args.nodes, args.regions, far, args.seed);
             let plans: Vec<(f64, Plan)> = args.world.far_ms.0.iter().map(|far| (*far, plan(*far))).collect();
             let (kills, bar, victims) = (args.kills, progress.clone(), victims.clone());
-            let computing = tokio::task::spawn_blocking(move || {
+            let computing = task::spawn_blocking(move || {
                 let mut measured = Vec::new();
                 for (far, plan) in plans {
                     let all = victims.iter().map(|v| virtual_time::failovers(&plan, *v, kills, &bar));

@@ -2,6 +2,7 @@ use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, Buf
 use tokio::net::TcpListener;
 
 use super::*;
+use sensorctl_runtime::task;
 
 /// Takes one client after the other, and treats subjects by their first part:
 ///
@@ -11,7 +12,7 @@ use super::*;
 async fn server() -> Server {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = listener.local_addr().unwrap().port();
-    tokio::spawn(async move {
+    task::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
             let _ = serve(stream).await;
         }

@@ -23,6 +23,7 @@ use sensorctl_core::node::Node;
 use sensorctl_core::state::entry::Key;
 use sensorctl_core::system;
 use sensorctl_core::system::{Chain, Chains, NodeInfo};
+use sensorctl_runtime::task;
 
 /// Headers of one answer, unless told otherwise and at most.
 const LIMIT: u64 = 1000;
@@ -202,6 +203,6 @@ async fn ask(api: &Api, what: &str) -> reqwest::Result<reqwest::Response> {
 
 /// Reads from the disk without keeping others waiting.
 async fn read<T: Send + 'static>(read: impl FnOnce() -> T + Send + 'static) -> Result<T, Failure> {
-    let done = tokio::task::spawn_blocking(read).await;
+    let done = task::spawn_blocking(read).await;
     done.map_err(|error| Failure::new(StatusCode::INTERNAL_SERVER_ERROR, "store", error.to_string()))
 }

@@ -28,6 +28,7 @@ use sensorctl_core::reading::{Quality, Reading};
 use sensorctl_core::spelling::written;
 use sensorctl_core::state::entry::Key;
 use sensorctl_core::time::Wall;
+use sensorctl_runtime::task;
 
 /// Times that a question is divided into unless it says otherwise, and at most.
 const TIMES: u64 = 300;
@@ -95,7 +96,7 @@ pub(super) async fn band(
         let estimates = fuse(readings, rules.clone(), &wanted, end).into_iter();
         estimates.map(|shown| PastEstimate { time: rfc3339(time), estimate: row(shown, end) }).collect::<Vec<_>>()
     };
-    let estimates = tokio::task::spawn_blocking(move || said.into_iter().flat_map(estimate).collect())
+    let estimates = task::spawn_blocking(move || said.into_iter().flat_map(estimate).collect())
         .await
         .map_err(|error| Failure::new(StatusCode::INTERNAL_SERVER_ERROR, "fuse", error.to_string()))?;
     Ok(Json(PastEstimates {

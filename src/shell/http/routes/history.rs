@@ -32,6 +32,7 @@ use sensorctl_core::system;
 use sensorctl_core::system::NodeInfo;
 use sensorctl_core::time::Wall;
 use sensorctl_core::view::Liveness;
+use sensorctl_runtime::task;
 
 /// Time before now that is shown unless told otherwise.
 const SINCE: Duration = Duration::from_secs(3600);
@@ -82,7 +83,7 @@ pub(super) async fn page(api: &Api, asked: HistoryRequest, here: bool) -> Result
     let home = api.node.params().region.clone();
     let region = move |node: &NodeId| regions.get(node).unwrap_or(&home).to_string();
     let read = move || read(&own, &region, &store, recent);
-    let (mut rows, mut next) = tokio::task::spawn_blocking(read)
+    let (mut rows, mut next) = task::spawn_blocking(read)
         .await
         .map_err(|error| Failure::new(StatusCode::INTERNAL_SERVER_ERROR, "store", error.to_string()))?;
     let mut silent = Vec::new();

@@ -7,9 +7,9 @@ use crate::api::rfc3339;
 use crate::status::readings::reading_row;
 use sensorctl_core::id::{GroupId, Index, RegionId};
 use sensorctl_core::ledger::document::Document;
+use sensorctl_core::reading::Quality;
 use sensorctl_core::reading::json::write_part;
 use sensorctl_core::reading::usual::RawReading;
-use sensorctl_core::reading::Quality;
 use sensorctl_core::state::entry::{Entry, Key};
 use sensorctl_core::time::Wall;
 
@@ -101,10 +101,10 @@ pub(super) fn checkpoint_row(group: &GroupId, index: Index, document: &Document,
 #[cfg(test)]
 mod tests {
     use super::*;
-    use sensorctl_core::reading::Reading;
     use crate::api::hash_or_index;
     use sensorctl_core::hlc::Hlc;
     use sensorctl_core::id::Hash;
+    use sensorctl_core::reading::Reading;
     use sensorctl_core::state::entry::{Scope, Value};
 
     #[test]

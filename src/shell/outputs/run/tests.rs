@@ -9,6 +9,7 @@ use sensorctl_core::keeping::TailPosition;
 use sensorctl_core::pattern::Pattern;
 use sensorctl_core::reading::{Quality, Reading};
 use sensorctl_core::time::Wall;
+use sensorctl_runtime::task;
 
 /// A database that may be away, and never takes some points.
 #[derive(Clone, Default)]
@@ -117,7 +118,7 @@ async fn an_outage_loses_nothing_and_repeats_nothing() {
     let node = gateway.node.clone();
     let database = Database::default();
     let (name, troubles) = ("the database".to_owned(), Troubles::default());
-    let running = tokio::spawn(run(database.clone(), None, name.clone(), name, node.clone(), troubles.clone()));
+    let running = task::spawn(run(database.clone(), None, name.clone(), name, node.clone(), troubles.clone()));
     let has = || database.0.lock().unwrap().has.len();
     until(|| has() > 0).await;
     database.0.lock().unwrap().is_away = true;
@@ -153,7 +154,7 @@ async fn readings_arrive_once_though_the_database_was_away_and_the_sender_ended(
             history: node.history().clone(),
         };
         let name = "the database".to_owned();
-        tokio::spawn(run(database.clone(), Some(readings), name.clone(), name, node.clone(), Troubles::default()))
+        task::spawn(run(database.clone(), Some(readings), name.clone(), name, node.clone(), Troubles::default()))
     };
     let at = node.clock().now().wall.as_millis();
     let read = async |numbers: std::ops::Range<u64>| {

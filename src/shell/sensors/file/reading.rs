@@ -7,7 +7,6 @@ use std::time::{Duration, SystemTime};
 
 use tokio::fs::File;
 use tokio::io::{AsyncReadExt, AsyncSeekExt};
-use tokio::task::spawn_blocking;
 
 use crate::formats::json::is_whole;
 use crate::formats::lines::{LINE_BYTES_MAX, Line, Lines};
@@ -17,6 +16,7 @@ use crate::sensors::file::positions::{FilePosition, Positions, wall};
 use crate::sensors::file::rotated;
 use crate::sensors::file::rotated::Found;
 use sensorctl_core::time::Wall;
+use sensorctl_runtime::task;
 
 /// Bytes that are read at a time, so that a long file is never in memory whole.
 const PIECE_BYTES: u64 = 4 * LINE_BYTES_MAX as u64;
@@ -98,7 +98,7 @@ impl Reading {
     /// Whether another file begins as this one did.
     pub async fn begins_like(&self, found: &Found) -> bool {
         let (path, length) = (found.path.clone(), self.head.0);
-        let head = spawn_blocking(move || rotated::head(&path, length)).await;
+        let head = task::spawn_blocking(move || rotated::head(&path, length)).await;
         head.is_ok_and(|head| head.is_ok_and(|head| head == self.head))
     }
 
@@ -144,7 +144,7 @@ impl Reading {
             if again.is_none() && places.are_kept() {
                 // Before anybody has the readings: whoever reads them again is to find the same times.
                 let (places, name, id) = (places.clone(), name.to_owned(), self.found.id);
-                let _ = spawn_blocking(move || places.add_piece(&name, id, piece)).await;
+                let _ = task::spawn_blocking(move || places.add_piece(&name, id, piece)).await;
             }
         }
         match is_past {
@@ -195,6 +195,6 @@ impl Backlog {
 /// How a file begins. What cannot be read is told at the next look.
 async fn head(path: &Path) -> (u64, String) {
     let path = path.to_owned();
-    let head = spawn_blocking(move || rotated::head(&path, HEAD_BYTES_MAX)).await;
+    let head = task::spawn_blocking(move || rotated::head(&path, HEAD_BYTES_MAX)).await;
     head.map(Result::unwrap_or_default).unwrap_or_default()
 }

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use tokio::sync::oneshot;
 use tokio::sync::oneshot::error::TryRecvError;
-use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 
 use crate::config::sources::FileSource;
@@ -15,6 +14,7 @@ use crate::sensors::feed::Feed;
 use crate::sensors::file::positions::{FilePosition, Positions};
 use crate::sensors::file::reading::Reading;
 use crate::sensors::file::rotated::{Found, files_since};
+use sensorctl_runtime::task;
 
 /// How far a source has read.
 pub struct Tail<'a> {
@@ -155,7 +155,7 @@ impl<'a> Tail<'a> {
     async fn files_since(&self, places: Vec<FilePosition>, is_other: bool) -> Vec<(Found, Option<FilePosition>)> {
         let path = self.path.clone();
         // Nothing comes of a thread that the end of the process has taken away.
-        spawn_blocking(move || files_since(&path, &places, is_other)).await.unwrap_or_default()
+        task::spawn_blocking(move || files_since(&path, &places, is_other)).await.unwrap_or_default()
     }
 
     /// Writes down which files are being read; with `at_once`, until that is on disk.
@@ -167,7 +167,7 @@ impl<'a> Tail<'a> {
                 places.save();
             }
         };
-        let _ = spawn_blocking(write).await;
+        let _ = task::spawn_blocking(write).await;
     }
 
     /// Asks now and then whether what was read is on disk: then the next life need not read it again. It is asked just after

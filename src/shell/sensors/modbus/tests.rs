@@ -10,6 +10,7 @@ use super::*;
 use crate::config::SourceConfig;
 use crate::intake::Sensed;
 use sensorctl_runtime::clock::Clock;
+use sensorctl_runtime::task;
 
 /// How many connections a device has had, and how many requests.
 #[derive(Default)]
@@ -25,10 +26,10 @@ async fn device() -> (u16, Arc<Counters>) {
     let port = listener.local_addr().unwrap().port();
     let seen = Arc::new(Counters::default());
     let shared = seen.clone();
-    tokio::spawn(async move {
+    task::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
             shared.connections.fetch_add(1, Ordering::Relaxed);
-            tokio::spawn(serve(stream, shared.clone()));
+            task::spawn(serve(stream, shared.clone()));
         }
     });
     (port, seen)

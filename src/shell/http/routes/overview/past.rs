@@ -27,6 +27,7 @@ use sensorctl_core::id::{Channel, NodeId};
 use sensorctl_core::node::Node;
 use sensorctl_core::reading::Reading;
 use sensorctl_core::time::Wall;
+use sensorctl_runtime::task;
 
 /// Points of a line.
 const POINTS: u64 = 90;
@@ -76,7 +77,7 @@ impl ChartCache {
                 }
             };
             // It ends by itself, also if nobody waits any more.
-            let _ = tokio::spawn(offload(fill)).await;
+            let _ = task::spawn(offload(fill)).await;
         };
         let _ = tokio::time::timeout(FILL_TIMEOUT, filled).await;
     }
@@ -143,7 +144,7 @@ impl ChartCache {
             lines.slots.extend(from..=to);
             lines.front = Some((to + 1, groups));
         };
-        let done = tokio::task::spawn_blocking(compute).await;
+        let done = task::spawn_blocking(compute).await;
         done.map_err(|error| Failure::new(axum::http::StatusCode::INTERNAL_SERVER_ERROR, "fuse", error.to_string()))
     }
 

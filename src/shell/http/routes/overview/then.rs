@@ -15,6 +15,7 @@ use sensorctl_core::fusion::groups::Groups;
 use sensorctl_core::id::{Index, NodeId};
 use sensorctl_core::time::Wall;
 use sensorctl_core::view::{Liveness, View};
+use sensorctl_runtime::task;
 
 /// Readings are summed up for so long. One that is older than [`LEAD_MS`] takes no part.
 const EVERY_MS: u64 = 10_000;
@@ -33,7 +34,7 @@ pub(super) async fn estimates(api: &Api, at: Wall) -> Result<Vec<EstimateView>, 
         };
         worthy(groups.subjects().into_iter().map(explain).collect(), false)
     };
-    let done = tokio::task::spawn_blocking(estimate).await;
+    let done = task::spawn_blocking(estimate).await;
     done.map_err(|error| Failure::new(StatusCode::INTERNAL_SERVER_ERROR, "fuse", error.to_string()))
 }
 
