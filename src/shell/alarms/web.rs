@@ -73,8 +73,9 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("ca.pem");
         let send = SendConfig { webhook, ca_file: path.display().to_string(), ..SendConfig::default() };
-        let other = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
-        fs::write(&path, pem(other.cert.der())).unwrap();
+        let mut other = rcgen::CertificateParams::default();
+        other.distinguished_name.push(rcgen::DnType::CommonName, "another authority");
+        fs::write(&path, pem(other.self_signed(&rcgen::KeyPair::generate().unwrap()).unwrap().der())).unwrap();
         let refused =
             post(&http::client(&send.webhook, &send.ca_file, TIMEOUT).unwrap(), &send.webhook, "{}").await.unwrap_err();
         assert!(refused.contains("certificate in ca_file") && !refused.contains("ring"), "{refused}");

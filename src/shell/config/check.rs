@@ -269,7 +269,8 @@ fn addresses(raw: &mut RawNode, f: &mut Findings<'_, '_>) {
     f.address("node", "listen", &mut node.listen);
     if !node.api.is_empty() {
         f.address("node", "api", &mut node.api);
-        if node.api == node.listen {
+        // For port 0 the system chooses a free one each time.
+        if node.api == node.listen && !node.api.ends_with(":0") {
             f.add("node", "api", "is the same address as node.listen; peers and clients need a port each");
         }
     }

@@ -78,7 +78,7 @@ pub(crate) struct PushQuery {
 
 /// What is written at once.
 #[derive(JsonSchema)]
-#[serde(untagged)]
+#[serde(untagged, rename = "Written")]
 #[expect(dead_code, reason = "this is read by `read_batch`, which says what is wrong in words")]
 pub(crate) enum Batch {
     One(PushReading),
