@@ -102,7 +102,7 @@ def why_they_live():
 def main():
     states = {int(number): state for number, state in json.loads(STATES.read_text()).items()}
     listed = subprocess.run([TESTS, "--list"], capture_output=True, text=True, check=True).stdout
-    tests = re.findall(r"^((?:core|sim)::\S+): test$", listed, re.M)
+    tests = re.findall(r"^(\S+): test$", listed, re.M)
     with concurrent.futures.ThreadPoolExecutor(os.cpu_count()) as pool:
         covered = dict(pool.map(cover, tests))
         broken = [test for test, cover in covered.items() if not cover["holds"]]
