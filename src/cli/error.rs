@@ -34,7 +34,7 @@ pub struct CliError {
     pub kind: Kind,
     /// What went wrong, causes included; empty when everything has been said already.
     pub message: String,
-    /// What to do.
+    /// The way out.
     pub hint: Option<String>,
 }
 

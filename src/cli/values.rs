@@ -49,7 +49,7 @@ pub fn measured(text: &str) -> Result<Measured, String> {
 /// Reads the name of a cluster, which is that of its folder too.
 ///
 /// # Errors
-/// What it may be made of.
+/// Which characters a name may have.
 pub fn cluster_name(text: &str) -> Result<String, String> {
     let plain = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
     match text.is_empty() || text.starts_with('.') || !text.chars().all(plain) {
@@ -72,7 +72,7 @@ pub fn number(text: &str) -> Result<f64, String> {
 /// Reads a time in seconds: a number of them, or a duration with its unit.
 ///
 /// # Errors
-/// Why it is neither.
+/// Why the text is neither a number nor a duration.
 pub fn seconds(text: &str) -> Result<f64, String> {
     let number = || number(text).ok();
     text.parse::<Span>().map(|span| span.0.as_secs_f64()).or_else(|why| number().ok_or(why))

@@ -16,7 +16,7 @@ pub struct Clock {
 
 /// Two readings no further apart are of one instant.
 const TOGETHER: Duration = Duration::from_millis(1);
-/// So often they are taken, at most.
+/// Most attempts to read the clocks together.
 const READINGS_MAX: usize = 10;
 
 impl Clock {

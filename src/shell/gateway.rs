@@ -131,7 +131,7 @@ impl Gateway {
         let depth = process.map_or(Depth::Disk, |all| all.depth);
         // Whatever is read of sources comes to both.
         let interval = config.params.store_interval.max(config.params.history.keep_interval);
-        // First of all: when the store was written last tells how long nobody has read any source.
+        // Before the store is opened: the time of its last write tells how long no source has been read.
         let positions = config.data_dir.as_deref().map(|dir| Positions::open(dir, interval)).unwrap_or_default();
         let mut opened = match &config.data_dir {
             Some(dir) => Storage::open_to(dir, depth)?,
@@ -242,7 +242,7 @@ impl Gateway {
         self.port.as_ref().map(AsFd::as_fd)
     }
 
-    /// By which its API ends, and which clients may ask to restart the process.
+    /// The handle that ends its API, and through which clients ask to restart the process.
     pub fn door(&self) -> Shutdown {
         self.door.clone()
     }

@@ -32,7 +32,7 @@ async fn poll_on_other_threads<T: Send + 'static>(mut work: BoxFuture<'static, T
     }
 }
 
-/// Tells that work which was put aside can go on.
+/// Signals that offloaded work can go on.
 #[derive(Default)]
 struct Woken(Notify);
 
@@ -49,7 +49,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn other_tasks_go_on_while_work_aside_blocks_or_waits() {
+    async fn other_tasks_go_on_while_offloaded_work_blocks_or_waits() {
         let ((begin, begun), (give, given)) = (oneshot::channel(), std::sync::mpsc::channel());
         task::spawn(async move { give.send(begun.await.unwrap()) });
         let work = async move {
@@ -61,7 +61,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn work_aside_ends_when_nobody_waits_for_it() {
+    async fn offloaded_work_ends_when_nobody_waits_for_it() {
         let ((begin, begun), (mut give, given)) = (oneshot::channel(), oneshot::channel::<()>());
         let asker = task::spawn(offload(async move { (begin.send(()), given.await) }));
         begun.await.unwrap();

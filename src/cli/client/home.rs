@@ -23,7 +23,7 @@ pub struct Home(PathBuf);
 /// Which clusters are known, and which one is meant when nothing is said.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Contexts {
-    /// The one meant when nothing is said.
+    /// The default context.
     pub current: Option<String>,
     /// Clusters elsewhere: API addresses by name. Local ones are found by their directories.
     #[serde(default)]
@@ -86,7 +86,7 @@ impl Home {
     /// `$SENSORCTL_HOME`, else the platform's data directory.
     ///
     /// # Errors
-    /// If neither is known.
+    /// If there is neither that variable nor a data directory.
     pub fn find() -> Result<Self, CliError> {
         if let Some(home) = std::env::var_os("SENSORCTL_HOME").filter(|home| !home.is_empty()) {
             let why = |why| CliError::usage(format!("SENSORCTL_HOME {why}"));
@@ -170,7 +170,7 @@ impl Home {
     /// The cluster meant by `--name` or, without one, by the current context.
     ///
     /// # Errors
-    /// If nothing is meant.
+    /// If no cluster is selected.
     pub fn meant(&self, name: Option<&str>) -> Result<String, CliError> {
         if let Some(name) = name {
             return Ok(name.to_owned());
@@ -193,7 +193,7 @@ impl LocalCluster {
     /// The node called `id`.
     ///
     /// # Errors
-    /// If there is none, with those there are.
+    /// If the cluster has no such gateway. The error lists its gateways.
     pub fn node(&self, id: &str) -> Result<&LocalNode, CliError> {
         self.nodes.iter().find(|node| node.id == id).ok_or_else(|| {
             let names: Vec<&str> = self.nodes.iter().map(|node| node.id.as_str()).collect();

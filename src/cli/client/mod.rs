@@ -39,7 +39,7 @@ const LOOK_UP_TIMEOUT: Duration = Duration::from_secs(3);
 /// Addresses that are named when none of them answers.
 const FAILURES_SHOWN: usize = 5;
 
-/// Whom to ask.
+/// The gateways to ask.
 #[derive(Clone, Debug)]
 pub struct Target {
     /// API addresses, tried in order.
@@ -52,7 +52,7 @@ pub struct Target {
 #[derive(Clone)]
 pub struct Client {
     http: reqwest::Client,
-    /// Whom.
+    /// The gateways to ask.
     pub target: Target,
     /// The one gateway of a cluster elsewhere that is meant.
     only: Option<Arc<NamedGateway>>,

@@ -190,7 +190,7 @@ pub fn duration_us(us: u64) -> String {
     }
 }
 
-/// What is not known.
+/// Shown in place of an unknown value.
 pub const NONE: &str = "-";
 
 /// The value as text, or a dash.

@@ -35,7 +35,7 @@ pub enum IdentityError {
     /// It cannot be read or written.
     #[error("the key in {path} cannot be {done}: the user that runs sensorctl needs this file, readable and writable")]
     Io { path: PathBuf, done: &'static str, source: io::Error },
-    /// There is something else in it.
+    /// The file holds no valid key.
     #[error(
         "{path} is damaged: {why}. Restore it from a backup, or delete it: the gateway then makes a new key, and needs a \
          new token if its cluster is closed"
@@ -68,7 +68,7 @@ impl Identity {
         Self::read_from(dir.join(NEXT_FILE))
     }
 
-    /// The same; the first time it is made.
+    /// Opens the next key, and makes it if there is none.
     ///
     /// # Errors
     /// See [`Identity::open`].
@@ -139,7 +139,7 @@ impl Identity {
         Ok(Self { pkcs8, signing, public, key })
     }
 
-    /// By which others know it: the SHA-256 of its SubjectPublicKeyInfo.
+    /// The id by which other gateways know this key: the SHA-256 of its SubjectPublicKeyInfo.
     pub fn key(&self) -> Hash {
         self.key
     }

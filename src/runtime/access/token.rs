@@ -27,7 +27,7 @@ const CHECK_BYTES: usize = 4;
 /// Why a text is no token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TokenError {
-    /// It is something else.
+    /// The text is no token.
     #[error("this is no token: a token begins with {PREFIX}")]
     Other,
     /// Letters are missing or wrong.
@@ -50,7 +50,7 @@ pub enum Kind {
 /// What people carry from a gateway to whoever is to be let in.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Token {
-    /// What it is for.
+    /// Whether the token is for a gateway or a client.
     pub kind: Kind,
     secret: Secret,
     key: [u8; 16],

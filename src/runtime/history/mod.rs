@@ -73,7 +73,7 @@ struct Inner {
 pub struct Usage {
     /// Bytes of its blocks. The tail takes less than a megabyte more.
     pub bytes: u64,
-    /// At most so many.
+    /// The size limit, in bytes.
     pub size_max: u64,
     /// The earliest time of which readings are held, if a block holds any.
     pub earliest: Option<Wall>,
@@ -87,7 +87,7 @@ impl History {
     /// Keeps these after all earlier ones. They are durable when this returns.
     ///
     /// # Errors
-    /// Why not, and what to do. Some of them may have been kept; it does no harm to keep them again.
+    /// The cause and the way out. Some items may have been stored; storing them again does no harm.
     pub fn keep(&self, items: &[Keep]) -> Result<(), String> {
         let mut tail = self.0.tail.lock().expect("no holder panics");
         self.write_down(&mut tail, items).map_err(|error| self.hint(&error))

@@ -15,7 +15,7 @@ use sensorctl_core::time::Wall;
 const HOUR: u64 = 3_600_000;
 const DAY: u64 = 24 * HOUR;
 
-/// What is asked for.
+/// The series and samples of which summaries are wanted.
 pub struct SummaryQuery<'a> {
     pub wanted: SeriesFilter<'a>,
     /// Samples that are in no block yet.

@@ -1,4 +1,4 @@
-//! Tells from a node's alarms whether its processor keeps up.
+//! Tells from a node's timers whether its processor keeps up.
 
 use std::time::Duration;
 

@@ -136,7 +136,7 @@ impl Performer {
         std::mem::take(&mut self.at_once)
     }
 
-    /// True while there is more of that.
+    /// True if events wait for [`Performer::take_at_once`].
     pub fn has_more(&self) -> bool {
         !self.at_once.is_empty()
     }

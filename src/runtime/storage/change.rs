@@ -33,7 +33,7 @@ pub(super) struct Change<'a> {
     table: In,
     /// The row; `None` is every row there is, which can only be removed.
     key: Option<Cow<'a, [u8]>>,
-    /// What stands there from now on; `None` is nothing.
+    /// The new value; `None` deletes the key.
     value: Option<Cow<'a, [u8]>>,
 }
 

@@ -152,7 +152,7 @@ mod tests {
         assert_eq!(read(&path, 1), [&b"one"[..], b"two", b"three"]);
         assert!(read(&path, 2).is_empty());
         journal.restart(2);
-        // As long as the first one: the second still stands behind it.
+        // The new record is as long as the first one, so the second one still follows it in the file.
         journal.append(b"new").unwrap();
         assert_eq!(read(&path, 2), [b"new"]);
         assert!(read(&path, 1).is_empty());

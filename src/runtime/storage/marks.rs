@@ -140,7 +140,7 @@ impl Marks {
     /// The mark to start from, by what is stored.
     ///
     /// # Errors
-    /// [`Corrupt`] if the far one is.
+    /// [`Corrupt`] if the far mark is corrupt.
     pub fn recover(far: Option<&[u8]>, near: Option<&[u8]>) -> Result<Option<Hlc>, Corrupt> {
         let far: Option<Hlc> = far.map(|far| unseal("clock mark", far)).transpose()?;
         let near: Option<Near> = near.and_then(|near| unseal("near clock mark", near).ok());

@@ -30,7 +30,7 @@ pub struct Recovery<'a> {
     pub roster: Roster,
 }
 
-/// What became of it.
+/// The result of a recovery.
 pub struct Recovered {
     /// The new cluster.
     pub cluster: ClusterId,

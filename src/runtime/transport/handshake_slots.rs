@@ -37,7 +37,7 @@ struct Occupied {
     held: BTreeMap<u64, (Origin, Arc<Notify>)>,
 }
 
-/// One of them. Dropping it makes room.
+/// The slot of one connection. Dropping it frees the slot.
 pub struct HandshakeSlot {
     places: Arc<HandshakeSlots>,
     number: u64,

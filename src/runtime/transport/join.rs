@@ -42,7 +42,7 @@ pub enum JoinError {
     /// It was, and then the connection ended.
     #[error("{0} did not answer: {1}; try again in a minute")]
     Broken(Addr, String),
-    /// It does not want this one.
+    /// The cluster refuses this gateway.
     #[error(transparent)]
     NotAdmitted(#[from] NotAdmitted),
 }
@@ -57,7 +57,7 @@ pub struct Request {
     region: Option<RegionId>,
 }
 
-/// What it is told.
+/// The answer to a newcomer.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum Answer {
@@ -131,7 +131,7 @@ pub async fn answer<S: Sink>(stream: server::TlsStream<TcpStream>, request: Requ
         frames.send(text.as_slice()).await?;
         frames.into_inner().shutdown().await
     };
-    // Whoever did not get it asks again, and is told the same.
+    // A newcomer that misses the answer asks again, and gets the same answer.
     let _ = timeout(if is_valid { ANSWER_TIMEOUT } else { HELLO_TIMEOUT }, say).await;
     is_valid
 }

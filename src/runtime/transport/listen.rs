@@ -13,7 +13,7 @@ use crate::transport::{MemoryListener, Sink, link};
 /// Why a port could not be had.
 #[derive(Debug, thiserror::Error)]
 pub enum ListenError {
-    /// Somebody else has it.
+    /// Another process has the port.
     #[error(
         "{what} address {addr} is taken by another process: stop that one (`sensorctl cluster list` shows local clusters), \
          or choose another port"

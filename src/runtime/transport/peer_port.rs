@@ -32,7 +32,7 @@ const NEIGHBOURS: (usize, usize) = (256, 64);
 /// Refusals are told without a link: there is none yet, and lines that are equal are written once.
 const NO_LINK: LinkId = LinkId(0);
 
-/// The door of one gateway.
+/// Accepts the connections of one gateway.
 pub struct PeerPort<S> {
     sink: Arc<S>,
     links: Arc<Semaphore>,
@@ -71,7 +71,7 @@ impl<S: Sink> PeerPort<S> {
         Self { sink, links: Arc::new(Semaphore::new(ACCEPTED_MAX)), keys }
     }
 
-    /// Waits until one more may come. At a closed cluster's door anybody may: whoever belongs there is found out later.
+    /// Waits until another connection may be accepted. A closed cluster accepts all, and checks their keys afterwards.
     pub async fn room(&self) -> Option<OwnedSemaphorePermit> {
         if self.keys.as_ref().is_some_and(|keys| keys.keyring.is_closed()) {
             return None;

@@ -14,7 +14,7 @@ const NEXT_AFTER: Duration = Duration::from_millis(250);
 /// Connects to the first address of `name` that answers.
 ///
 /// # Errors
-/// If none does. Only if all refuse is the error [`io::ErrorKind::ConnectionRefused`].
+/// If no address accepts. Only if all refuse is the error [`io::ErrorKind::ConnectionRefused`].
 pub async fn connect(name: &str) -> io::Result<TcpStream> {
     first_of(lookup_host(name).await?.collect()).await
 }

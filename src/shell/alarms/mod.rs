@@ -1,4 +1,4 @@
-//! Tells people of alarms: posts a message to an address, or gives it to a program.
+//! Notifications of alarms: posts a message to an address, or gives it to a program.
 
 mod names;
 mod web;
@@ -34,7 +34,7 @@ const RETRY_MAX: Duration = Duration::from_secs(60);
 /// How long one try may take.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Knows how to reach those whom this gateway tells.
+/// Sends notifications to this gateway's receivers.
 #[derive(Default)]
 pub struct Notifier {
     receivers: Vec<Receiver>,
@@ -42,7 +42,7 @@ pub struct Notifier {
     page: Option<String>,
 }
 
-/// How somebody is told.
+/// A webhook or program that gets notifications.
 struct Receiver {
     send: SendConfig,
     /// Made for the first message: hardly any gateway sends one.
@@ -106,7 +106,7 @@ impl Notifier {
         Self { receivers, names, page }
     }
 
-    /// Sends a letter, and tries again for an hour if that fails.
+    /// Sends a notification, and tries again for an hour if that fails.
     pub async fn send(&self, notification: &Notification) -> Result<(), String> {
         let (alarm, to) = (notification.id.as_str(), notification.to.as_str());
         let Some(receiver) = self.receivers.iter().find(|receiver| receiver.send.name == notification.to) else {

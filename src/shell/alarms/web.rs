@@ -7,7 +7,7 @@ use crate::tls::ca_file::explain;
 /// Posts a message.
 ///
 /// # Errors
-/// Why nobody has taken it. The address may hold a secret, and is not repeated.
+/// Why the webhook did not take the message. The address may hold a secret, and is not repeated.
 pub(super) async fn post(client: &Client, url: &str, body: &str) -> Result<(), String> {
     let request = client.post(url).header("content-type", "application/json").body(body.to_owned());
     let answer = request.send().await.map_err(|error| explain(&error.without_url()))?;

@@ -38,21 +38,21 @@ pub struct AlarmRow {
     pub state: Ring,
     /// The region.
     pub region: String,
-    /// What it is about: a group and its quantity, a sensor or a gateway.
+    /// The subject of the alarm: a group and its quantity, a sensor or a gateway.
     #[serde(flatten)]
     pub about: About,
-    /// What is known, and what is wrong.
+    /// The last value, and the cause of the alarm.
     #[serde(flatten)]
     pub sight: Sight,
-    /// Since when something is wrong.
+    /// When the condition began.
     pub since: String,
     /// When it began to ring.
     pub rang: Option<String>,
     /// When it was over.
     pub over: Option<String>,
-    /// When somebody has seen it.
+    /// When the alarm was acknowledged.
     pub seen: Option<String>,
-    /// Who is told.
+    /// The receivers of its notifications.
     pub told: Vec<ToldRow>,
 }
 

@@ -9,7 +9,7 @@ pub struct Event {
     /// Its number: later events of the same gateway have higher ones.
     #[serde(default)]
     pub id: u64,
-    /// When.
+    /// The time of the event.
     #[serde(default)]
     pub time: String,
     /// `bad`, `warn`, `good` or `info`.

@@ -71,7 +71,7 @@ pub struct DiskUse {
 pub struct HistoryUse {
     /// Bytes on disk.
     pub bytes: u64,
-    /// At most so many; then the oldest readings go.
+    /// The size limit in bytes; beyond it the oldest readings are deleted.
     pub size_max: u64,
     /// Written within the last day, or since its process has been running.
     pub written_bytes: u64,
@@ -129,7 +129,7 @@ pub struct NodeStatus {
     pub api: Option<String>,
     /// Its software version.
     pub version: String,
-    /// What it says of itself. `sensorctl status` asks each gateway for this part.
+    /// The gateway's own report. `sensorctl status` asks each gateway for this part.
     #[serde(flatten)]
     pub own: OwnStatus,
 }
@@ -309,10 +309,10 @@ pub struct HistoryRow {
     /// The largest.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max: Option<f64>,
-    /// The last.
+    /// The last value.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last: Option<f64>,
-    /// How many they are.
+    /// The number of readings.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub count: Option<u64>,
 }
@@ -380,7 +380,7 @@ pub struct RefusedLines {
     /// themselves.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub to: Option<u64>,
-    /// Why.
+    /// The reason for the refusal.
     pub error: String,
 }
 
@@ -404,9 +404,9 @@ pub struct CheckpointRow {
     pub hash: String,
     /// SHA-256 of the one before.
     pub parent: Option<String>,
-    /// When it was taken.
+    /// When the checkpoint was taken.
     pub taken_at: String,
-    /// Who made it.
+    /// The gateway that proposed the checkpoint.
     pub proposer: String,
     /// How many readings it covers.
     pub readings: u64,
@@ -450,7 +450,7 @@ pub struct FaultRow {
     pub fault: String,
     /// How sure that is, 0 to 1.
     pub score: f64,
-    /// Since when it stands.
+    /// When the fault began.
     pub since: String,
     /// Why, in words; empty from gateways of earlier versions.
     #[serde(default)]
@@ -465,7 +465,7 @@ pub struct Estimates {
     /// The checkpoint that these estimates were taken from, if one was asked for.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub at: Option<u64>,
-    /// As of when.
+    /// The time of the estimates.
     pub time: String,
     /// By quantity, unit and group.
     pub estimates: Vec<EstimateRow>,
@@ -525,7 +525,7 @@ pub struct EstimateRow {
     pub n: u64,
     /// Those that are part of `value`.
     pub used: u64,
-    /// Those that are not.
+    /// The sensors that are not part of the value.
     pub rejected: Vec<RejectedRow>,
     /// Rejected ones that are not named.
     #[serde(default)]
@@ -680,7 +680,7 @@ pub struct ApiError {
     pub kind: String,
     /// For people.
     pub message: String,
-    /// What to do.
+    /// The way out, for people.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hint: Option<String>,
     /// With kind `redirect`: HTTP address of the node to ask instead.
@@ -762,7 +762,7 @@ pub struct TokenRow {
     pub may: String,
     /// The gateway that made it.
     pub by: String,
-    /// When.
+    /// When the token was made.
     pub at: String,
 }
 

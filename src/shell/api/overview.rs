@@ -11,7 +11,7 @@ use crate::api::model::ClusterRef;
 pub struct Overview {
     /// `sensorctl/overview/v1`.
     pub schema: String,
-    /// As of when.
+    /// The time that the overview shows.
     pub time: String,
     /// Name and id of the cluster.
     pub cluster: ClusterRef,
@@ -110,7 +110,7 @@ pub struct RoomRow {
     pub sensors: Vec<PartRow>,
     /// Sensors with a fresh reading that are not: at most 12.
     pub rejected: Vec<DoubtedRow>,
-    /// What it was before; null if the gateway keeps no history.
+    /// The room's chart; null if the gateway keeps no history.
     pub past: Option<Line>,
 }
 
@@ -125,7 +125,7 @@ pub struct Line {
     pub values: Vec<Option<f64>>,
     /// The truth is above this and below `high` 19 times in 20; where sensors contradict each other, the lowest of them.
     pub low: Vec<Option<f64>>,
-    /// The other end.
+    /// The upper end of the interval.
     pub high: Vec<Option<f64>>,
 }
 

@@ -28,7 +28,7 @@ impl ConfigError {
     /// Several findings; none is no error.
     ///
     /// # Errors
-    /// If there are any.
+    /// An error with these findings, unless there are none.
     pub fn from_findings(findings: Vec<String>) -> Result<(), Self> {
         match findings.is_empty() {
             true => Ok(()),

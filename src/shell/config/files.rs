@@ -20,7 +20,7 @@ impl Destination {
     /// Reads an address. A wrong one may hold a password, and is not repeated.
     ///
     /// # Errors
-    /// What is wrong with it.
+    /// What is wrong with the address.
     pub fn parse(url: &str) -> Result<Self, String> {
         let Some(rest) = url.strip_prefix("s3://") else {
             let path = if url.contains("://") { PathBuf::new() } else { paths::expand(url)? };

@@ -14,7 +14,7 @@ use sensorctl_core::roster::Welcome;
 use sensorctl_runtime::access::seed;
 
 const TOLD_FILE: &str = "joined.toml";
-/// What may be told.
+/// The settings that a cluster gives to a gateway that joins.
 const SETTINGS: [&str; 5] = ["node.id", "node.region", "cluster.name", "cluster.bootstrap", "cluster.voters"];
 
 /// Those of [`SETTINGS`] that the user has written.

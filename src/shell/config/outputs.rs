@@ -18,7 +18,7 @@ use sensorctl_core::pattern::Pattern;
 pub struct OutputConfig {
     /// How the target is spoken to.
     pub kind: OutputKind,
-    /// Where it is.
+    /// The address of the target.
     pub url: String,
     /// The name under which to log in, if any.
     #[serde(default, skip_serializing_if = "String::is_empty")]

@@ -34,7 +34,7 @@ pub trait Source {
     /// Its name, shown in status.
     fn name(&self) -> &str;
 
-    /// What is wrong with it.
+    /// The mistakes in the settings.
     fn findings(&self) -> Vec<Finding>;
 
     /// The setting that names a file, a folder or a program, if it has one.
@@ -42,7 +42,7 @@ pub trait Source {
         None
     }
 
-    /// What of it is not there, or is not what it has to be. It may come later.
+    /// Files and programs of the source that are missing or unusable. They may appear later.
     fn doubts(&self, _folder: &FsPath) -> Vec<Setting> {
         Vec::new()
     }

@@ -31,7 +31,7 @@ impl Folder {
     /// Writes a file or replaces it, in a folder below this one. It is durable when this returns.
     ///
     /// # Errors
-    /// Why not, and what to do.
+    /// The cause and the way out.
     pub async fn put(&self, below: &str, name: &str, bytes: Vec<u8>) -> Result<(), String> {
         let (below, fresh) = (self.dir.join(below), self.fresh.clone());
         let path = below.join(name);
@@ -49,7 +49,7 @@ impl Folder {
     /// Asks whether files can be written.
     ///
     /// # Errors
-    /// Why not, and what to do.
+    /// The cause and the way out.
     pub async fn find(&self) -> Result<(), String> {
         let fresh = self.fresh.clone();
         self.run(move || {

@@ -2,10 +2,10 @@
 
 use crate::config::outputs::OutputConfig;
 
-/// What it says of itself.
+/// The credentials that a gateway sends to a target.
 #[derive(Clone, PartialEq, Eq)]
 pub enum Login {
-    /// Nothing.
+    /// No credentials.
     Nobody,
     /// A name and its password.
     User(String, String),

@@ -33,7 +33,7 @@ const OUTBOX: usize = 64;
 pub struct IncomingMessage {
     /// Where it was published.
     pub topic: String,
-    /// What it says.
+    /// The body of the message.
     pub payload: Vec<u8>,
     /// True if the broker has kept it from before.
     pub is_retained: bool,

@@ -53,11 +53,11 @@ pub struct Server {
 /// What is published.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Message {
-    /// Where.
+    /// The subject to publish on.
     pub subject: String,
     /// A text by which streams know a message that comes again.
     pub id: String,
-    /// What it says.
+    /// The body of the message.
     pub payload: String,
 }
 
@@ -173,7 +173,7 @@ impl Link {
     /// Publishes messages in their order, and waits until they are taken.
     ///
     /// # Errors
-    /// If one was not.
+    /// If a message was not accepted.
     pub async fn publish(&mut self, messages: &[Message]) -> Result<(), PublishError> {
         let is_long = |message: &&Message| head(message).len() + message.payload.len() > self.max_payload;
         if let Some(message) = messages.iter().find(is_long) {

@@ -46,7 +46,7 @@ impl Bucket {
     /// Writes a file, or the same one again.
     ///
     /// # Errors
-    /// Why it is not there.
+    /// Why the object was not stored.
     pub async fn put(&self, key: &str, bytes: Vec<u8>, now: Wall) -> Result<(), String> {
         match self.ask(Method::PUT, key, bytes, now).await {
             Answer::Taken => Ok(()),
@@ -57,7 +57,7 @@ impl Bucket {
     /// Asks whether the bucket is there and knows who asks. Whether it lets him write is known when he does.
     ///
     /// # Errors
-    /// Why not.
+    /// Why the bucket cannot be used.
     pub async fn find(&self, now: Wall) -> Result<(), String> {
         match self.ask(Method::GET, NOTHING, Vec::new(), now).await {
             Answer::Later(why) | Answer::Refused(_, why)

@@ -17,7 +17,7 @@ const SHOWN_MAX: usize = 300;
 /// A database, and how to come in.
 pub struct Target {
     client: Client,
-    /// Where it is.
+    /// The address of the database.
     pub url: Url,
     config: OutputConfig,
 }
@@ -25,11 +25,11 @@ pub struct Target {
 /// What came of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Answer {
-    /// It was taken.
+    /// The database accepted the data.
     Taken,
     /// It was not, and may be another time.
     Later(String),
-    /// It never will be.
+    /// The database will never accept this data.
     Refused(StatusCode, String),
 }
 

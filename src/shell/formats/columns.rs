@@ -31,7 +31,7 @@ pub struct Columns {
 /// A column of names.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Key {
-    /// Where it stands.
+    /// The index of the column.
     pub column: usize,
     /// What it would be if it had numbers after all.
     pub value: Value,
@@ -40,7 +40,7 @@ pub struct Key {
 /// A column of values.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Value {
-    /// Where it stands.
+    /// The index of the column.
     pub column: usize,
     /// Its header.
     pub header: String,

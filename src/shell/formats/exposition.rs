@@ -52,7 +52,7 @@ impl Sample {
 /// Reads a line; `None` if it is empty or a remark.
 ///
 /// # Errors
-/// What is wrong with it.
+/// What is wrong with the line.
 pub fn read(line: &str) -> Result<Option<Sample>, String> {
     let line = line.trim();
     if line.is_empty() || line.starts_with('#') {

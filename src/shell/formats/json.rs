@@ -133,7 +133,7 @@ impl PushReading {
     /// The reading, checked; `now` is its time if it brings none.
     ///
     /// # Errors
-    /// What is wrong with it.
+    /// What is wrong with the reading.
     pub fn check(self, now: Wall) -> Result<(Channel, Reading), String> {
         let channel = Channel::new(&composed(&self.channel)).map_err(|error| error.to_string())?;
         let (value, missing) = match self.value {
@@ -233,7 +233,7 @@ pub fn with_time(line: &[u8], time: Wall) -> Cow<'_, [u8]> {
 /// The readings of a request: one, or an array of them. They are taken whole or not at all.
 ///
 /// # Errors
-/// What is wrong with the first that is none.
+/// What is wrong with the first invalid reading.
 pub fn read_batch(body: &[u8], now: Wall) -> Result<Readings, String> {
     let text = json(body)?;
     let mut parser = serde_json::Deserializer::from_str(&text);

@@ -35,7 +35,7 @@ impl Precision {
     /// Reads the `precision` of a request; without one, times are nanoseconds.
     ///
     /// # Errors
-    /// If it is none.
+    /// If the text names no precision.
     pub fn read(text: &str) -> Result<Self, String> {
         let (ratio, is_finer) = match text {
             "" | "n" | "ns" => (1_000_000, true),

@@ -66,7 +66,7 @@ pub enum Order {
     Cdab,
     /// The bytes of each register swapped.
     Badc,
-    /// Both.
+    /// Bytes and words are both swapped.
     Dcba,
 }
 

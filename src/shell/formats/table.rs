@@ -69,7 +69,7 @@ impl Cells<'_> {
 /// A row, of which `N` columns are asked for.
 pub struct Row<'a, const N: usize> {
     cells: Cells<'a>,
-    /// Where they stand.
+    /// The indices of the wanted columns.
     columns: &'a [usize; N],
 }
 
@@ -87,7 +87,7 @@ impl<const N: usize> Row<'_, N> {
     /// See [`Cells::number`].
     ///
     /// # Errors
-    /// See there.
+    /// If the cell holds no number.
     pub fn number(&self, column: usize) -> Result<String, String> {
         self.cells.number(self.columns[column])
     }

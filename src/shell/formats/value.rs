@@ -36,7 +36,7 @@ const NOTHING: &[&str] = &[
 /// Reads a text that is one number, with or without a name before it and a unit behind it.
 ///
 /// # Errors
-/// Why it is none.
+/// Why the text is no value.
 pub fn read(text: &str) -> Result<ParsedValue, String> {
     let text = text.trim();
     if NOTHING.contains(&text.to_lowercase().as_str()) {

@@ -40,7 +40,7 @@ const FREE_PLACES_MIN: usize = CONNECTIONS_MAX / 4;
 /// Longest request head, in bytes.
 const HEAD_BYTES_MAX: usize = 16 * 1024;
 
-/// Serves until `stop` is cancelled; open connections end with it. If the API's door closes before that, it takes no new
+/// Serves until `stop` is cancelled; open connections end with it. If the API shuts down before that, it takes no new
 /// connections, and returns when those that it has are done.
 pub async fn serve(listener: TcpListener, api: Api, stop: CancellationToken) {
     let room = Arc::new(Semaphore::new(CONNECTIONS_MAX));
@@ -114,7 +114,7 @@ async fn serve_connection(
             Ok::<_, Infallible>(answer)
         }
     });
-    // Whoever has only just come when the door closes is still answered.
+    // A client that connects just before the shutdown is still answered.
     let closes = async {
         let has_asked = tokio::time::timeout(HEAD_TIMEOUT, asked.cancelled()).await.is_ok();
         if has_asked {

@@ -6,7 +6,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::process::Program;
 
-/// Closes before the gateway ends: whoever comes then waits outside for the next process.
+/// Ends the API before the gateway ends. Later connections wait in the port's queue for the next process.
 #[derive(Clone, Default)]
 pub struct Shutdown {
     closed: CancellationToken,
@@ -16,7 +16,7 @@ pub struct Shutdown {
 }
 
 impl Shutdown {
-    /// That of a gateway with a process of its own.
+    /// For a gateway with a process of its own.
     pub fn of(program: Program) -> Self {
         Self { program: Some(Arc::new(program)), ..Self::default() }
     }
@@ -26,7 +26,7 @@ impl Shutdown {
         self.closed.cancel();
     }
 
-    /// Once it is closed.
+    /// Waits until the API is closed.
     pub(super) async fn closed(&self) {
         self.closed.cancelled().await;
     }
@@ -37,7 +37,7 @@ impl Shutdown {
         self.restart.cancel();
     }
 
-    /// Once a client has asked for a restart.
+    /// Waits until a client asks for a restart.
     pub async fn restart_asked(&self) {
         self.restart.cancelled().await;
     }

@@ -50,15 +50,15 @@ pub struct Parts {
     pub(super) http: reqwest::Client,
 }
 
-/// Who is let in.
+/// Who may use the API, and how the API ends.
 pub struct AuthConfig {
     /// Keeps out what web pages make browsers ask.
     pub gate: OriginCheck,
     /// Knows who belongs to a closed cluster.
     pub keyring: Arc<Keyring>,
-    /// What others may do there.
+    /// The roles of clients without a token.
     pub access: AccessConfig,
-    /// By which the API ends.
+    /// Ends the API.
     pub door: Shutdown,
 }
 

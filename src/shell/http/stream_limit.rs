@@ -15,10 +15,10 @@ use tracing::warn;
 use crate::http::body::discard;
 use crate::http::error::Failure;
 
-/// Watches and streams of readings at a time: three quarters of all connections (`serve.rs`).
+/// Watches and streams of readings at a time: three quarters of all connections (`server.rs`).
 const LASTING_MAX: usize = 384;
 
-/// Places for requests that last.
+/// Counts the open watches and streams.
 #[derive(Clone)]
 pub(super) struct StreamLimit {
     free: Arc<Semaphore>,

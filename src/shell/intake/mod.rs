@@ -31,7 +31,7 @@ pub struct Sensed {
     pub at: Mono,
     /// What it gave.
     pub readings: Readings,
-    /// What it wants to know.
+    /// A query that is answered once the node has these readings.
     pub question: Option<SourceQuery>,
 }
 
@@ -66,7 +66,7 @@ impl Intake {
     pub async fn put(&self, mut readings: Readings, ack: Ack) -> Result<oneshot::Receiver<Reply>, AskError> {
         self.diagnoser.mark(&mut readings);
         let answered = self.node.order(Command::Put { readings, ack }).await?;
-        // Asked last: what was ordered before the node left is written down.
+        // Checked last: a put that was queued before the node left is written to disk.
         if self.node.is_leaving() { Err(AskError::Stopped) } else { Ok(answered) }
     }
 

@@ -22,11 +22,11 @@ pub trait Output: Send + Sync + 'static {
 pub enum Sent {
     /// The target has them.
     Taken,
-    /// It cannot take any now, and why.
+    /// The target cannot take any points now, with the reason.
     Later(String),
-    /// It will never take all of these, and why.
+    /// The target will never take all of these points, with the reason.
     Refused(String),
-    /// The same, since some are too old. Then those before them are so as well.
+    /// Refused since some points are too old. Earlier points are too old as well.
     TooOld(String),
 }
 

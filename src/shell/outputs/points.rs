@@ -47,11 +47,11 @@ pub enum PointKind {
 /// One number of an estimate.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Field {
-    /// It is this.
+    /// The field has this value.
     Is(f64),
-    /// There is none any more.
+    /// The field had a value and has none now.
     Ended,
-    /// There is none, and was none before.
+    /// The field has no value, and had none before.
     Absent,
 }
 

@@ -1,4 +1,4 @@
-//! What is told: one value with a name, and when it is worth a message.
+//! Published values: what was sent last on each topic, and when a change is worth a message.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,9 +11,9 @@ const INTERVAL_MIN: Duration = Duration::from_secs(10);
 /// A message for one topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Publication {
-    /// Where.
+    /// The topic to publish on.
     pub topic: String,
-    /// What.
+    /// The body of the message.
     pub payload: String,
     /// What somebody may wait for: a message with another one of these is sent at once.
     pub state: String,

@@ -120,7 +120,7 @@ fn group(history: &History, chain: &Voter, after: u64, head: u64) -> Option<Grou
             return Some(Group { covers, ..group });
         }
     }
-    // Of those without an end the last one is still to come.
+    // The last block of an incomplete group is still to come.
     (group.blocks.is_empty() && group.last > after).then_some(group)
 }
 

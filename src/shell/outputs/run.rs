@@ -115,11 +115,11 @@ struct Sending<O> {
     started: Mono,
     /// When it was looked last for readings that nobody sends.
     counted: Mono,
-    /// Whether the others have told what they know.
+    /// Whether the other gateways' progress has arrived.
     is_heard: bool,
     reach: Reach,
     backoff: Backoff,
-    /// What the others were told last, and when.
+    /// The progress that was published last, and when.
     told: Option<(Serving, Mono)>,
     /// What the target has taken from this gateway.
     taken: Option<Index>,

@@ -15,7 +15,7 @@ use sensorctl_core::view::Liveness;
 /// Hexadecimal digits of a target's digest.
 const DIGEST_DIGITS: usize = 16;
 
-/// How often the others are told what was taken, and how often they are told the same again.
+/// How often new progress is published, and how often unchanged progress is published again.
 const TOLD_EVERY: Duration = Duration::from_secs(5);
 const TOLD_AGAIN: Duration = Duration::from_secs(3600);
 /// The same for readings, of which each gateway sends its own.
@@ -32,7 +32,7 @@ pub struct Table {
     pub began: Option<Index>,
     /// Those that were told to send.
     pub configured: BTreeSet<NodeId>,
-    /// Those that can.
+    /// The gateways that reach the target.
     pub reaching: BTreeSet<NodeId>,
     /// How far the target has the readings of each chain.
     pub readings: BTreeMap<Voter, ChainProgress>,
@@ -58,7 +58,7 @@ pub fn is_due(told: &Serving, now: &Serving, sends: bool, age: Duration) -> bool
 }
 
 impl Table {
-    /// What they say now.
+    /// The table as the gateways' current entries give it.
     pub fn of(node: &Node, channel: &Channel) -> Self {
         let replica = node.replica();
         let said = replica.of_channel(channel.as_str()).filter_map(|(origin, entry)| {

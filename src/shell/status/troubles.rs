@@ -24,7 +24,7 @@ impl Troubles {
         self.lock().entry(trouble.to_owned()).or_insert((now, String::new())).1 = sentence;
     }
 
-    /// It can again, or all is well.
+    /// Clears a problem.
     pub fn end(&self, trouble: &str) {
         self.lock().remove(trouble);
     }

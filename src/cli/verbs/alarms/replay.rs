@@ -32,13 +32,13 @@ pub struct Replay<'a> {
 pub struct Rang {
     /// Its rule.
     pub rule: String,
-    /// What it was about.
+    /// The subject of the alarm.
     pub about: About,
-    /// When it began.
+    /// When the alarm began.
     pub from: Wall,
     /// When it was over, if it was.
     pub until: Option<Wall>,
-    /// What was known when it began.
+    /// The value and cause when the alarm began.
     pub sight: Sight,
 }
 

@@ -73,7 +73,7 @@ pub struct Naming {
     pub index: u64,
     /// SHA-256 of its document.
     pub hash: String,
-    /// When it was taken.
+    /// When the checkpoint was taken.
     pub taken_at: String,
 }
 

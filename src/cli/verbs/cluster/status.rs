@@ -34,7 +34,7 @@ pub async fn run(cx: &Context, args: StatusArgs) -> Result<(), CliError> {
         let pid = running.iter().find(|(running, _)| running.id == node.id).map(|(_, pid)| *pid);
         match status.nodes.iter_mut().find(|known| known.id == node.id) {
             Some(known) => known.own.pid = pid,
-            // Never heard of: it died before it said a word.
+            // No gateway knows this one: it died before its first message.
             None => status.nodes.push(NodeStatus {
                 id: node.id.clone(),
                 region: node.region.clone(),

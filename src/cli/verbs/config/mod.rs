@@ -63,7 +63,7 @@ struct Checked {
     ok: bool,
     /// `node` or `cluster`; null if the file is wrong.
     kind: Option<&'static str>,
-    /// What may not be meant.
+    /// Warnings about settings that are probably not meant.
     doubts: Vec<String>,
     error: Option<String>,
 }

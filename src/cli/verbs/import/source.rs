@@ -17,7 +17,7 @@ const NAMED_MAX: usize = 20;
 pub enum Source {
     /// One with the columns timestamp, node, sensor and value, whose times are in UTC.
     Recording { path: PathBuf, prefix: String },
-    /// Any other.
+    /// Any other table, such as a data logger's.
     Logger(Box<Logger>),
 }
 

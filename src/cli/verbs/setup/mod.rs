@@ -116,7 +116,7 @@ fn check(file: &ConfigFile, data: &DataDir) -> Result<NodeConfig, CliError> {
     Ok(config)
 }
 
-/// Says how it stands, and what comes next.
+/// Prints the state of the gateway and the next steps.
 fn print_next_steps(config: &NodeConfig, runs: bool) -> std::io::Result<()> {
     let name = &config.params.node;
     let (is, listens) = (if runs { "is running" } else { "is set up" }, &config.listen);

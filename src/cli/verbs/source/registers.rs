@@ -25,7 +25,7 @@ pub struct Register {
     chosen: (Type, Order),
 }
 
-/// What it would be.
+/// The registers read as one type and byte order.
 #[derive(Serialize)]
 struct Value {
     #[serde(rename = "type")]

@@ -90,7 +90,7 @@ impl Readings {
         (shown.row, shown.came_us) = (row, machine_micros());
     }
 
-    /// How many there are.
+    /// The number of readings.
     pub fn len(&self) -> usize {
         self.all.len()
     }

@@ -98,7 +98,7 @@ impl Register {
         Table::ALL.into_iter().filter_map(move |table| Some((table, address(table)?)))
     }
 
-    /// Where it is.
+    /// The table and the address of the register.
     pub fn place(&self) -> Option<(Table, u32)> {
         self.places().next()
     }

@@ -10,7 +10,7 @@ const BYTES_MAX: usize = 8 << 20;
 /// Something that a server says.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ServerReply {
-    /// What it is. It says so first, and again when its cluster changes.
+    /// The server's description. It is sent first, and again when the server's cluster changes.
     Info(Info),
     /// Whether the client is there.
     Ping,
@@ -20,7 +20,7 @@ pub enum ServerReply {
     Error(String),
     /// A message on a subject that the client listens to. Of its headers only the status is kept.
     Message { subject: String, status: Option<u16>, payload: Vec<u8> },
-    /// Something that asks for nothing.
+    /// A line that needs no reaction.
     Else,
 }
 
@@ -32,7 +32,7 @@ pub struct Info {
     pub headers: bool,
     /// Whether clients must speak TLS.
     pub tls_required: bool,
-    /// Whether they may.
+    /// Whether clients may use TLS.
     pub tls_available: bool,
     /// Most bytes of a message, its headers included.
     pub max_payload: usize,

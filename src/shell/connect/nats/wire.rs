@@ -37,7 +37,7 @@ impl Wire {
         Ok(Self { stream: Either::Right(stream), heard: Vec::new(), read: 0 })
     }
 
-    /// Says something.
+    /// Sends text to the server.
     pub async fn write(&mut self, text: &str) -> Result<(), String> {
         let write = async {
             self.stream.write_all(text.as_bytes()).await?;

@@ -80,7 +80,7 @@ enum Refusal {
     ForGateways,
     /// No such token, or it was removed.
     Unknown,
-    /// There were too many of those.
+    /// Too many wrong tokens came from this address.
     TooMany,
     /// The token has a smaller role than the request needs.
     TooSmall { has: Role, needs: Role },
@@ -107,7 +107,7 @@ impl Access {
 }
 
 impl Caller {
-    /// Who sent the request with these headers, which the gate has let through.
+    /// Who sent the request with these headers, which has passed the origin check.
     pub fn new(access: &Arc<Access>, at: Now, connection: Connection, headers: &HeaderMap) -> Self {
         let Connection { peer, own, secured } = connection;
         let (peer, own) = (peer.map(|peer| peer.to_canonical()), own.map(|own| own.to_canonical()));

@@ -1,4 +1,4 @@
-//! Who may ask what.
+//! Authentication and authorization of requests.
 
 pub mod access;
 pub mod auth_failures;

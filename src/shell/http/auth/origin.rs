@@ -60,7 +60,7 @@ struct Refused {
 }
 
 impl OriginCheck {
-    /// A gate for a machine with these names, and for those that the configuration lists.
+    /// The check for a machine with these names, and for those that the configuration lists.
     pub fn new(own: Vec<String>, listed: Vec<Pattern>) -> Self {
         Self { own, listed }
     }

@@ -22,7 +22,7 @@ pub const LINKS_MAX: usize = 1000;
 pub(crate) struct Links(Mutex<BTreeMap<Hash, Mono>>);
 
 impl Links {
-    /// False if there are too many.
+    /// Adds a link; false if too many links are open.
     pub fn add(&self, link: Hash, now: Mono) -> bool {
         let mut links = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         links.retain(|_, until| now < *until);

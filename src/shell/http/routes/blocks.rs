@@ -69,7 +69,7 @@ pub(super) async fn headers(
     let chain = chain(&node, &store)?;
     let limit = limit.unwrap_or(LIMIT).clamp(1, LIMIT_MAX);
     let mut holders = holders(&api, &chain, here).await?;
-    // Whoever has most of it; this gateway, if it has as much.
+    // First the gateway with the most blocks; this gateway, if it has as many.
     holders.sort_by_key(|holder| std::cmp::Reverse((holder.number, holder.api.is_none())));
     for Holder { number: newest, api: addr } in holders {
         let Some(addr) = addr else {

@@ -19,7 +19,7 @@ const LIMIT_MAX: usize = 5000;
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct EventsQuery {
-    /// Only those after this one.
+    /// Only events with a higher number than this.
     since: Option<u64>,
     from: Option<String>,
     to: Option<String>,

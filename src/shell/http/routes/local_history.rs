@@ -251,7 +251,7 @@ fn row((node, channel): &Source, region: &str, sample: &Sample) -> HistoryRow {
 /// What the values of a time come to. Values of another unit than the last one are left out.
 #[derive(Default)]
 struct Sum {
-    /// All but their mean.
+    /// The summary of the values, without their mean.
     values: Option<Summary>,
     total: f64,
     /// Those of the last value.

@@ -135,7 +135,7 @@ pub(crate) struct Acknowledged {
 /// What a writer asks for.
 ///
 /// # Errors
-/// What is wrong with it.
+/// What is wrong with the query.
 pub(crate) fn acknowledged(query: Result<Query<PushQuery>, QueryRejection>) -> Result<Acknowledged, Failure> {
     let Query(query) = query.map_err(|error| Failure::bad_request(error.body_text()))?;
     let text = query.ack.unwrap_or_else(|| "memory".to_owned());

@@ -202,7 +202,7 @@ impl Taker {
 /// A line's reading.
 ///
 /// # Errors
-/// What is wrong with it: a line is refused alone, and not with those that came together with it.
+/// What is wrong with the line. It is refused alone, without the other lines of its batch.
 fn reading(line: &Line, now: Wall) -> Result<(Channel, Reading), String> {
     let (channel, reading) = read_line(line.text.as_ref().map_err(Clone::clone)?, now)?;
     if channel.is_system() {

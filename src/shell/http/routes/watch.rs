@@ -41,7 +41,7 @@ const EVENT_BYTES: usize = 512;
 #[serde(deny_unknown_fields)]
 pub(super) struct WatchQuery {
     pattern: Option<String>,
-    /// Begin with everything held now.
+    /// Begin with the readings that are held now.
     #[serde(default)]
     initial: bool,
 }

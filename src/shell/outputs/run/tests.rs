@@ -19,13 +19,13 @@ struct Database(Arc<Mutex<State>>);
 struct State {
     is_away: bool,
     refuses: Vec<u64>,
-    /// It takes nothing before this.
+    /// The database refuses points before this time.
     begins: u64,
     /// The times of the points that it has.
     has: Vec<u64>,
     /// The times of readings.
     readings: Vec<u64>,
-    /// How often it was asked.
+    /// The number of requests.
     asked: usize,
 }
 

@@ -28,7 +28,7 @@ const FILE: &str = "positions";
 pub struct FilePosition {
     /// Device and number of the file.
     pub id: (u64, u64),
-    /// How it begins: so many bytes, and their SHA-256.
+    /// The length and SHA-256 of the file's first bytes, by which it is recognized.
     pub head: (u64, String),
     /// Everything before is on disk here.
     pub offset: u64,
@@ -86,7 +86,7 @@ impl Positions {
         Self(Some(Arc::new(PositionFile { file, interval, alive: last_written(dir), held: Mutex::new(held) })))
     }
 
-    /// Whether anything is kept.
+    /// Whether positions are stored on disk.
     pub fn are_kept(&self) -> bool {
         self.0.is_some()
     }

@@ -35,7 +35,7 @@ const ROOM: Duration = Duration::from_millis(10);
 /// A file, and how far it was read.
 pub struct Reading {
     pub found: Found,
-    /// How it begins.
+    /// The length and SHA-256 of the file's first bytes.
     pub head: (u64, String),
     /// Bytes read.
     pub position: u64,

@@ -26,7 +26,7 @@ impl ReadRange {
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Request(Vec<(usize, ReadRange)>);
 
-/// What comes of a want.
+/// The words of a range of registers, or the device's refusal.
 pub type Answer = Result<Vec<u16>, Refusal>;
 
 /// The requests that bring everything. A device may teach it that some must be smaller.

@@ -47,7 +47,7 @@ const EVENTS: usize = 12;
 #[serde(deny_unknown_fields)]
 pub(super) struct OverviewQuery {
     span: Option<String>,
-    /// Show everything as it was then.
+    /// Show the cluster as it was at this time.
     at: Option<String>,
 }
 
