@@ -15,7 +15,7 @@ const CORE: Floors = &[
     &["time", "rng", "spelling", "base64_bytes", "id", "hlc", "reading", "pattern", "lookup", "vec_map"],
     &["voters", "roster", "state", "fusion", "alarm", "ledger", "system", "replica", "series"],
     &["message", "hard_state", "keeping", "notice", "work", "event", "effect", "params", "cx", "view", "writes"],
-    &["consensus", "archive", "access", "session", "gossip", "liveness", "history"],
+    &["consensus", "archive", "access", "session", "gossip", "liveness", "history", "queries"],
     &["hierarchy"],
     &["node"],
     &["released"],
@@ -41,7 +41,7 @@ const RUNTIME: Floors = &[
 ];
 
 const SHELL: Floors = &[
-    &["text", "offload", "ports", "regions", "rekey"],
+    &["text", "offload", "ports", "regions", "new_regions", "rekey"],
     &["formats", "tls", "process"],
     &["api", "config", "fusion"],
     &["connect", "intake"],
@@ -57,9 +57,12 @@ const HTTP: Floors = &[
     &["auth", "body", "page", "signature"],
     &["openapi", "stream_limit", "tls"],
     &["state"],
+    &["remote"],
+    &["relay"],
     &["router"],
     &["routes"],
     &["service"],
+    &["responder"],
     &["server"],
 ];
 

@@ -59,7 +59,9 @@ impl Context {
     /// A client for this node, or for whoever is meant.
     pub fn client_for(&self, node: Option<&str>) -> Result<Client, CliError> {
         let client = Client::find(&self.home, node, self.context.as_deref())?;
-        let by_name = node.filter(|node| client.target.cluster.is_none() && !node.contains(':')).map(str::to_owned);
+        let local = client.target.cluster.as_ref().map(|name| self.home.cluster(name)).transpose()?;
+        let is_here = |node: &str| local.as_ref().is_some_and(|cluster| cluster.node(node).is_ok());
+        let by_name = node.filter(|node| !node.contains(':') && !is_here(node)).map(str::to_owned);
         Ok(client.asking_only(by_name))
     }
 

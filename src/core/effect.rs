@@ -5,8 +5,8 @@ use crate::event::Reply;
 use crate::hard_state::Record;
 use crate::id::{Hash, LinkId, PersistSeq, RequestId, Voter};
 use crate::keeping::Keep;
-use crate::message::Message;
 use crate::message::content::Content;
+use crate::message::{Message, QueryMessage};
 use crate::notice::Notice;
 use crate::roster::Change;
 use crate::state::entry::{Entry, Key};
@@ -41,6 +41,8 @@ pub enum Effect {
     Compute { work: Work },
     /// Tell somebody of an alarm; answered by `Told`.
     Tell { letter: Box<Notification> },
+    /// A query for this gateway has come, or the answer to one of its own.
+    Query { message: Box<QueryMessage> },
     /// Answer a local client.
     Reply { request: RequestId, reply: Reply },
     /// Tell clients that watch the replica that an entry has changed.

@@ -7,8 +7,8 @@ use crate::alarm::post::Notification;
 use crate::hlc::Hlc;
 use crate::id::{Channel, Hash, LinkId, NodeId, PersistSeq, RegionId, RequestId, Voter};
 use crate::keeping::Block;
-use crate::message::Message;
 use crate::message::content::Content;
+use crate::message::{Message, QueryMessage};
 use crate::reading::Reading;
 use crate::roster::{Closed, Grant, Newcomer, NotAdmitted, Welcome};
 use crate::series::Sealed;
@@ -58,6 +58,8 @@ pub enum Event {
     Serving { channel: Channel, serving: Serving },
     /// A command of a local client.
     Asked { request: RequestId, command: Command },
+    /// The driver asks another gateway, or answers a query that [`crate::effect::Effect::Query`] has brought.
+    Query { message: Box<QueryMessage> },
     /// The node is to leave: it tells the others, gives up leadership, and stops.
     Leave,
 }

@@ -43,6 +43,7 @@ pub mod session;
 pub mod gossip;
 pub mod liveness;
 pub mod history;
+pub mod queries;
 // Floor 4: what spans regions.
 pub mod hierarchy;
 // Floor 5: the whole.

@@ -30,6 +30,14 @@ impl Part {
         }
     }
 
+    fn as_str(&self) -> &str {
+        match self {
+            Self::All => "**",
+            Self::Name(name) => name,
+            Self::Glob(glob) => glob.as_str(),
+        }
+    }
+
     fn matches(&self, name: &str) -> bool {
         match self {
             Self::All => true,
@@ -78,6 +86,29 @@ impl Pattern {
         Ok(Self { region, node, channel: glob(&written(channel))? })
     }
 
+    /// Whether readings of this gateway can match, whatever their channels are.
+    pub fn matches_node(&self, region: &str, node: &str) -> bool {
+        self.matches_region(region) && self.node.as_ref().is_none_or(|part| part.matches(node))
+    }
+
+    /// The gateway, if the pattern names exactly one.
+    pub fn only_node(&self) -> Option<&str> {
+        match &self.node {
+            Some(Part::Name(name)) => Some(name),
+            _ => None,
+        }
+    }
+
+    /// The text of this pattern, narrowed to one region.
+    pub fn for_region(&self, region: &str) -> String {
+        format!("{region}/{}:{}", self.node.as_ref().map_or("*", Part::as_str), self.channel.as_str())
+    }
+
+    /// The text of this pattern, narrowed to one gateway.
+    pub fn for_node(&self, node: &str) -> String {
+        format!("{node}:{}", self.channel.as_str())
+    }
+
     /// Whether the pattern says which region, and this is one of them.
     pub fn names_region(&self, region: &str) -> bool {
         self.region.as_ref().is_some_and(|part| part.matches(region))
@@ -105,6 +136,24 @@ mod tests {
 
     fn matches(pattern: &str, region: &str, node: &str, channel: &str) -> bool {
         Pattern::parse(pattern).unwrap().matches(region, node, channel)
+    }
+
+    #[test]
+    fn a_narrowed_pattern_matches_the_same_readings_of_its_region_or_gateway() {
+        for text in ["**", "*", "temp", "gw-?:hall/*", "s*/gw-1:**/temp", "*:Küche/temp", "gw-1:a:b"] {
+            let pattern = Pattern::parse(text).unwrap();
+            let [region, node] =
+                [pattern.for_region("shop"), pattern.for_node("gw-1")].map(|text| Pattern::parse(&text).unwrap());
+            for channel in ["temp", "hall/temp", "Küche/temp", "a:b"] {
+                let expected = pattern.matches("shop", "gw-1", channel);
+                assert_eq!(
+                    [&region, &node].map(|narrowed| narrowed.matches("shop", "gw-1", channel)),
+                    [expected; 2],
+                    "{text}"
+                );
+                assert!(!region.matches("hq", "gw-1", channel) && !node.matches("shop", "gw-2", channel), "{text}");
+            }
+        }
     }
 
     #[test]

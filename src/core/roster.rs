@@ -350,6 +350,22 @@ impl Roster {
         now: Wall,
         is_taken: impl Fn(&NodeId) -> bool,
     ) -> Result<(Assignment, Vec<Change>), NotAdmitted> {
+        self.admit_naming(newcomer, me, by, now, is_taken, Naming::Number)
+    }
+
+    /// Like [`Roster::admit`], with a choice of how a newcomer without a name gets one.
+    ///
+    /// # Errors
+    /// As for [`Roster::admit`].
+    pub(crate) fn admit_naming(
+        &self,
+        newcomer: &Newcomer,
+        me: Hash,
+        by: &NodeId,
+        now: Wall,
+        is_taken: impl Fn(&NodeId) -> bool,
+        naming: Naming,
+    ) -> Result<(Assignment, Vec<Change>), NotAdmitted> {
         let held = self.line(&newcomer.token).ok_or(NotAdmitted::Unknown)?;
         let Grant::Newcomers { issuer, uses, until, node, region, outpost } = &held.grant else {
             return Err(NotAdmitted::Unknown);
@@ -392,7 +408,10 @@ impl Roster {
                 return Err(NotAdmitted::NameTaken(wanted.clone()));
             }
             (None, Some(wanted)) => wanted.clone(),
-            (None, None) => self.next_name(is_taken),
+            (None, None) => match naming {
+                Naming::Number => self.next_name(is_taken),
+                Naming::Key => NodeId::new(&format!("gw-{}", newcomer.key.short())).expect("a valid name"),
+            },
         };
         let mut changes = self.removing(self.keys_of(&name), by, now);
         let mut token = held.clone();
@@ -412,6 +431,18 @@ impl Roster {
         let mut free = names.filter(|name| !had.contains(name) && !is_taken(name));
         free.next().expect("there are more numbers than gateways")
     }
+}
+
+/// How a newcomer gets a name that nobody has chosen.
+///
+/// Gateways that cannot reach each other would give the same next number to two newcomers. So only one gateway of a cluster
+/// gives numbers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Naming {
+    /// `gw-2`, with the next free number.
+    Number,
+    /// `gw-3fa2c19b07d4`, with the first digits of the newcomer's key.
+    Key,
 }
 
 impl FromIterator<Change> for Roster {

@@ -44,6 +44,12 @@ pub struct NodeInfo {
     /// What people call its region, if its configuration says so. Most have none, so it lies behind a pointer.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub region_label: Option<Arc<String>>,
+    /// True if it answers and passes on `QUERY`. An older version does not.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub queries: bool,
+    /// True if its readings stay in its region. An older version does not say.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub regional: bool,
     /// True once it has left on purpose.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub left: bool,
@@ -388,4 +394,10 @@ fn understand_any(channel: &Channel, value: &Value) -> Result<Meaning, ValueErro
             }
         },
     })
+}
+
+/// Whether an address, `HOST:PORT`, leads to the machine on which it is used.
+pub fn is_loopback(addr: &str) -> bool {
+    let host = addr.rsplit_once(':').map_or(addr, |(host, _)| host).trim_matches(['[', ']']);
+    host == "localhost" || host.parse().is_ok_and(|ip: core::net::IpAddr| ip.is_loopback())
 }

@@ -219,6 +219,10 @@ pub struct MemberView {
     pub api: Option<Addr>,
     /// Its software version.
     pub version: String,
+    /// Whether it can be asked over the links. An older version cannot.
+    pub queries: bool,
+    /// Whether its readings stay in its region. An older version does not say.
+    pub regional: bool,
     /// Its key, if it has said one.
     pub key: Option<Hash>,
     /// Whether it is there.

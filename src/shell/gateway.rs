@@ -28,7 +28,7 @@ use crate::sensors::Positions;
 use crate::status::health::{Health, SourcesStatus};
 use crate::status::reasons;
 use crate::status::troubles::Troubles;
-use crate::{events, outputs, ports, rekey, sensors};
+use crate::{events, new_regions, outputs, ports, rekey, sensors};
 use sensorctl_core::effect::StopReason;
 use sensorctl_core::id::Voter;
 use sensorctl_core::params::Params;
@@ -47,6 +47,8 @@ const ANSWERED_WITHIN: Duration = Duration::from_secs(2);
 
 /// How long clients wait for a node that has just started.
 const BEGINS_WITHIN: Duration = Duration::from_secs(2);
+/// How long its tasks may hold the store after it has stopped.
+const CLOSES_WITHIN: Duration = Duration::from_secs(10);
 /// Time between looks at it.
 const LOOK: Duration = Duration::from_millis(2);
 
@@ -219,6 +221,9 @@ impl Gateway {
             }));
         }
         task::spawn(health.publish());
+        if process.is_none() {
+            task::spawn(new_regions::run(node.clone()));
+        }
         let (stopped, running) = (stop.clone(), intake.clone());
         task::spawn(async move {
             // The sources and outputs live as long as this task.
@@ -265,6 +270,20 @@ impl Gateway {
         let outcome = (&mut self.task).await;
         self.stop.cancel();
         outcome.unwrap_or(Ok(StopReason::Left))
+    }
+
+    /// Stops, and waits until its data directory is free: its tasks hold the store until they notice the end.
+    pub async fn close(self) {
+        let mut storage = self.node.storage().clone();
+        drop(self);
+        let closes = async move {
+            let mut looks = tokio::time::interval(LOOK);
+            while let Err(held) = storage.close() {
+                storage = held;
+                looks.tick().await;
+            }
+        };
+        let _ = tokio::time::timeout(CLOSES_WITHIN, closes).await;
     }
 }
 

@@ -7,6 +7,7 @@ pub mod text;
 pub mod offload;
 pub mod ports;
 pub mod regions;
+pub mod new_regions;
 pub mod rekey;
 // Formats and the process.
 pub mod formats;

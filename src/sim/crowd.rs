@@ -391,7 +391,7 @@ impl Crowd {
                 }
             }
             Effect::Notice(notice) => self.show(node, Activity::Notice(&notice)),
-            Effect::Reply { .. } | Effect::Roster { .. } | Effect::Tell { .. } => {}
+            Effect::Reply { .. } | Effect::Roster { .. } | Effect::Tell { .. } | Effect::Query { .. } => {}
             Effect::Stop { why } => panic!("n{node} stops in a crowd without faults: {why:?}"),
         }
     }

@@ -8,8 +8,8 @@ use crate::fault::Fault;
 use sensorctl_core::alarm::post::Notification;
 use sensorctl_core::event::Command;
 use sensorctl_core::id::{Hash, PersistSeq, Voter};
-use sensorctl_core::message::Message;
 use sensorctl_core::message::content::Content;
+use sensorctl_core::message::{Message, QueryMessage};
 use sensorctl_core::system::Addr;
 use sensorctl_core::time::Wall;
 use sensorctl_core::work::Done;
@@ -138,6 +138,11 @@ pub enum SimEvent {
     /// The sensors of a gateway report readings.
     Sense {
         member: usize,
+    },
+    /// A gateway's driver asks another gateway, or answers one.
+    Query {
+        member: usize,
+        message: Box<QueryMessage>,
     },
     /// A client writes on a random gateway.
     Put,

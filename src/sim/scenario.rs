@@ -33,6 +33,8 @@ pub struct Scenario {
     pub upgrade: bool,
     /// Gateways keep a history, which is sealed every few seconds instead of every hour.
     pub history: bool,
+    /// Whether gateways send queries to each other over their links.
+    pub queries: bool,
     /// One gateway has rules for alarms, and three tell people.
     pub alarms: bool,
     /// The cluster is closed: gateways prove their keys, and new ones come in by token.
@@ -163,6 +165,7 @@ impl Default for Scenario {
             broken_rest: true,
             upgrade: false,
             history: false,
+            queries: false,
             alarms: false,
             closed: false,
             begins_open: false,

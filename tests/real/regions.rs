@@ -118,11 +118,15 @@ fn a_rolling_restart_moves_readings_to_everybody_and_back_to_their_regions() {
     let before = c.ledger("gw-1");
     // What a node of another region holds itself of this one's readings: values, and notes in place of values.
     let held = || {
-        let rows = c.json(&["get", "**", "--from", "gw-4"])["readings"].as_array()?.clone();
+        let (_, body) = crate::alone::ask(&c.apis[3], "GET", "/v1/readings?here=true", &[("Host", &c.apis[3])], "")?;
+        let rows = serde_json::from_str::<serde_json::Value>(&body).ok()?["readings"].as_array()?.clone();
         let eu = rows.into_iter().filter(|row| row["region"] == "eu" && row["channel"] == "temp");
         Some(eu.map(|row| (row["value"].as_f64(), row["note"].as_str().map(str::to_owned))).collect::<Vec<_>>())
     };
     assert_eq!(held().unwrap(), [], "readings stay in their region");
+    c.until("a query covers all regions", || {
+        (c.json(&["get", "temp", "--from", "gw-4"])["readings"].as_array()?.len() == 9).then_some(())
+    });
     let roll = |scope: &str| {
         for i in 1..=9 {
             c.ok(&["cluster", "restart", &format!("gw-{i}"), "--set", &format!("state.scope={scope}")]);

@@ -6,6 +6,7 @@ use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
 use tokio::sync::OnceCell;
+use tokio_rustls::TlsConnector;
 
 use crate::client::home::{Home, SavedToken};
 use crate::client::{Client, Target};
@@ -74,9 +75,17 @@ impl Credentials {
 
     /// An HTTP client that talks to nobody but gateways that it believes.
     pub fn http(&self) -> reqwest::ClientBuilder {
+        by_key::client(self.known_keys(), None)
+    }
+
+    /// The same TLS without HTTP.
+    pub fn connector(&self) -> TlsConnector {
+        by_key::connector(self.known_keys())
+    }
+
+    fn known_keys(&self) -> impl Fn(&Hash) -> bool + Send + Sync + 'static {
         let (token, keys) = (self.token.clone(), self.keys.clone());
-        let is_known = move |key: &Hash| keys.read().unwrap_or_else(PoisonError::into_inner).contains(key);
-        by_key::client(move |key| token.is_of(key) || is_known(key), None)
+        move |key| token.is_of(key) || keys.read().unwrap_or_else(PoisonError::into_inner).contains(key)
     }
 
     /// Asks a gateway that is believed already for the keys of the others, once. True if one has answered.

@@ -190,6 +190,13 @@ impl Home {
 }
 
 impl LocalCluster {
+    /// Whether `init` or `join` made it: then it is this machine's part of a cluster that may have gateways on other machines.
+    pub fn is_part_of_fleet(&self) -> bool {
+        // Only such a configuration names voters that need not be among its own gateways.
+        let made_from = self.made_from.parse::<toml::Table>().unwrap_or_default();
+        made_from.get("defaults").and_then(|defaults| defaults.get("cluster")?.get("voters")).is_some()
+    }
+
     /// The node called `id`.
     ///
     /// # Errors

@@ -1,6 +1,7 @@
 //! The HTTP client of all verbs: finds whom to ask, asks, and says in words what came of it.
 
 pub mod credentials;
+mod gateways;
 pub mod home;
 pub mod refusal;
 pub mod retry;
@@ -11,18 +12,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::Bytes;
-use futures_util::stream::{self, StreamExt};
 use reqwest::header::ACCEPT;
 use reqwest::{Method, RequestBuilder, Response, StatusCode};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::OnceCell;
+use tokio_rustls::TlsConnector;
 
 use crate::client::credentials::Credentials;
 use crate::client::home::{Home, SavedToken};
 use crate::client::refusal::{RequestError, checked};
 use crate::error::{CliError, chain};
-use sensorctl_shell::api::model::{ApiError, Status};
+use sensorctl_shell::api::model::ApiError;
 use sensorctl_shell::config::address;
 use sensorctl_shell::text::cause;
 use sensorctl_shell::tls::by_key;
@@ -33,16 +34,13 @@ pub const DEFAULT_API: &str = "127.0.0.1:7501";
 /// How long a node may take to accept a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How long a gateway may take to tell the address of another.
-const LOOK_UP_TIMEOUT: Duration = Duration::from_secs(3);
-
 /// Addresses that are named when none of them answers.
 const FAILURES_SHOWN: usize = 5;
 
 /// The gateways to ask.
 #[derive(Clone, Debug)]
 pub struct Target {
-    /// API addresses, tried in order.
+    /// API addresses, tried in order. `HOST:PORT/via/NAME` is the gateway `NAME`, asked through the one at that address.
     pub addrs: Vec<String>,
     /// The local cluster they belong to, if any.
     pub cluster: Option<String>,
@@ -86,8 +84,11 @@ impl Target {
         };
         let cluster = home.cluster(&name)?;
         let addrs = match node {
-            Some(node) => vec![cluster.node(node)?.api.clone()],
-            None => cluster.nodes.iter().map(|node| node.api.clone()).collect(),
+            // A gateway on another machine is asked through those here.
+            Some(node) if !cluster.is_part_of_fleet() || cluster.node(node).is_ok() => {
+                vec![cluster.node(node)?.api.clone()]
+            }
+            _ => cluster.nodes.iter().map(|node| node.api.clone()).collect(),
         };
         Ok(Self { addrs, cluster: Some(name) })
     }
@@ -135,6 +136,11 @@ impl Client {
     fn with_credentials(target: Target, credentials: Credentials) -> Self {
         let http = credentials.http().connect_timeout(CONNECT_TIMEOUT).build().expect("TLS is set up already");
         Self { http, target, only: None, credentials: Some(Arc::new(credentials)) }
+    }
+
+    /// The token and the TLS settings, for a caller that makes its own connections to a closed cluster.
+    pub fn token_and_tls(&self) -> Option<(String, TlsConnector)> {
+        self.credentials.as_ref().map(|credentials| (credentials.token(), credentials.connector()))
     }
 
     /// The same, asking only the gateway of this name, whose address the target tells.
@@ -187,26 +193,22 @@ impl Client {
         Ok(vec![only.api.get_or_try_init(|| self.look_up(&only.name)).await?.clone()])
     }
 
-    /// The address of the gateway called `name`, as the others know it.
-    async fn look_up(&self, name: &str) -> Result<String, CliError> {
-        let mut failure = CliError::unreachable("no gateway is known that could be asked");
-        for addr in &self.target.addrs {
-            match self.get_from::<Status>(addr, "/v1/status", LOOK_UP_TIMEOUT).await {
-                Ok(status) => return api_of(&status, name),
-                Err(error) => failure = error,
-            }
-        }
-        Err(failure.hint(format!("the address of {name} is not known here: say --node HOST:PORT")))
-    }
-
     /// The answer of the first address that gives one, whatever it says.
     async fn reach(&self, build: impl Fn(&str) -> RequestBuilder) -> Result<Response, CliError> {
-        let mut failures = Vec::new();
+        let (mut failures, mut offline) = (Vec::new(), None);
         for addr in &self.addrs().await? {
             match self.try_at(addr, &build).await {
+                // The gateway behind the one that was reached is offline. The next address may name another.
+                Ok(response) if response.status() == StatusCode::BAD_GATEWAY => offline = Some(response),
                 Ok(response) => return Ok(response),
                 Err(error) => failures.push(unreachable(addr, &error)),
             }
+        }
+        if let Some(response) = offline {
+            return Ok(response);
+        }
+        if failures.is_empty() {
+            return Err(CliError::unreachable("no API address is known for the gateways that are meant"));
         }
         let hint = match &self.target.cluster {
             Some(name) => format!("`sensorctl cluster status --name {name}` shows its processes"),
@@ -352,7 +354,8 @@ impl Client {
     /// See [`Client::send`].
     pub async fn settled(&self) -> Result<(Self, Response), CliError> {
         let answer = self.send(|addr| self.request(addr, Method::GET, "/livez").timeout(CONNECT_TIMEOUT)).await?;
-        Ok((self.at(answer.url().authority()), answer))
+        let addr = format!("{}{}", answer.url().authority(), answer.url().path().trim_end_matches("/livez"));
+        Ok((self.at(&addr), answer))
     }
 
     /// Sends bytes.
@@ -363,21 +366,6 @@ impl Client {
         let body = Bytes::from(body);
         self.send(|addr| self.request(addr, Method::POST, path).timeout(timeout).body(body.clone())).await
     }
-
-    /// Asks many addresses at once; those that do not answer in time are left out.
-    pub async fn ask_all<T: DeserializeOwned>(&self, addrs: Vec<String>, path: &str, timeout: Duration) -> Vec<T> {
-        let asked = addrs.into_iter().map(|addr| async move { self.get_from(&addr, path, timeout).await.ok() });
-        stream::iter(asked).buffer_unordered(64).filter_map(|answer| async { answer }).collect().await
-    }
-}
-
-fn api_of(status: &Status, name: &str) -> Result<String, CliError> {
-    let Some(node) = status.nodes.iter().find(|node| node.id == name) else {
-        let names: Vec<&str> = status.nodes.iter().map(|node| node.id.as_str()).collect();
-        return Err(CliError::usage(format!("cluster {} has no gateway {name}", status.cluster.name))
-            .hint(format!("gateways: {}", names.join(", "))));
-    };
-    node.api.clone().ok_or_else(|| CliError::failed(format!("{name} has no API that could be asked")))
 }
 
 fn unreachable(addr: &str, error: &reqwest::Error) -> String {
@@ -441,20 +429,6 @@ mod tests {
         let got = client.get_if_kept("/v1/checkpoints/7/body", Duration::from_secs(10)).await;
         server.await.unwrap();
         got
-    }
-
-    #[test]
-    fn a_gateway_elsewhere_is_known_by_the_name_that_status_shows() {
-        let status: Status = serde_json::from_str(
-            r#"{"schema":"","healthy":true,"reasons":[],"cluster":{"name":"site"},"mode":"flat","term":1,"regions":[],
-                "answered_by":"gw-1","nodes":[
-                {"id":"gw-1","region":"main","liveness":"alive","voter":true,"addr":"a","version":"1","api":"h1:7501"},
-                {"id":"gw-4","region":"main","liveness":"alive","voter":true,"addr":"a","version":"1","api":"h4:7501"}]}"#,
-        )
-        .unwrap();
-        assert_eq!(api_of(&status, "gw-4").unwrap(), "h4:7501");
-        let unknown = api_of(&status, "gw-9").unwrap_err();
-        assert_eq!(unknown.hint.as_deref(), Some("gateways: gw-1, gw-4"), "{}", unknown.message);
     }
 
     #[tokio::test]

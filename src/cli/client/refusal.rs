@@ -40,7 +40,7 @@ impl From<RequestError> for CliError {
         };
         let kind = match kind.as_str() {
             // A gateway that is about to end still answers.
-            "timeout" | "stopped" => Kind::Unreachable,
+            "timeout" | "stopped" | "unreachable" => Kind::Unreachable,
             "bad_request" => Kind::Usage,
             "no_turn" => Kind::Unhealthy,
             _ => Kind::Failed,

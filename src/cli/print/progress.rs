@@ -9,7 +9,7 @@ pub struct Progress {
 
 impl Progress {
     /// No line yet.
-    pub fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let plain = std::env::var_os("TERM").is_none_or(|term| term == "dumb");
         Self { on_terminal: std::io::stderr().is_terminal() && !plain }
     }

@@ -155,7 +155,8 @@ async fn history(client: &Client, args: &PlotArgs, lines: &mut Lines) -> Result<
     }
     let now: Readings = client.get(&format!("/v1/readings?pattern={pattern}"), TIMEOUT).await?;
     now.readings.iter().for_each(|row| add(lines, row));
-    Ok(())
+    let missing = now.forwarded.into_iter().filter(|way| way.node.is_none());
+    answered(&missing.map(|way| format!("region {}", way.region)).collect::<Vec<_>>())
 }
 
 /// Checkpoints asked for at first: mostly enough.
@@ -193,7 +194,11 @@ async fn follow(
     let mut frames = tokio::time::interval(FRAME);
     loop {
         tokio::select! {
-            event = events.next() => if let WatchEvent::Reading(row) = event? { add(lines, &row) },
+            event = events.next() => match event? {
+                WatchEvent::Reading(row) => add(lines, &row),
+                WatchEvent::Unreachable(region) => return answered(&[format!("region {region}")]),
+                _ => {}
+            },
             _ = frames.tick(), if live && !lines.is_empty() => {
                 print!("\x1b[H\x1b[J");
                 draw(lines)?;

@@ -122,9 +122,7 @@ async fn gateways(
     let answered = status.nodes.iter().find(|node| node.id == status.answered_by);
     let regions: BTreeSet<&str> = status.nodes.iter().map(|node| node.region.as_str()).collect();
     for region in regions.into_iter().filter(|region| answered.is_none_or(|node| node.region != *region)) {
-        let there = status.nodes.iter().filter(|node| node.region == region && node.liveness == "alive");
-        let addrs: Vec<String> = there.filter_map(|node| node.api.clone()).collect();
-        let asked: Result<AccessState, CliError> = client.asking(addrs).get("/v1/access", TIMEOUT).await;
+        let asked: Result<AccessState, CliError> = client.of_region(status, region).get("/v1/access", TIMEOUT).await;
         let asked = asked.map_err(|error| {
             CliError::failed(format!("no gateway of {region} says who belongs to it: {}", error.message))
                 .hint("upgrade the gateways there, or start one, and say it again")
@@ -145,11 +143,9 @@ fn too_old(keyless: &BTreeSet<String>) -> CliError {
 /// Who has used the API of any gateway without a token: the address, and how long ago.
 async fn callers(client: &Client, status: &Status) -> BTreeMap<String, u64> {
     let alive = status.nodes.iter().filter(|node| node.liveness == "alive");
-    let asked = alive.filter_map(|node| node.api.clone()).map(|addr| async move {
-        client.at(&addr).get::<AccessState>("/v1/access", TIMEOUT).await.map(|state| state.callers).unwrap_or_default()
-    });
+    let answers = client.ask_each::<AccessState>(status, &alive.collect::<Vec<_>>(), "/v1/access", TIMEOUT).await;
     let mut all: BTreeMap<String, u64> = BTreeMap::new();
-    for caller in futures_util::future::join_all(asked).await.into_iter().flatten() {
+    for caller in answers.into_iter().flatten().flat_map(|state| state.callers) {
         let last = all.entry(caller.addr).or_insert(caller.last_ms);
         *last = caller.last_ms.min(*last);
     }
@@ -167,11 +163,11 @@ fn used_by(callers: &BTreeMap<String, u64>) -> CliError {
 async fn set(client: &Client, status: &Status, wanted: WantedAccess) -> Result<(), CliError> {
     client.command::<serde_json::Value>(Method::PUT, "/v1/access", Some(&wanted), TIMEOUT).await?;
     let alive = status.nodes.iter().filter(|node| node.liveness == "alive");
-    let mut missing: BTreeMap<&str, &String> = alive.filter_map(|node| Some((&*node.id, node.api.as_ref()?))).collect();
+    let mut missing: BTreeMap<&str, Client> = alive.map(|node| (&*node.id, client.of_gateway(status, node))).collect();
     let deadline = tokio::time::Instant::now() + EVERYWHERE_WITHIN;
     while !missing.is_empty() && tokio::time::Instant::now() < deadline {
-        let asked = missing.iter().map(|(id, addr)| async move {
-            let state = client.at(addr).get::<AccessState>("/v1/access", TIMEOUT).await;
+        let asked = missing.iter().map(|(id, gateway)| async move {
+            let state = gateway.get::<AccessState>("/v1/access", TIMEOUT).await;
             let is = state.is_ok_and(|s| (s.links_closed, s.api_closed) == (wanted.links_closed, wanted.api_closed));
             is.then_some(*id)
         });

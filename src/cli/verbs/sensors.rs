@@ -1,5 +1,6 @@
 //! `sensorctl sensors`: the sources of one gateway, and which of them fail.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use clap::Args;
@@ -27,6 +28,8 @@ pub struct SensorsArgs {
 struct All {
     schema: &'static str,
     gateways: Vec<Sources>,
+    /// The gateways and regions that could not be asked.
+    silent: Vec<String>,
 }
 
 /// A source as a row of its own, for programs.
@@ -54,11 +57,16 @@ pub async fn run(cx: &Context, args: SensorsArgs) -> Result<(), CliError> {
 
 async fn all(cx: &Context, client: &Client) -> Result<(), CliError> {
     let status: Status = client.get("/v1/status", TIMEOUT).await?;
-    let alive: Vec<&NodeStatus> = status.nodes.iter().filter(|node| node.liveness == "alive").collect();
-    let addrs = alive.iter().filter_map(|node| node.api.clone()).collect();
-    let mut gateways: Vec<Sources> = client.ask_all(addrs, "/v1/sensors", TIMEOUT).await;
+    let (mut gateways, mut silent) = (Vec::new(), Vec::new());
+    let home = status.nodes.iter().find(|node| node.id == status.answered_by).map(|node| node.region.as_str());
+    let regions: BTreeSet<&str> = status.nodes.iter().map(|node| node.region.as_str()).collect();
+    let asked = regions.into_iter().map(|region| of_region(client, &status, region, Some(region) == home));
+    for (theirs, missing) in futures_util::future::join_all(asked).await {
+        gateways.extend(theirs);
+        silent.extend(missing);
+    }
     gateways.sort_by(|a, b| natural(&a.node, &b.node));
-    let all = All { schema: "sensorctl/sensors-all/v1", gateways };
+    let all = All { schema: "sensorctl/sensors-all/v1", gateways, silent };
     let fields = [fields::SOURCE, &["node"]].concat();
     let rows: Vec<Placed<'_>> =
         all.gateways.iter().flat_map(|of| of.sources.iter().map(|source| Placed { source, node: &of.node })).collect();
@@ -66,12 +74,29 @@ async fn all(cx: &Context, client: &Client) -> Result<(), CliError> {
     if cx.format.is_for_people() {
         all.gateways.iter().for_each(print_faults);
     }
-    let silent = alive.iter().filter(|node| !all.gateways.iter().any(|of| of.node == node.id));
-    let silent: Vec<&str> = silent.map(|node| node.id.as_str()).collect();
-    match silent.is_empty() {
+    match all.silent.is_empty() {
         true => Ok(()),
-        false => Err(CliError::unreachable(format!("no answer from {}", silent.join(", ")))),
+        false => Err(CliError::unreachable(format!("no answer from {}", all.silent.join(", ")))),
     }
+}
+
+/// The sources of the gateways of one region, and the names of those that could not be asked.
+async fn of_region(client: &Client, status: &Status, region: &str, is_home: bool) -> (Vec<Sources>, Vec<String>) {
+    // Where readings stay in their region, only its own gateways know those among them that do not vote.
+    let there = client.of_region(status, region);
+    let theirs: Option<Status> = if is_home { None } else { there.get("/v1/status", TIMEOUT).await.ok() };
+    let (client, status) =
+        theirs.as_ref().filter(|theirs| theirs.forwards).map_or((client, status), |theirs| (&there, theirs));
+    let nodes: Vec<&NodeStatus> =
+        status.nodes.iter().filter(|node| node.region == region && node.liveness != "left").collect();
+    let (mut gateways, mut silent) = (Vec::new(), Vec::new());
+    for (node, answer) in nodes.iter().zip(client.ask_each::<Sources>(status, &nodes, "/v1/sensors", TIMEOUT).await) {
+        match answer {
+            Ok(sources) if sources.node == node.id => gateways.push(sources),
+            _ => silent.push(node.id.clone()),
+        }
+    }
+    (gateways, silent)
 }
 
 fn table(gateways: &[Sources], wide: bool) -> String {

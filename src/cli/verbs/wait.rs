@@ -131,6 +131,7 @@ mod tests {
     #[test]
     fn what_is_missing_is_said() {
         let status = Status {
+            forwards: true,
             schema: String::new(),
             healthy: false,
             reasons: vec!["gw-3 is dead".into(), "gw-4 is dead".into()],

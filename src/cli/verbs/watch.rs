@@ -12,7 +12,7 @@ use crate::client::Client;
 use crate::client::retry::{Patience, is_away};
 use crate::complete;
 use crate::context::Context;
-use crate::error::CliError;
+use crate::error::{CliError, Kind};
 use crate::print::output::{Format, json_line, or_dash, printable, say, value_text};
 use crate::print::{flat, time};
 use sensorctl_core::spelling::encode;
@@ -55,6 +55,7 @@ pub async fn run(cx: &Context, args: WatchArgs) -> Result<(), CliError> {
     if cx.format == Format::Csv {
         writeln!(out, "{}", FIELDS.join(","))?;
     }
+    let mut is_whole = true;
     while left > 0 {
         match events.next().await {
             Ok(WatchEvent::Reading(row)) => {
@@ -66,6 +67,10 @@ pub async fn run(cx: &Context, args: WatchArgs) -> Result<(), CliError> {
                 left -= 1;
             }
             Ok(WatchEvent::Missed(missed)) => eprintln!("{missed} changes came too fast to be shown"),
+            Ok(WatchEvent::Unreachable(region)) => {
+                say(&format!("region {region} cannot be reached: its readings are missing until it is back"));
+                (is_whole, shown.is_again) = (false, true);
+            }
             Err(error) if is_away(&error) => {
                 // With all readings that are there: some have changed meanwhile.
                 let open = async || Events::open(&client, &args.pattern, true).await;
@@ -75,12 +80,12 @@ pub async fn run(cx: &Context, args: WatchArgs) -> Result<(), CliError> {
             Err(error) => return Err(error),
         }
     }
-    Ok(())
+    if is_whole { Ok(()) } else { Err(CliError::silent(Kind::Unreachable)) }
 }
 
 /// What the gateway holds itself: `watch` shows no more.
 async fn held(client: &Client, pattern: &str) -> Result<Vec<ReadingRow>, CliError> {
-    let held: Readings = client.get(&format!("/v1/readings?here=true&pattern={}", encode(pattern)), TIMEOUT).await?;
+    let held: Readings = client.get(&format!("/v1/readings?pattern={}", encode(pattern)), TIMEOUT).await?;
     Ok(held.readings)
 }
 
@@ -142,6 +147,8 @@ pub enum WatchEvent {
     Reading(Box<ReadingRow>),
     /// We were too slow for this many.
     Missed(u64),
+    /// The readings of this region are missing until it can be reached again.
+    Unreachable(String),
 }
 
 /// A node's changes, read from its event stream.
@@ -190,6 +197,7 @@ fn parse(event: &str) -> Option<WatchEvent> {
     let data = field("data")?;
     match field("event")? {
         "reading" => serde_json::from_slice(data.as_bytes()).ok().map(WatchEvent::Reading),
+        "unreachable" => Some(WatchEvent::Unreachable(data.to_owned())),
         "missed" => data.parse().ok().map(WatchEvent::Missed),
         _ => None,
     }

@@ -102,6 +102,8 @@ pub struct Group {
     learning: Option<Position>,
     /// True if this node may campaign. At the top it must lead its region for that (H1).
     eligible: bool,
+    /// Added to each election timeout, so that others campaign first (H11).
+    election_delay: Duration,
     facts: Vec<Fact>,
 }
 
@@ -227,6 +229,7 @@ impl Group {
             raise_to: None,
             learning: None,
             eligible: id_is_region,
+            election_delay: Duration::ZERO,
             facts: Vec::new(),
         };
         group.rearm_election(cx);
@@ -426,6 +429,11 @@ impl Group {
         self.rearm_election(cx);
     }
 
+    /// Lets others campaign first, by this much.
+    pub(crate) fn set_election_delay(&mut self, delay: Duration) {
+        self.election_delay = delay;
+    }
+
     /// The node leaves: it stops leading, and campaigns no more.
     pub fn leave(&mut self, cx: &mut Cx<'_>) {
         self.become_follower(cx, StepDown::Leaving);
@@ -534,6 +542,6 @@ impl Group {
 
     fn rearm_election(&mut self, cx: &mut Cx<'_>) {
         let (least, most) = (self.params.election_timeout, self.params.election_timeout_max());
-        self.election_due = cx.now.mono + cx.rng.between(least, most);
+        self.election_due = cx.now.mono + self.election_delay + cx.rng.between(least, most);
     }
 }

@@ -332,6 +332,11 @@ impl Gossip {
         self.repair.on_digest(cx, replica, link, digest);
     }
 
+    /// The link over which the entries of `origin` come.
+    pub(crate) fn parent_of(&self, origin: &NodeId) -> Option<LinkId> {
+        self.push.parent_of(origin)
+    }
+
     /// Share of peers found equal by the last repair.
     pub fn converged(&self) -> Option<f64> {
         self.repair.converged()

@@ -132,6 +132,8 @@ fn info(region: &str) -> NodeInfo {
         checkpoint_ms: None,
         key: None,
         region_label: None,
+        queries: false,
+        regional: false,
         left: false,
     }
 }

@@ -27,8 +27,12 @@ use crate::params::ConsensusParams;
 use crate::time::Mono;
 use crate::vec_map::VecMap;
 use crate::voters::Voters;
+use std::time::Duration;
 
 use relay::Relays;
+
+/// Enough for a first region to elect a new leader of its own, and for that one to win at the top.
+const LATER_REGION_DELAY: Duration = Duration::from_secs(10);
 
 /// Something that the node has to do for the top level.
 #[derive(Clone, Debug, PartialEq)]
@@ -134,6 +138,11 @@ impl Hierarchy {
     pub fn group_mut(&mut self, cx: &mut Cx<'_>, lead: Lead) -> &mut Group {
         self.judge(cx, lead);
         &mut self.group
+    }
+
+    /// Lets the cluster's first regions campaign before this one, which may be a site that reaches only them (H11).
+    pub(crate) fn yield_to_first_regions(&mut self) {
+        self.group.set_election_delay(LATER_REGION_DELAY);
     }
 
     /// Lets this node campaign at the top only while it leads a region that takes part (H1). It may not be a voter of

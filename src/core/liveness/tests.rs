@@ -43,6 +43,8 @@ impl World {
             checkpoint_ms: None,
             key: None,
             region_label: None,
+            queries: false,
+            regional: false,
             left: false,
         }
     }

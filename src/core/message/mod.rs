@@ -10,6 +10,7 @@ pub mod agreement;
 pub mod content;
 pub mod relay;
 pub mod history;
+pub mod query;
 mod quick;
 
 use serde::{Deserialize, Serialize};
@@ -19,6 +20,7 @@ use agreement::{CheckpointAck, CheckpointPropose, ElectionRequest, ElectionVote,
 use content::{CheckpointBody, CheckpointFetch};
 use gossip::{Confirm, Graft, Prune, Release, SensorUpdate, StateDigest, StateRequest, StateUpdate};
 use history::{HistoryBlock, HistoryFetch, HistoryTail};
+use query::{Query, QueryAnswer};
 use relay::{Relay, RelayAnswer};
 use session::{ErrorMessage, Hello, Keepalive};
 
@@ -168,6 +170,13 @@ messages! {
         HistoryFetch(HistoryFetch) = "HISTORY_FETCH",
         /// A chunk of a block.
         HistoryBlock(HistoryBlock) = "HISTORY_BLOCK",
+    }
+    /// Requests to the API of another gateway.
+    Query(QueryMessage) {
+        /// A request on its way to the gateway that is asked.
+        Query(Query) = "QUERY",
+        /// A part of the answer on its way back.
+        QueryAnswer(QueryAnswer) = "QUERY_ANSWER",
     }
 }
 

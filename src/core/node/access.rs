@@ -10,7 +10,7 @@ use crate::message::AccessMessage;
 use crate::message::session::Hello;
 use crate::node::Node;
 use crate::node::clients::{refuse, reply};
-use crate::roster::{Assignment, Change, Closed, Grant, Line, Newcomer, TOKEN_NAME_MAX, Welcome};
+use crate::roster::{Assignment, Change, Closed, Grant, Line, Naming, Newcomer, TOKEN_NAME_MAX, Welcome};
 use crate::system::NodeInfo;
 use crate::view::Liveness as Life;
 
@@ -77,7 +77,9 @@ impl Node {
     pub(super) fn on_admit(&mut self, cx: &mut Cx<'_>, request: RequestId, newcomer: &Newcomer, me: Hash) {
         let is_known = |node: &_| *node == self.me.node || self.sharing.info_of(node).is_some();
         let roster = self.access.roster();
-        let admitted = roster.admit(newcomer, me, &self.me.node, cx.now.wall, is_known);
+        let is_founder = self.params.initial_voters.values().flatten().min() == Some(&self.me.node);
+        let naming = if is_founder { Naming::Number } else { Naming::Key };
+        let admitted = roster.admit_naming(newcomer, me, &self.me.node, cx.now.wall, is_known, naming);
         match admitted {
             Ok((place, changes)) => {
                 let welcome = self.welcome(place, changes.clone());

@@ -246,7 +246,12 @@ impl Node {
         let me = self.me.clone();
         if id == GroupId::Top {
             let (region, params) = (self.params.region.clone(), self.params.top.clone());
-            self.hierarchy = Some(Hierarchy::recover(cx, me, region, params, hard, accepted, committed));
+            let is_later = self.access.roster().is_closed() && !self.params.initial_voters.contains_key(&region);
+            let mut hierarchy = Hierarchy::recover(cx, me, region, params, hard, accepted, committed);
+            if is_later {
+                hierarchy.yield_to_first_regions();
+            }
+            self.hierarchy = Some(hierarchy);
             self.tell_top(cx);
         } else {
             let params = self.params.consensus.clone();

@@ -9,7 +9,9 @@
 //! Large handlers that no reading passes are never inlined: they would spread a reading's way over many pages of code.
 //!
 //! The other files pass facts between them: [`agreement`] those of groups and archive, [`spreading`] those of gossip,
-//! [`access`] those of the roster, [`history`] those of the past, [`alarms`] what people are told, [`alone`] the same while nobody leads, [`top`] those of the top level, [`turns`] who may restart. [`commands`] carries out what clients ask, and [`viewing`] makes what is shown.
+//! [`access`] those of the roster, [`history`] those of the past, [`alarms`] what people are told, [`alone`] the same while nobody
+//! leads, [`top`] those of the top level, [`turns`] who may restart. [`commands`] carries out what clients ask, [`queries`] routes
+//! requests for other gateways, and [`viewing`] makes what is shown.
 
 mod access;
 mod alarms;
@@ -26,6 +28,7 @@ mod turns;
 mod upgrade;
 mod commands;
 mod history;
+mod queries;
 mod viewing;
 #[cfg(test)]
 mod tests;
@@ -48,6 +51,7 @@ use crate::id::{ClusterId, GroupId, LinkId, NodeId, PersistSeq, Voter};
 use crate::message::{Message, SessionMessage};
 use crate::notice::Notice;
 use crate::params::Params;
+use crate::queries::Queries;
 use crate::replica::Replica;
 use crate::rng::Rng;
 use crate::roster::Roster;
@@ -88,6 +92,7 @@ pub struct Node {
     clients: Clients,
     alarming: Alarming,
     turns: Turns,
+    queries: Queries,
     /// `None` if the driver keeps no history.
     history: Option<History>,
     /// When the node stops, once it leaves.
@@ -124,6 +129,7 @@ impl Node {
             clients: Clients::default(),
             alarming: Alarming::default(),
             turns: Turns::default(),
+            queries: Queries::default(),
             history: recovered.history.map(|found| History::recover(&me, params.history.clone(), found)),
             leave_due: Mono::NEVER,
             me,
@@ -179,11 +185,15 @@ impl Node {
             }
             Event::LinkDown { link } => {
                 self.access.on_link_down(link);
+                self.queries.on_link_down(link);
                 self.sessions.on_link_down(cx, link);
                 self.sharing.on_disconnected(cx.now.mono, link);
             }
             Event::DialFailed { addr, refused } => self.sharing.on_dial_failed(cx, &addr, refused),
-            Event::LinkReady { link } => self.sharing.on_link_ready(cx, link),
+            Event::LinkReady { link } => {
+                self.sharing.on_link_ready(cx, link);
+                self.queries.on_link_ready(cx, link);
+            }
             Event::Received { link, message } => self.on_message(cx, link, *message),
             Event::Persisted { seq } => self.on_persisted(cx, seq),
             Event::Loaded { content, hash, bytes } => self.archive.on_loaded(cx, content, hash, bytes),
@@ -212,6 +222,7 @@ impl Node {
             Event::Ailing { reasons } => self.sharing.say_health(cx, reasons),
             Event::Serving { channel, serving } => self.sharing.publish(cx, channel, Value::of(&serving)),
             Event::Asked { request, command } => self.on_asked(cx, request, command),
+            Event::Query { message } => self.on_own_query(cx, *message),
             Event::Leave => self.on_leave(cx),
         }
     }
@@ -349,12 +360,16 @@ impl Node {
             Message::History(message) if self.is_heard(cx, link, is_in_use, kind) => {
                 self.on_history_message(cx, link, message);
             }
+            Message::Query(message) if self.is_heard(cx, link, is_in_use, kind) => {
+                self.on_query_message(cx, link, message);
+            }
             // These came on a link that is no longer in use. Repair brings what they contained.
             Message::Gossip(_)
             | Message::Agreement(_)
             | Message::Relay(_)
             | Message::Access(_)
-            | Message::History(_) => {}
+            | Message::History(_)
+            | Message::Query(_) => {}
         }
     }
 

@@ -8,6 +8,7 @@ mod health;
 mod history;
 mod lasting;
 mod own;
+mod queries;
 mod set_back;
 mod pace;
 mod top;

@@ -169,6 +169,8 @@ impl Node {
                     region: info.region,
                     addr: info.addr,
                     api: info.api,
+                    queries: info.queries,
+                    regional: info.regional,
                     version: info.version,
                     key: info.key,
                     liveness: if own { Liveness::Alive } else { state },

@@ -43,6 +43,8 @@ fn info(n: u8) -> system::NodeInfo {
         checkpoint_ms: None,
         key: None,
         region_label: None,
+        queries: false,
+        regional: false,
         left: false,
     }
 }

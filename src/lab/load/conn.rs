@@ -11,6 +11,8 @@ use hyper_util::rt::TokioIo;
 use sensorctl_runtime::task;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
+use tokio_rustls::TlsConnector;
+use tokio_util::either::Either;
 
 /// How long a gateway may take to accept a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -55,13 +57,17 @@ impl RequestError {
 /// A connection to one gateway. It is opened when it is needed, and again after it broke.
 pub struct Conn {
     addr: String,
+    login: Option<Login>,
     sender: Option<SendRequest<Body>>,
 }
 
+/// The token for a closed cluster, and the TLS over which it is sent.
+pub type Login = (String, TlsConnector);
+
 impl Conn {
     /// Does not connect yet.
-    pub fn new(addr: String) -> Self {
-        Self { addr, sender: None }
+    pub fn new(addr: String, login: Option<Login>) -> Self {
+        Self { addr, login, sender: None }
     }
 
     async fn sender(&mut self) -> Result<&mut SendRequest<Body>, RequestError> {
@@ -73,6 +79,15 @@ impl Conn {
             let stream = timeout(CONNECT_TIMEOUT, TcpStream::connect(&self.addr)).await;
             let stream = stream.map_err(|_| RequestError::Timeout)?.map_err(|_| RequestError::Connection)?;
             let _ = stream.set_nodelay(true);
+            let stream = match &self.login {
+                Some((_, tls)) => {
+                    // Gateways are known by their keys, whatever their names are.
+                    let secured =
+                        timeout(CONNECT_TIMEOUT, tls.connect("gateway".try_into().expect("a name"), stream)).await;
+                    Either::Right(secured.map_err(|_| RequestError::Timeout)?.map_err(|_| RequestError::Connection)?)
+                }
+                None => Either::Left(stream),
+            };
             let (sender, connection) =
                 http1::handshake(TokioIo::new(stream)).await.map_err(|_| RequestError::Connection)?;
             task::spawn(connection);
@@ -83,6 +98,10 @@ impl Conn {
 
     fn request(&self, method: Method, path: &str, body: Body) -> Request<Body> {
         let request = Request::builder().method(method).uri(path).header(header::HOST, &self.addr);
+        let request = self
+            .login
+            .iter()
+            .fold(request, |request, (token, _)| request.header(header::AUTHORIZATION, format!("Bearer {token}")));
         request.body(body).expect("method, path and host are well formed")
     }
 

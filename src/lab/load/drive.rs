@@ -10,7 +10,7 @@ use hyper::Method;
 use tokio::sync::mpsc;
 use tokio::task::{JoinHandle, JoinSet};
 
-use crate::load::conn::Conn;
+use crate::load::conn::{Conn, Login};
 use crate::load::schedule::{Kind, Op, Plan};
 use crate::load::stats::{Arrivals, Outcome, Stats};
 use crate::pace;
@@ -27,6 +27,10 @@ pub struct Job {
     pub targets: Vec<String>,
     /// The target that was leader at the start. Linearizable reads go there.
     pub leader: Option<usize>,
+    /// For a closed cluster.
+    pub login: Option<Login>,
+    /// Names of the gateways that are not watched, since they are offline or their API cannot be reached.
+    pub unwatched: Vec<String>,
     /// API addresses of the gateways that are watched.
     pub watched: Vec<String>,
     /// Number of channels on each target.
@@ -90,7 +94,7 @@ const SEEN_TIMEOUT: Duration = Duration::from_secs(3);
 pub async fn run(job: &Job, live: &Arc<Live>, stop: &Arc<AtomicBool>) -> Result<Ran, CliError> {
     let mut watchers = Vec::new();
     for addr in &job.watched {
-        watchers.push(Watcher::start(addr, job.base).await?);
+        watchers.push(Watcher::start(addr, job.login.clone(), job.base).await?);
     }
     let begun_us = machine_micros() + NOTICE_US;
     let (tell, mut told) = mpsc::unbounded_channel();
@@ -147,7 +151,7 @@ fn pace_out(job: &Job, queues: Vec<mpsc::UnboundedSender<Op>>, begun_us: u64, st
 
 /// Sends operations over one connection, one at a time, until there are no more.
 async fn work(job: Arc<Job>, addr: String, ops: Ops, tell: mpsc::UnboundedSender<Outcome>, begun_us: u64) {
-    let mut conn = Conn::new(addr);
+    let mut conn = Conn::new(addr, job.login.clone());
     let put = format!("/v1/readings?ack={}&timeout_ms={}", job.ack, job.timeout.as_millis());
     let get = format!("/v1/readings?pattern={CHANNELS}/*");
     loop {
@@ -194,8 +198,8 @@ struct WatchedSoFar {
 }
 
 impl Watcher {
-    async fn start(addr: &str, base: u64) -> Result<Self, CliError> {
-        let mut conn = Conn::new(addr.to_owned());
+    async fn start(addr: &str, login: Option<Login>, base: u64) -> Result<Self, CliError> {
+        let mut conn = Conn::new(addr.to_owned(), login);
         let opened = conn.events(&format!("/v1/watch?pattern={CHANNELS}/*")).await;
         let mut events = opened
             .map_err(|trouble| CliError::unreachable(format!("{addr} cannot be watched: {}", trouble.as_str())))?;

@@ -14,6 +14,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use clap::Args;
+use futures_util::{StreamExt as _, stream};
 use hdrhistogram::Histogram;
 use hdrhistogram::serialization::V2DeflateSerializer;
 use hdrhistogram::serialization::interval_log::{IntervalLogWriterBuilder, Tag};
@@ -103,6 +104,8 @@ struct Report {
     schema: &'static str,
     cluster: String,
     targets: Vec<String>,
+    /// Gateways that `convergence` does not cover: they are offline, or their API cannot be reached.
+    unwatched: Vec<String>,
     seed: u64,
     duration_ms: u64,
     batch: u64,
@@ -163,6 +166,8 @@ fn us(value: u64) -> Option<f64> {
 const LATE_MAX: f64 = 0.01;
 /// Most readings of one run. Each one is remembered until the end, to find out when it reached the gateways.
 const READINGS_MAX: f64 = 20e6;
+/// API addresses that are tried at a time.
+const PROBES_AT_ONCE: usize = 64;
 /// How long a gateway may take to answer with the list of all gateways.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -258,15 +263,24 @@ fn check(args: &LoadArgs) -> Result<(), CliError> {
 
 /// Asks the cluster for its gateways, and makes a job of the arguments.
 async fn job(cx: &Context, args: &LoadArgs) -> Result<(Status, Job), CliError> {
-    let status: Status = cx.client()?.get("/v1/status", STATUS_TIMEOUT).await?;
-    let alive = status.nodes.iter().filter(|node| node.liveness == "alive");
-    let apis: BTreeMap<&str, &str> = alive.filter_map(|node| Some((node.id.as_str(), node.api.as_deref()?))).collect();
+    let client = cx.client()?;
+    let status: Status = client.get("/v1/status", STATUS_TIMEOUT).await?;
+    // Through another gateway, the way there would be measured too.
+    let alive: Vec<_> = status.nodes.iter().filter(|node| node.liveness == "alive").collect();
+    let probes: Vec<_> = alive.iter().map(|node| client.direct_addr(&status, node)).collect();
+    let addrs: Vec<Option<String>> = stream::iter(probes).buffered(PROBES_AT_ONCE).collect().await;
+    let apis: BTreeMap<&str, &str> =
+        alive.iter().zip(&addrs).filter_map(|(node, addr)| Some((node.id.as_str(), addr.as_deref()?))).collect();
+    let unwatched = status.nodes.iter().filter(|node| node.liveness != "left" && !apis.contains_key(node.id.as_str()));
+    let unwatched = unwatched.map(|node| node.id.clone()).collect();
     let mut targets = Vec::new();
     for name in &args.targets {
         let known = apis.keys().copied().collect::<Vec<_>>().join(", ");
         let api = apis.get(name.as_str()).ok_or_else(|| {
-            CliError::usage(format!("--targets {name}: no gateway with this name is alive and has an API"))
-                .hint(format!("the gateways are {known}"))
+            CliError::usage(format!(
+                "--targets {name}: no gateway with this name is alive with an API that can be reached from here"
+            ))
+            .hint(format!("the gateways are {known}"))
         })?;
         targets.push((*api).to_owned());
     }
@@ -274,7 +288,7 @@ async fn job(cx: &Context, args: &LoadArgs) -> Result<(Status, Job), CliError> {
         targets = apis.values().map(|api| (*api).to_owned()).collect();
     }
     if targets.is_empty() {
-        return Err(CliError::unreachable("no gateway is alive and has an API"));
+        return Err(CliError::unreachable("no gateway is alive with an API that can be reached from here"));
     }
     let leader = status.leader.as_deref().and_then(|leader| apis.get(leader));
     let leader = targets.iter().position(|target| Some(&target.as_str()) == leader);
@@ -294,6 +308,8 @@ async fn job(cx: &Context, args: &LoadArgs) -> Result<(Status, Job), CliError> {
         plan,
         targets,
         leader,
+        login: client.token_and_tls(),
+        unwatched,
         watched,
         channels: args.channels,
         payload: args.payload,
@@ -328,6 +344,7 @@ async fn one(args: &LoadArgs, status: &Status, job: &Job, stop: &Arc<AtomicBool>
         schema: "sensorctl/load/v1",
         cluster: status.cluster.name.clone(),
         targets: job.targets.clone(),
+        unwatched: if job.watched.is_empty() { Vec::new() } else { job.unwatched.clone() },
         seed: job.plan.seed,
         duration_ms: job.plan.takes.as_millis() as u64,
         batch: args.batch,
@@ -410,6 +427,12 @@ fn failing(report: &Report, bound: &Threshold) -> Option<String> {
 fn judge(args: &LoadArgs, report: &Report) -> Result<(), CliError> {
     let measured = Measured { setting: String::new(), of: report, complaint: report.complaint() };
     figure::judge(&args.threshold, FIGURES, &[measured])?;
+    if !report.unwatched.is_empty() {
+        eprintln!(
+            "not watched, since they are offline or their API cannot be reached from here: {}",
+            report.unwatched.join(", ")
+        );
+    }
     match report.max_rate {
         Some(None) => verdict(&["no rate holds".to_owned()]),
         _ if report.ok == 0 => Err(CliError::unreachable("no request succeeded")),
@@ -456,7 +479,13 @@ fn shown(report: &Report, wide: bool) -> String {
         lines.push((format!("{kind}, since it was due"), latency));
     }
     if let Some(convergence) = &report.convergence {
-        lines.push((format!("reached all {} gateways", convergence.watched), &convergence.to_all));
+        let reached = match report.unwatched.len() {
+            0 => format!("reached all {} gateways", convergence.watched),
+            others => {
+                format!("reached the {} watched of {} gateways", convergence.watched, convergence.watched + others)
+            }
+        };
+        lines.push((reached, &convergence.to_all));
         lines.push(("reached the first of them".to_owned(), &convergence.to_first));
     }
     output::table(&columns(), &lines, wide)

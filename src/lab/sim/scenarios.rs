@@ -32,6 +32,7 @@ const BUILT_IN: &[(&str, &str)] = &[
     ("closed", include_str!("../scenarios/closed.toml")),
     ("slow", include_str!("../scenarios/slow.toml")),
     ("regions-3x3", include_str!("../scenarios/regions-3x3.toml")),
+    ("queries", include_str!("../scenarios/queries.toml")),
     ("regions-5x5", include_str!("../scenarios/regions-5x5.toml")),
     ("regions-10x5", include_str!("../scenarios/regions-10x5.toml")),
     ("regions-100x100", include_str!("../scenarios/regions-100x100.toml")),

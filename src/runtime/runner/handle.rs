@@ -9,6 +9,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use crate::clock::Clock;
 use crate::history::History;
+use crate::runner::queries::Queries;
 use crate::runner::{Changes, Dials, Driver, Input, Watchers, give};
 use crate::storage::Storage;
 use crate::telemetry::Metrics;
@@ -43,6 +44,7 @@ pub struct NodeHandle {
     pub(super) history: History,
     pub(super) metrics: Arc<Metrics>,
     pub(super) dials: Arc<Dials>,
+    pub(super) queries: Arc<Queries>,
     pub(super) clock: Clock,
     pub(super) params: Arc<Params>,
     pub(super) leaving: Arc<AtomicBool>,

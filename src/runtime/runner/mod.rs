@@ -13,6 +13,7 @@ mod handle;
 mod keep;
 mod lateness;
 mod perform;
+mod queries;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -53,6 +54,8 @@ use drive::{Driver, Queues, drive, give};
 pub use handle::{AskError, NodeHandle, answer};
 use keep::Keeper;
 use perform::Performer;
+use queries::Queries;
+pub use queries::QueryError;
 
 /// Messages that may wait for the node: with those of a flood, each may be as long as a flush and take some milliseconds.
 const PEERS_QUEUE: usize = 64;
@@ -121,6 +124,7 @@ struct Shared {
     driver: OnceLock<Weak<Mutex<Driver>>>,
     metrics: Arc<Metrics>,
     dials: Arc<Dials>,
+    queries: Arc<Queries>,
     next_link: AtomicU64,
     frame_bytes_max: usize,
     memory: Option<MemoryNet>,
@@ -214,6 +218,7 @@ pub fn start(start: Start) -> (NodeHandle, JoinHandle<Result<StopReason, StopErr
         driver: OnceLock::new(),
         metrics: metrics.clone(),
         dials: dials.clone(),
+        queries: Arc::default(),
         next_link: AtomicU64::new(1),
         frame_bytes_max: params.frame_bytes_max,
         memory: listener.memory.as_ref().map(|listener| listener.net().clone()),
@@ -234,6 +239,7 @@ pub fn start(start: Start) -> (NodeHandle, JoinHandle<Result<StopReason, StopErr
         history: history.unwrap_or_else(|| History::none(&params.node)),
         metrics,
         dials,
+        queries: shared.queries.clone(),
         clock,
         params: Arc::new(params),
         leaving: Arc::default(),

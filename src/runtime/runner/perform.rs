@@ -169,6 +169,7 @@ impl Performer {
                 Effect::SumUp { now } => self.keeper.sum_up(now),
                 Effect::Compute { work } => self.compute(work),
                 Effect::Tell { letter } => self.notify(letter),
+                Effect::Query { message } => self.at_once.extend(self.shared.queries.deliver(&self.node, *message)),
                 Effect::Reply { request, reply } => {
                     let place = self.answers.binary_search_by_key(&request, |(request, _)| *request);
                     if let Some((_, answer)) = place.ok().and_then(|at| self.answers.remove(at)) {

@@ -49,7 +49,7 @@ pub struct Storage {
     medium: Arc<Medium>,
     writing: Arc<Mutex<Writing>>,
     /// Holds the directory's lock while any clone lives. `None` in memory.
-    _lock: Option<Arc<std::fs::File>>,
+    lock: Option<Arc<std::fs::File>>,
     dir: Option<PathBuf>,
 }
 
@@ -72,7 +72,22 @@ struct Writing {
 impl Storage {
     fn new(medium: Medium, lock: Option<Arc<std::fs::File>>, dir: Option<PathBuf>) -> Self {
         let writing = Writing { journal: None, depth: Depth::Disk, marks: Marks::default(), documents_kept: None };
-        Self { medium: Arc::new(medium), writing: Arc::new(Mutex::new(writing)), _lock: lock, dir }
+        Self { medium: Arc::new(medium), writing: Arc::new(Mutex::new(writing)), lock, dir }
+    }
+
+    /// Closes the store and frees its directory, if this is the last clone.
+    ///
+    /// # Errors
+    /// The store itself, if other clones live.
+    pub fn close(self) -> Result<(), Self> {
+        if Arc::strong_count(&self.medium) > 1 {
+            return Err(self);
+        }
+        let lock = self.lock.clone();
+        drop(self);
+        // Closing the file would not free the lock while a child process that has just been forked shares it.
+        let _ = lock.map(|lock| lock.unlock());
+        Ok(())
     }
 
     /// The records, if the store is in memory.

@@ -89,7 +89,7 @@ impl Storage {
         let genesis = Document::recovered_genesis(recovery.cluster, voters, recovery.from)?;
         let cluster = genesis.hash();
 
-        let lock = self._lock.clone();
+        let lock = self.lock.clone();
         drop(self);
         let path = dir.join(open::STORE_FILE);
         let set_aside = open::set_aside(&dir, &path, "old").map_err(|source| open::io_error(&dir, source))?;

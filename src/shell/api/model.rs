@@ -39,6 +39,9 @@ pub struct Status {
     pub converged: Option<f64>,
     /// The node that answered.
     pub answered_by: String,
+    /// Whether that gateway passes on requests to `/via/NAME/…`. An older version does not.
+    #[serde(default)]
+    pub forwards: bool,
     /// What that one keeps of the past, if it keeps a history.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub history: Option<HistoryUse>,
@@ -469,6 +472,9 @@ pub struct Estimates {
     pub time: String,
     /// By quantity, unit and group.
     pub estimates: Vec<EstimateRow>,
+    /// Regions whose estimates are missing, since no gateway there could be asked.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub silent: Vec<String>,
 }
 
 /// Estimates over time.
@@ -484,7 +490,7 @@ pub struct PastEstimates {
     pub every_ms: u64,
     /// Ascending by time.
     pub estimates: Vec<PastEstimate>,
-    /// Gateways whose readings are missing, since nobody who keeps them answers.
+    /// Gateways and regions whose readings are missing, since nobody who keeps them answers.
     pub silent: Vec<String>,
 }
 

@@ -1,7 +1,7 @@
 //! Answers that are not 2xx: a kind for programs, words for people, and what to do.
 
 use axum::Json;
-use axum::http::StatusCode;
+use axum::http::{HeaderName, HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 
 use crate::api::model::{ApiError, ApiErrorBody};
@@ -9,16 +9,25 @@ use sensorctl_core::event::RefusedCommand;
 use sensorctl_runtime::runner::AskError;
 use sensorctl_runtime::storage::ReadError;
 
+/// The header of a redirect that names the leader.
+pub(super) const LEADER: HeaderName = HeaderName::from_static("sensorctl-leader");
+
 /// An answer that is not 2xx.
 #[derive(Debug)]
-pub(super) struct Failure {
+pub(crate) struct Failure {
     status: StatusCode,
     error: ApiError,
+    /// The gateway that can do what was asked.
+    leader: Option<Box<HeaderValue>>,
 }
 
 impl Failure {
     pub fn new(status: StatusCode, kind: &str, message: impl Into<String>) -> Self {
-        Self { status, error: ApiError { kind: kind.to_owned(), message: message.into(), hint: None, api: None } }
+        Self {
+            status,
+            error: ApiError { kind: kind.to_owned(), message: message.into(), hint: None, api: None },
+            leader: None,
+        }
     }
 
     pub fn bad_request(message: impl Into<String>) -> Self {
@@ -49,13 +58,15 @@ impl Failure {
         let mut failure =
             Self::new(StatusCode::CONFLICT, "redirect", format!("only the leader can do this: ask {leader}"));
         failure.error.api = api;
+        failure.leader = leader.parse().ok().map(Box::new);
         failure
     }
 }
 
 impl IntoResponse for Failure {
     fn into_response(self) -> Response {
-        (self.status, Json(ApiErrorBody { error: self.error })).into_response()
+        let leader = self.leader.map(|leader| [(LEADER, *leader)]);
+        (self.status, leader, Json(ApiErrorBody { error: self.error })).into_response()
     }
 }
 

@@ -1,18 +1,22 @@
 //! Builds the router. Each route needs a role: a route without one cannot be written down.
 
 use axum::Router;
+use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::handler::Handler;
 use axum::http::Method;
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodFilter, MethodRouter, on};
+use futures_util::FutureExt as _;
 
+use crate::http::auth::access::Connection;
 use crate::http::openapi::Route;
+use crate::http::relay::{self, Via};
 use crate::http::signature::Signature;
 use crate::http::state::Api;
 use crate::http::stream_limit::StreamLimit;
-use crate::http::{body, error, page, stream_limit};
+use crate::http::{body, error, page, remote, stream_limit};
 use sensorctl_core::roster::Role;
 
 /// Routes with the roles that they need. Only these become the API's router, and its description.
@@ -112,24 +116,46 @@ impl Routes {
     }
 }
 
-/// Checks access, reads the body unless it is a stream, and counts streams against their limit.
+/// Checks access, reads the body unless it is a stream, counts streams against their limit, and passes on what another gateway
+/// has to answer.
 async fn guard(State(Guard { api, role, streaming, streams }): State<Guard>, request: Request, next: Next) -> Response {
     let (mut head, body) = request.into_parts();
-    let connection = head.extensions.get().copied().unwrap_or_default();
-    let (caller, mut body) = match api.authorize(connection, &head, role, body) {
+    let connection: Connection = head.extensions.get().copied().unwrap_or_default();
+    let via = head.extensions.remove::<Via>();
+    // Only clients that may read get anything passed on.
+    let role = if via.is_some() { role.or(Some(Role::Read)) } else { role };
+    let (caller, body) = match api.authorize(connection, &head, role, body) {
         Ok(admitted) => admitted,
         Err(refusal) => return *refusal,
     };
     head.extensions.insert(caller);
-    if streaming != Streaming::Request {
-        body = match body::bytes_of(&head.headers, body).await {
-            Ok(bytes) => bytes.into(),
-            Err(failure) => return failure.into_response(),
-        };
+    if streaming == Streaming::Request && via.is_none() {
+        return stream_limit::hold(&streams, Request::from_parts(head, body), |request| next.run(request).boxed())
+            .await;
     }
-    let request = Request::from_parts(head, body);
+    let body = match body::bytes_of(&head.headers, body).await {
+        Ok(bytes) => bytes,
+        Err(failure) => return failure.into_response(),
+    };
+    let role = role.unwrap_or(Role::Read);
+    let request = Request::from_parts(head, Body::from(body.clone()));
+    let answer = move |request: Request| {
+        async move {
+            if let Some(via) = via {
+                return relay::via(&api, via, &request.into_parts().0, body, role).await;
+            }
+            let (method, path) = (request.method().clone(), request.uri().path_and_query().map(ToString::to_string));
+            let response = next.run(request).await;
+            // The gateway that the client has asked follows the leaders, and no other.
+            match path.filter(|_| connection.forwarded.is_none()) {
+                Some(path) => relay::to_leader(&api, remote::Request { method, path, body, role }, response).await,
+                None => response,
+            }
+        }
+        .boxed()
+    };
     match streaming {
-        Streaming::Neither => next.run(request).await,
-        Streaming::Response | Streaming::Request => stream_limit::run(&streams, request, next).await,
+        Streaming::Neither => answer(request).await,
+        Streaming::Response | Streaming::Request => stream_limit::hold(&streams, request, answer).await,
     }
 }

@@ -8,6 +8,8 @@ use std::sync::{Arc, Once};
 use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
 
+use axum::body::Body;
+use futures_util::FutureExt as _;
 use futures_util::task::AtomicWaker;
 use hyper::Request;
 use hyper::body::Incoming;
@@ -21,6 +23,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
 
 use crate::http::auth::access::Connection;
+use crate::http::responder;
 use crate::http::service::ApiService;
 use crate::http::shutdown::Shutdown;
 use crate::http::state::Api;
@@ -45,7 +48,9 @@ const HEAD_BYTES_MAX: usize = 16 * 1024;
 pub async fn serve(listener: TcpListener, api: Api, stop: CancellationToken) {
     let room = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     let shutdown = api.door.clone();
-    let (tls, api_service) = (api.tls.clone(), Arc::new(ApiService::new(api)));
+    let (tls, node, api_service) = (api.tls.clone(), api.node.clone(), Arc::new(ApiService::new(api)));
+    // It outlasts this function: the answer to a restart that another gateway has passed on goes out after the shutdown.
+    task::spawn(stop.clone().run_until_cancelled_owned(responder::run(node, api_service.clone())).map(drop));
     loop {
         let permit = tokio::select! {
             permit = room.clone().acquire_owned() => permit.expect("the semaphore is never closed"),
@@ -101,11 +106,11 @@ async fn serve_connection(
     // Cancelled by the first request.
     let asked = CancellationToken::new();
     let is_asked = asked.clone();
-    let connection = Connection { peer: Some(peer.ip()), own, secured };
+    let connection = Connection { peer: Some(peer.ip()), own, secured, forwarded: None };
     let first = Once::new();
     let service = service_fn(move |request: Request<Incoming>| {
         first.call_once(|| is_asked.cancel());
-        let (answer, places) = (api_service.clone().answer(connection, request), places.clone());
+        let (answer, places) = (api_service.clone().answer(connection, request.map(Body::new)), places.clone());
         async move {
             let mut answer = answer.await?;
             if places.available_permits() < FREE_PLACES_MIN {

@@ -13,7 +13,6 @@ use axum::http::{HeaderValue, Method};
 use axum::response::{IntoResponse, Response};
 use axum::{Json, Router, middleware};
 use hyper::Request;
-use hyper::body::Incoming;
 use hyper::service::Service;
 use hyper_util::service::TowerToHyperService;
 
@@ -22,7 +21,7 @@ use crate::http::auth::access::Connection;
 use crate::http::routes::{self, influx, readings};
 use crate::http::signature::JsonBytes;
 use crate::http::state::Api;
-use crate::http::{body, compress};
+use crate::http::{body, compress, relay};
 use crate::offload::offload;
 use sensorctl_core::roster::Role;
 
@@ -60,11 +59,14 @@ impl ApiService {
     pub async fn answer(
         self: Arc<Self>,
         connection: Connection,
-        mut request: Request<Incoming>,
+        mut request: Request<Body>,
     ) -> Result<Response, Infallible> {
         self.api.node.metrics().count_http();
         if request.method() == Method::POST && request.uri().path() == PATH {
-            return Ok(self.take(connection, request.map(Body::new)).await.unwrap_or_else(|refusal| *refusal));
+            return Ok(self.take(connection, request).await.unwrap_or_else(|refusal| *refusal));
+        }
+        if let Err(failure) = relay::take_prefixes(&self.api.node.params().node, &mut request) {
+            return Ok(failure.into_response());
         }
         request.extensions_mut().insert(connection);
         // In a box, so that what is copied for each posted reading is short.

@@ -46,7 +46,7 @@ pub struct Parts {
     pub(super) past: ChartCache,
     pub(super) events: Events,
     pub(super) door: Shutdown,
-    /// Asks other gateways.
+    /// Asks gateways of older versions.
     pub(super) http: reqwest::Client,
 }
 
@@ -76,7 +76,7 @@ impl Api {
         let AuthConfig { gate, keyring, access, door } = entrance;
         let known = keyring.clone();
         let http = by_key::client(move |key| known.roster().gateway(key).is_some(), Some(&keyring));
-        let http = http.connect_timeout(Duration::from_secs(2)).build();
+        let http = http.connect_timeout(Duration::from_secs(2)).read_timeout(Duration::from_secs(30)).build();
         let http = http.expect("TLS is set up already");
         let name = node.params().node.clone();
         let certificate = access.certificate.clone().map(CertificateFile::new);

@@ -6,9 +6,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use axum::body::Body;
 use axum::extract::Request;
 use axum::http::{HeaderValue, StatusCode, header};
-use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use futures_util::StreamExt;
+use futures_util::future::BoxFuture;
 use tokio::sync::Semaphore;
 use tracing::warn;
 
@@ -33,7 +33,11 @@ impl Default for StreamLimit {
 }
 
 /// Gives a request its place until its answer has ended, or refuses it if there is none.
-pub(super) async fn run(places: &StreamLimit, request: Request, next: Next) -> Response {
+pub(super) async fn hold(
+    places: &StreamLimit,
+    request: Request,
+    answer: impl FnOnce(Request) -> BoxFuture<'static, Response>,
+) -> Response {
     let place = places.free.clone().try_acquire_owned();
     if places.full.swap(place.is_err(), Ordering::Relaxed) != place.is_err() && place.is_err() {
         warn!(places = LASTING_MAX, "no more watches and streams of readings are accepted");
@@ -47,7 +51,7 @@ pub(super) async fn run(places: &StreamLimit, request: Request, next: Next) -> R
         refusal.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
         return refusal;
     };
-    next.run(request).await.map(|body| {
+    answer(request).await.map(|body| {
         let parts = body.into_data_stream().map(move |part| {
             let _place = &place;
             part

@@ -1,13 +1,12 @@
 //! What is wrong with the cluster and its regions, as this gateway sees it: one sentence for each, with what to do.
 
-use std::net::IpAddr;
 use std::time::Duration;
 
 use crate::status::health::Health;
 use crate::text::duration;
 use sensorctl_core::id::Voter;
 use sensorctl_core::roster::Closed;
-use sensorctl_core::system::Addr;
+use sensorctl_core::system::{Addr, is_loopback};
 use sensorctl_core::time::Now;
 use sensorctl_core::view::{CheckpointView, Liveness, MemberView, RegionView, View};
 use sensorctl_runtime::runner::NodeHandle;
@@ -30,15 +29,9 @@ fn not_joined(node: &NodeHandle, view: &View) -> String {
     let params = node.params();
     let failed = params.bootstrap.iter().filter_map(|addr| Some((addr, node.dials().why(addr)?)));
     let failed: Vec<String> = failed.map(|(addr, why)| format!("{addr}: {why}")).collect();
-    let unreachable = (is_loopback(&params.addr) && !params.bootstrap.iter().all(is_loopback))
+    let unreachable = (is_loopback(&params.addr) && !params.bootstrap.iter().all(|addr| is_loopback(addr)))
         .then(|| format!("other machines cannot reach {}: set `listen` or `advertise`", params.addr));
     [waiting].into_iter().chain(unreachable).chain(failed).chain(view.declined.clone()).collect::<Vec<_>>().join("; ")
-}
-
-/// Whether only this machine reaches an address.
-fn is_loopback(addr: &Addr) -> bool {
-    let host = addr.rsplit_once(':').map_or(&**addr, |(host, _)| host).trim_matches(['[', ']']);
-    host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
 }
 
 /// Everything that is wrong, as this node sees it and as the others say of themselves.
@@ -74,8 +67,9 @@ fn of_cluster(node: &NodeHandle, view: &View, now: Now) -> Vec<String> {
             view.group.voters.len()
         ));
     }
+    let is_cut_off = is_cut_off(node, view);
     let voting = |member: &MemberView| if member.voter { "voter " } else { "" };
-    for member in &view.members {
+    for member in view.members.iter().filter(|member| !is_cut_off || member.region == params.region) {
         let heard = member.last_heard.map_or_else(String::new, |heard| format!(", last heard {} ago", duration(heard)));
         match member.liveness {
             Liveness::Dead => reasons.push(format!("{}{} is dead{heard}", voting(member), member.node)),
@@ -130,6 +124,14 @@ fn of_cluster(node: &NodeHandle, view: &View, now: Now) -> Vec<String> {
 /// What is wrong with the top level, and which regions are silent.
 fn of_regions(node: &NodeHandle, view: &View, now: Now) -> Vec<String> {
     let Some(top) = &view.top else { return Vec::new() };
+    if is_cut_off(node, view) {
+        // All else that seems wrong with the other regions follows from that.
+        return vec![format!(
+            "region {} reaches no gateway of another region: check its uplink, and whether those gateways run. It goes on by \
+             itself, and catches up when the link is back",
+            node.params().region
+        )];
+    }
     let mut reasons = Vec::new();
     if top.leader.is_none() {
         reasons.push("the regions have no common leader; a new one is being elected".to_owned());
@@ -212,6 +214,16 @@ fn of_others(node: &NodeHandle, view: &View) -> Vec<String> {
     let own = &node.params().node;
     let there = view.members.iter().filter(|member| member.node != *own && member.liveness != Liveness::Left);
     there.flat_map(|member| member.ails.iter().map(|reason| format!("{}: {reason}", member.node))).collect()
+}
+
+/// Whether this gateway knows gateways of other regions, and hears none of them.
+fn is_cut_off(node: &NodeHandle, view: &View) -> bool {
+    let is_abroad = |member: &&MemberView| {
+        member.region != node.params().region && view.regions.iter().any(|region| region.id == member.region)
+    };
+    let mut abroad = view.members.iter().filter(is_abroad);
+    abroad.clone().any(|member| member.liveness == Liveness::Dead)
+        && abroad.all(|member| member.liveness != Liveness::Alive)
 }
 
 #[cfg(test)]

@@ -9,6 +9,7 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::sign::SingleCertAndKey;
 use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, Error, OtherError, SignatureScheme};
+use tokio_rustls::TlsConnector;
 
 use crate::text::cause;
 use crate::tls::{certificate, provider};
@@ -24,6 +25,15 @@ pub fn client(
     accepts: impl Fn(&Hash) -> bool + Send + Sync + 'static,
     keyring: Option<&Keyring>,
 ) -> reqwest::ClientBuilder {
+    reqwest::Client::builder().tls_backend_preconfigured(config(accepts, keyring)).no_proxy()
+}
+
+/// The same TLS for a client that makes its own connections.
+pub fn connector(accepts: impl Fn(&Hash) -> bool + Send + Sync + 'static) -> TlsConnector {
+    Arc::new(config(accepts, None)).into()
+}
+
+fn config(accepts: impl Fn(&Hash) -> bool + Send + Sync + 'static, keyring: Option<&Keyring>) -> ClientConfig {
     let provider = provider();
     let verifier = ByKey { schemes: provider.signature_verification_algorithms, accepts: Box::new(accepts) };
     let config = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
@@ -38,7 +48,7 @@ pub fn client(
     };
     config.alpn_protocols = vec![BY_KEY.to_vec()];
     config.resumption = rustls::client::Resumption::disabled();
-    reqwest::Client::builder().tls_backend_preconfigured(config).no_proxy()
+    config
 }
 
 /// Why a server was not told anything: its key is none of those that are known.

@@ -80,6 +80,7 @@ impl Cluster {
         if !readings.is_empty() {
             self.step(m, Event::Sensed { readings });
         }
+        self.maybe_query(m);
     }
 
     /// A client writes on a random gateway.

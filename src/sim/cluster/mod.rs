@@ -14,6 +14,7 @@ mod load;
 mod past;
 mod alarms;
 mod turns;
+mod queries;
 mod entering;
 mod equal;
 mod phases;
@@ -151,6 +152,7 @@ impl Cluster {
             | SimEvent::Tell { member, .. }
             | SimEvent::Told { member, .. }
             | SimEvent::Leave { member, .. }
+            | SimEvent::Query { member, .. }
             | SimEvent::Sense { member } => Some(*member),
             SimEvent::Connect { from, .. } => Some(*from),
             SimEvent::Deliver { conn, side } | SimEvent::Stray { conn, side, .. } => {
@@ -248,6 +250,7 @@ impl Cluster {
             SimEvent::Tell { member, life, letter } => self.on_tell(member, life, letter),
             SimEvent::Told { member, life, letter } => self.on_told(member, life, letter),
             SimEvent::Leave { member, life } => self.on_leave(member, life),
+            SimEvent::Query { member, message } => self.send_query(member, message),
             SimEvent::Sense { member } => self.on_sense(member),
             SimEvent::Put => self.on_put(),
             SimEvent::Read { at } => self.on_read(at),
@@ -338,6 +341,7 @@ impl Cluster {
                 let (life, done) = (self.members[m].life, Box::new(work.run()));
                 self.queue.after(takes, SimEvent::Computed { member: m, life, done });
             }
+            Effect::Query { message } => self.on_query(m, *message),
             Effect::Tell { letter } => self.send_letter(m, letter),
             Effect::Reply { request, reply } => self.on_reply(m, request, reply),
             Effect::Changed { key, entry } => {

@@ -55,6 +55,7 @@ impl Cluster {
                 .or_else(|| self.ill_kept())
                 .or_else(|| self.ill_told())
                 .or_else(|| self.too_much_memory())
+                .or_else(|| self.unanswered_queries())
             {
                 None => {
                     self.oracles.spread.equal_us = Some(self.queue.now() - self.goal.begun);

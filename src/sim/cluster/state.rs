@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::clock::NodeClock;
+use crate::cluster::queries::QueryLog;
 use crate::disk::Disk;
 use crate::fault::{Fault, PerFault};
 use crate::network::Network;
@@ -189,6 +190,7 @@ pub(super) struct Cluster {
     pub goal: Goal,
     /// The newest index of every group whose commit has been counted.
     pub newest: BTreeMap<GroupId, Index>,
+    pub queries: QueryLog,
 }
 
 impl Cluster {
@@ -230,6 +232,7 @@ impl Cluster {
             checkpointed: Checkpointed::default(),
             goal: Goal::default(),
             newest: BTreeMap::new(),
+            queries: QueryLog::default(),
         }
     }
 

@@ -480,7 +480,12 @@ fn route(registry: &mut Registry, place: u8, fact: hierarchy::Fact) -> Vec<u32> 
         }
         hierarchy::Fact::Send {
             message:
-                Message::Session(_) | Message::Access(_) | Message::Gossip(_) | Message::Content(_) | Message::History(_),
+                Message::Session(_)
+                | Message::Access(_)
+                | Message::Query(_)
+                | Message::Gossip(_)
+                | Message::Content(_)
+                | Message::History(_),
             ..
         } => Vec::new(),
         hierarchy::Fact::Group(Fact::Fetch { hash, from, .. }) => {

@@ -164,7 +164,8 @@ impl Oracles {
             | Message::Access(_)
             | Message::Gossip(_)
             | Message::Content(_)
-            | Message::History(_) => Ok(()),
+            | Message::History(_)
+            | Message::Query(_) => Ok(()),
         }
     }
 

@@ -31,7 +31,7 @@ pub async fn run(cx: &Context) -> Result<(), CliError> {
     }
     if people && list.rules == 0 {
         say("there are no alarms: nobody is told when something goes wrong. configs/node.toml shows how to write one");
-    } else if people && list.alarms.is_empty() {
+    } else if people && list.alarms.is_empty() && list.silent.is_empty() {
         say("nothing rings");
     }
     if list.omitted > 0 {

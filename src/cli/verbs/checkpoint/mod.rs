@@ -89,13 +89,7 @@ fn asking_region(client: &Client, status: &Status, region: &str) -> Result<Clien
         return Err(CliError::usage(format!("there is no region {region}"))
             .hint(format!("there are: {}; or say --group top", known.join(", "))));
     }
-    let mut there: Vec<_> = status.nodes.iter().filter(|node| node.region == region).collect();
-    there.sort_by_key(|node| (node.liveness != "alive", node.id != status.answered_by));
-    let addrs: Vec<String> = there.iter().filter_map(|node| node.api.clone()).collect();
-    match addrs.is_empty() {
-        true => Err(CliError::unreachable(format!("no node of region {region} with an API is known"))),
-        false => Ok(client.asking(addrs)),
-    }
+    Ok(client.of_region(status, region))
 }
 
 /// When a checkpoint was taken, for people. A genesis is made of names alone: every founder makes the same, at no time

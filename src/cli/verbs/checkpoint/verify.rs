@@ -89,9 +89,10 @@ pub struct Ledger {
 ///
 /// # Errors
 /// If the gateway does not answer.
-pub async fn ledger(cx: &Context) -> Result<Result<Ledger, String>, CliError> {
+pub async fn ledger(cx: &Context, region: Option<&str>) -> Result<Result<Ledger, String>, CliError> {
     let mut chain = Chain::default();
-    let outcome = walk(cx, &mut chain, false, &Group { group: None }).await?;
+    let outcome =
+        walk(cx, &mut chain, false, &Group { group: region.map(|region| format!("region:{region}")) }).await?;
     Ok(outcome.map(|()| Ledger { newest: chain.newest, named: chain.named }))
 }
 

@@ -77,6 +77,13 @@ pub async fn add(cx: &Context, args: AddArgs) -> Result<(), CliError> {
 
 /// Adds a node, starts it and writes it down.
 pub async fn add_one(cx: &Context, cluster: &mut LocalCluster, region: Option<&str>) -> Result<LocalNode, CliError> {
+    if cluster.is_part_of_fleet() {
+        let why =
+            format!("this machine is a gateway of cluster {}, and starts no further gateways for it", cluster.name);
+        return Err(
+            CliError::usage(why).hint("run `sensorctl token gateway`, and on the new machine the line that it prints")
+        );
+    }
     let mut config = config_of(cluster)?;
     let place = config.add_node(region);
     let root = cluster.nodes[0].dir.parent().and_then(|nodes| nodes.parent()).map(std::path::Path::to_owned);

@@ -76,9 +76,18 @@ pub async fn grow(cx: &Context, args: GrowArgs) -> Result<(), CliError> {
 
 pub async fn add(cx: &Context, args: AddRegionArgs) -> Result<(), CliError> {
     let region = &args.region;
-    let elsewhere = cx.is_elsewhere(args.named.name.as_deref())?;
+    let name = args.named.name.as_deref();
+    let elsewhere = cx.is_elsewhere(name)? || cx.local_cluster(name)?.is_part_of_fleet();
     let client = any_client(cx, &args.named)?;
     let known = status::ask(&client).await?;
+    let is_added = |status: &Status| status.regions.iter().any(|known| known.id == *region);
+    let report =
+        |there: &[String]| eprintln!("region {region} is part of cluster {}: {}", known.cluster.name, there.join(", "));
+    // The first gateway that joins a region adds it.
+    if elsewhere && is_added(&known) {
+        report(&alive_in(&known, region));
+        return Ok(());
+    }
     may_be_added(&client, &known, region).await?;
     let there = match elsewhere {
         true => alive_in(&known, region),
@@ -91,8 +100,12 @@ pub async fn add(cx: &Context, args: AddRegionArgs) -> Result<(), CliError> {
     let voters: Vec<&String> = there.iter().take(if there.len() < 3 { 1 } else { 3 }).collect();
     let body = json!({ "voters": voters });
     let path = format!("/v1/regions/{region}");
-    let _: serde_json::Value = client.command(Method::POST, &path, Some(&body), COMMIT_TIMEOUT).await?;
-    eprintln!("region {region} is part of cluster {}: {}", known.cluster.name, there.join(", "));
+    if let Err(error) = client.command::<serde_json::Value>(Method::POST, &path, Some(&body), COMMIT_TIMEOUT).await
+        && !is_added(&status::ask(&client).await?)
+    {
+        return Err(error);
+    }
+    report(&there);
     Ok(())
 }
 
@@ -176,7 +189,8 @@ pub async fn remove(cx: &Context, args: RemoveRegionArgs) -> Result<(), CliError
     let region = &args.region;
     let client = any_client(cx, &args.named)?;
     take_out(&client, region).await?;
-    if cx.is_elsewhere(args.named.name.as_deref())? {
+    let name = args.named.name.as_deref();
+    if cx.is_elsewhere(name)? || cx.local_cluster(name)?.is_part_of_fleet() {
         eprintln!("region {region} is removed; stop its gateways on their machines");
         return Ok(());
     }

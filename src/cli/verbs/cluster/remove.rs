@@ -17,7 +17,7 @@ use crate::local::process;
 use crate::verbs::cluster::ClusterName;
 use crate::verbs::cluster::nodes::must_run_as_processes;
 use crate::verbs::status;
-use sensorctl_shell::api::model::Status;
+use sensorctl_shell::api::model::{NodeStatus, Status};
 
 /// How long a change of voters may take.
 const VOTERS_TIMEOUT: Duration = Duration::from_secs(65);
@@ -68,11 +68,15 @@ async fn elsewhere(client: &Client, id: &str) -> Result<(), CliError> {
         return Err(CliError::usage(format!("cluster {} has no gateway {id}", status.cluster.name))
             .hint(format!("gateways: {}", names.join(", "))));
     }
-    let api = status.nodes.iter().find(|node| node.id == id).and_then(|node| node.api.as_ref());
-    let is_closed = tokens::is_closed(client).await?;
-    if let Some(api) = api.filter(|_| !is_closed)
-        && client.at(api).get_bytes("/livez", ANSWER_TIMEOUT).await.is_ok()
+    if let Some(node) = status.nodes.iter().find(|node| node.id == id)
+        && !tokens::is_closed(client).await?
+        && client
+            .of_gateway(&status, node)
+            .get::<NodeStatus>("/v1/node", ANSWER_TIMEOUT)
+            .await
+            .is_ok_and(|there| there.id == id)
     {
+        let api = node.api.as_ref().unwrap_or(&node.addr);
         return Err(
             CliError::failed(format!("{id} still runs, at {api}")).hint("stop its program on its machine first")
         );

@@ -60,6 +60,10 @@ pub async fn run(cx: &Context, args: FuseArgs) -> Result<(), CliError> {
         true => explained(&estimates)?,
         false => print(cx, &args, &estimates)?,
     }
+    if !estimates.silent.is_empty() {
+        let regions = estimates.silent.join(", ");
+        return Err(CliError::unreachable(format!("missing, because nobody answers there: estimates of {regions}")));
+    }
     if cx.format.is_for_people() {
         hint(&estimates.estimates);
     }
@@ -158,6 +162,9 @@ async fn watch(cx: &Context, client: &Client, args: &FuseArgs) -> Result<(), Cli
             let event: Vec<u8> = buffer.drain(..end + 2).collect();
             let event = String::from_utf8_lossy(&event);
             let Some(data) = event.lines().find_map(|line| line.strip_prefix("data: ")) else { continue };
+            if event.starts_with("event: unreachable") {
+                output::say(&format!("region {data} cannot be reached: its estimates are missing until it is back"));
+            }
             let Ok(row) = serde_json::from_slice::<EstimateRow>(data.as_bytes()) else { continue };
             match cx.format {
                 Format::Table | Format::Wide => println!("{}", output::printable(&line(&row))),

@@ -16,6 +16,8 @@ use crate::print::{fields, output, time};
 use crate::verbs::get::history::PastArgs;
 use sensorctl_shell::api::model::{ReadingRow, Readings};
 
+/// Other regions that are listed with the number of their readings.
+const REGIONS_LISTED: usize = 3;
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Args)]
@@ -49,14 +51,14 @@ pub async fn run(cx: &Context, args: GetArgs) -> Result<(), CliError> {
         rows.sort_by(|a, b| natural(&a.node, &b.node).then_with(|| natural(&a.channel, &b.channel)));
         output::table(COLUMNS, rows, wide)
     })?;
-    if cx.format.is_for_people() {
-        for way in &readings.forwarded {
-            let age = way.newest_age_ms.map(|age| format!(", the newest {} old", duration_ms(age))).unwrap_or_default();
-            match (&way.node, &way.error) {
-                (Some(node), _) => say(&format!("{} of region {} from {node}{age}", counted(way.readings), way.region)),
-                (None, why) => {
-                    say(&format!("region {} did not answer: {}", way.region, why.as_deref().unwrap_or("?")));
-                }
+    // Of many regions, only those that are missing are worth a line.
+    let is_listed = cx.format.is_for_people() && readings.forwarded.len() <= REGIONS_LISTED;
+    for way in readings.forwarded.iter().filter(|way| is_listed || way.node.is_none()) {
+        let age = way.newest_age_ms.map(|age| format!(", the newest {} old", duration_ms(age))).unwrap_or_default();
+        match (&way.node, &way.error) {
+            (Some(node), _) => say(&format!("{} of region {} from {node}{age}", counted(way.readings), way.region)),
+            (None, why) => {
+                say(&format!("region {} did not answer: {}", way.region, why.as_deref().unwrap_or("?")));
             }
         }
     }

@@ -126,9 +126,45 @@ impl Selection {
 
 pub async fn run(cx: &Context, args: VerifyArgs) -> Result<(), CliError> {
     let client = cx.client()?;
-    let wanted = Selection::new(&args, &client.get("/v1/status", TIMEOUT).await?)?;
+    let status: Status = client.get("/v1/status", TIMEOUT).await?;
+    let mut wanted = Selection::new(&args, &status)?;
+    let schema = "sensorctl/history-verify/v1";
+    let mut verified =
+        Verified { schema, ok: true, checkpoint: None, chains: Vec::new(), broken: Vec::new(), silent: Vec::new() };
+    verified.checkpoint = verify_region(cx, &client, None, &wanted, &mut verified).await?;
+    let home = wanted.home.clone();
+    let only = wanted.pattern.only_node().and_then(|node| wanted.regions.get(node)).cloned();
+    for region in status.regions.iter().map(|region| &region.id).filter(|region| **region != home) {
+        if !wanted.pattern.matches_region(region) || only.as_ref().is_some_and(|only| only != region) {
+            continue;
+        }
+        wanted.home.clone_from(region);
+        match verify_region(cx, &client.of_region(&status, region), Some(region), &wanted, &mut verified).await {
+            Err(error) if error.kind == Kind::Unreachable => verified.silent.push(format!("region {region}")),
+            done => drop(done?),
+        }
+    }
+    verified.silent.dedup();
+    verified.ok = verified.broken.is_empty();
+    output::print(cx.format, &verified, &verified.chains, COLUMNS)?;
+    print_verdict(&verified, &args.pattern, cx.format.is_for_people());
+    match (verified.ok, verified.silent.is_empty()) {
+        (true, true) => Ok(()),
+        (false, _) => Err(CliError::silent(Kind::Failed)),
+        (true, false) => Err(CliError::silent(Kind::Unreachable)),
+    }
+}
+
+/// Checks the chains of one region, `None` for the own one, against its ledger. Returns the newest checkpoint of that ledger.
+async fn verify_region(
+    cx: &Context,
+    client: &Client,
+    region: Option<&str>,
+    wanted: &Selection,
+    verified: &mut Verified,
+) -> Result<Option<Naming>, CliError> {
     let found: BlockChains = client.get("/v1/history/blocks", TIMEOUT).await?;
-    let Ledger { newest, named } = ledger(cx).await?.map_err(|why| {
+    let Ledger { newest, named } = ledger(cx, region).await?.map_err(|why| {
         CliError::failed(format!("the ledger proves nothing, because it is broken: {why}"))
             .hint("`sensorctl checkpoint verify --node` asks another gateway for its ledger")
     })?;
@@ -141,18 +177,15 @@ pub async fn run(cx: &Context, args: VerifyArgs) -> Result<(), CliError> {
         let ids = chains.entry(Voter { node: chain.node, store: chain.store }).or_default();
         ids.entry(chain.number).or_default().push((chain.id, by));
     }
-    let schema = "sensorctl/history-verify/v1";
-    let mut verified =
-        Verified { schema, ok: true, checkpoint: newest, chains: Vec::new(), broken: Vec::new(), silent: Vec::new() };
     for (chain, named) in &chains {
         if !held.contains(chain) {
-            verified.broken.extend(lost(&wanted, chain, named));
+            verified.broken.extend(lost(wanted, chain, named));
             continue;
         }
-        match headers(&client, chain).await {
+        match headers(client, chain).await {
             Ok(headers) => {
                 let proof = prove(chain, headers, named);
-                let row = check(&client, &wanted, chain, proof, &mut verified.broken).await?;
+                let row = check(client, wanted, chain, proof, &mut verified.broken).await?;
                 if row.blocks + row.unnamed_blocks + row.headers_only > 0 {
                     verified.chains.push(row);
                 }
@@ -161,15 +194,7 @@ pub async fn run(cx: &Context, args: VerifyArgs) -> Result<(), CliError> {
             Err(error) => return Err(error),
         }
     }
-    verified.silent.dedup();
-    verified.ok = verified.broken.is_empty();
-    output::print(cx.format, &verified, &verified.chains, COLUMNS)?;
-    print_verdict(&verified, &args.pattern, cx.format.is_for_people());
-    match (verified.ok, verified.silent.is_empty()) {
-        (true, true) => Ok(()),
-        (false, _) => Err(CliError::silent(Kind::Failed)),
-        (true, false) => Err(CliError::silent(Kind::Unreachable)),
-    }
+    Ok(newest)
 }
 
 /// A chain that nobody holds any more. If no checkpoint of the wanted time names it, it was lost before.

@@ -12,6 +12,7 @@ use crate::context::Context;
 use crate::error::CliError;
 use crate::print::output::say;
 use crate::values;
+use crate::verbs::membership::host::Host;
 use crate::verbs::membership::join::until;
 use crate::verbs::membership::{Gateway, is_new, nursery, say_where};
 use crate::verbs::token;
@@ -34,9 +35,9 @@ pub struct InitArgs {
     /// Region of this gateway
     #[arg(long, default_value = "main")]
     region: RegionId,
-    /// Address under which other gateways reach this machine [default: that of its first network]
-    #[arg(long, value_name = "IP")]
-    address: Option<IpAddr>,
+    /// IP address or DNS name under which other gateways reach this machine [default: that of its first network]
+    #[arg(long, value_name = "HOST")]
+    address: Option<Host>,
     /// Port for other gateways [default: the first free one from 7401]
     #[arg(long, value_parser = clap::value_parser!(u16).range(1024..=60000))]
     port: Option<u16>,
@@ -44,8 +45,8 @@ pub struct InitArgs {
 
 pub async fn run(cx: &Context, args: InitArgs) -> Result<(), CliError> {
     is_new(cx, &args.cluster)?;
-    let ip = match args.address.or_else(own_address) {
-        Some(ip) => ip,
+    let host = match args.address.or_else(|| own_address().map(Host::Ip)) {
+        Some(host) => host,
         None => {
             let why = "no network of this machine has an address under which others could reach it";
             return Err(CliError::failed(why).hint("say it with --address IP; 127.0.0.1 is for this machine alone"));
@@ -63,7 +64,7 @@ pub async fn run(cx: &Context, args: InitArgs) -> Result<(), CliError> {
         voters: BTreeMap::from([(args.region, vec![args.name.clone()])]),
         roster: vec![(identity.key(), line)],
     };
-    let node = Gateway { welcome, ip, port: args.port, data }.start(cx).await?;
+    let node = Gateway { welcome, host, port: args.port, data }.start(cx).await?;
     let client = Client::new(Target { addrs: vec![node.api.clone()], cluster: Some(args.cluster.clone()) });
     until(&client, LEADS_WITHIN, |status| status.leader.is_some()).await?;
     say(&format!("cluster {} runs, with {}; other machines need a token to come in", args.cluster, args.name));

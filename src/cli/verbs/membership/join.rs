@@ -1,6 +1,5 @@
 //! `sensorctl join`: brings this machine into a closed cluster.
 
-use std::net::IpAddr;
 use std::time::Duration;
 
 use clap::Args;
@@ -9,6 +8,7 @@ use crate::client::{Client, Target};
 use crate::context::Context;
 use crate::error::CliError;
 use crate::print::time;
+use crate::verbs::membership::host::Host;
 use crate::verbs::membership::{Gateway, nursery, say_where};
 use crate::verbs::status;
 use sensorctl_core::id::{NodeId, RegionId};
@@ -28,15 +28,15 @@ pub struct JoinArgs {
     /// What `sensorctl token gateway` has printed on a gateway of the cluster
     #[arg(value_name = "TOKEN")]
     token: String,
-    /// Name of this gateway [default: the next free one]
+    /// Name of this gateway [default: gw- and a number, or digits of its key]
     #[arg(long, value_name = "NODE")]
     name: Option<NodeId>,
-    /// Region of this gateway [default: that of the gateway that made the token]
+    /// Region of this gateway; its first gateway adds a new one [default: that of the gateway that made the token]
     #[arg(long)]
     region: Option<RegionId>,
-    /// Address under which other gateways reach this machine [default: the one by which it reaches them]
-    #[arg(long, value_name = "IP")]
-    address: Option<IpAddr>,
+    /// IP address or DNS name under which other gateways reach this machine [default: the one by which it reaches them]
+    #[arg(long, value_name = "HOST")]
+    address: Option<Host>,
     /// Port for other gateways [default: the first free one from 7401]
     #[arg(long, value_parser = clap::value_parser!(u16).range(1024..=60000))]
     port: Option<u16>,
@@ -53,12 +53,16 @@ pub async fn run(cx: &Context, args: JoinArgs) -> Result<(), CliError> {
     let joined = transport::join(&token, args.name, args.region, &identity).await;
     let (welcome, _, from) = joined.map_err(|error| refused(&error))?;
     let (name, node) = (welcome.cluster.clone(), welcome.node.clone());
-    let ip = args.address.unwrap_or_else(|| from.ip());
-    let own = Gateway { welcome, ip, port: args.port, data }.start(cx).await?;
+    let (host, region) = (args.address.unwrap_or(Host::Ip(from.ip())), welcome.region.clone());
+    let own = Gateway { welcome, host, port: args.port, data }.start(cx).await?;
     let target = Target { addrs: vec![own.api.clone()], cluster: Some(name.clone()) };
     let others = |status: &Status| status.nodes.iter().filter(|other| other.id != *node.as_str()).count();
     let client = Client::new(target);
-    let status = until(&client, MEETS_WITHIN, |status| others(status) > 0 && status.leader.is_some()).await?;
+    // The leader adds a region that is new.
+    let has_region = |status: &Status| status.regions.iter().any(|known| known.id == region.as_str());
+    let status =
+        until(&client, MEETS_WITHIN, |status| others(status) > 0 && status.leader.is_some() && has_region(status))
+            .await?;
     let others = others(&status);
     println!("{node} is in {name}, with {others} {}", if others == 1 { "other" } else { "others" });
     say_where(&own);

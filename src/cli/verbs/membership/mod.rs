@@ -4,11 +4,12 @@
 //! Each is a cluster of one gateway to this machine, so that `cluster stop`, `cluster logs` and the others work on it.
 
 pub mod first;
+mod host;
 pub mod init;
 pub mod join;
 pub mod rekey;
 
-use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener};
+use std::net::{IpAddr, Ipv4Addr, TcpListener};
 use std::path::{Path, PathBuf};
 
 use toml::{Table, Value};
@@ -18,6 +19,7 @@ use crate::context::Context;
 use crate::error::{CliError, Kind};
 use crate::local::{files, keys, process};
 use crate::print::output::say;
+use crate::verbs::membership::host::Host;
 use sensorctl_core::id::NodeId;
 use sensorctl_core::roster::{Roster, Welcome};
 use sensorctl_shell::config::cluster::{BASE_PORT, ClusterConfig, ClusterNode};
@@ -33,7 +35,7 @@ struct Gateway {
     /// What it was told, or has decided itself as the first.
     welcome: Welcome,
     /// Where others reach it.
-    ip: IpAddr,
+    host: Host,
     /// The first port to try.
     port: Option<u16>,
     /// The data directory with its key.
@@ -43,7 +45,7 @@ struct Gateway {
 impl Gateway {
     /// Writes its files, starts it in the background and waits until it answers.
     async fn start(self, cx: &Context) -> Result<LocalNode, CliError> {
-        let Self { welcome, ip, port, data } = self;
+        let Self { welcome, host, port, data } = self;
         let name = &welcome.cluster;
         // A second gateway on one machine belongs to the same cluster there.
         let known = cx.home.clusters().contains(name).then(|| cx.home.cluster(name)).transpose()?;
@@ -52,13 +54,13 @@ impl Gateway {
         if let Some(node) = same {
             return rekey(node, &data, &welcome).await;
         }
-        let (listen, api) = free_ports(ip, port)?;
+        let (listen, api) = free_ports(host.listens_on(), port)?;
         let mut config = match &known {
             Some(cluster) => files::config_of(cluster)?,
             None => cluster_of(&welcome, listen),
         };
         let place = config.nodes.len();
-        config.nodes.push(gateway_of(&welcome, ip, listen, api));
+        config.nodes.push(gateway_of(&welcome, &host, listen, api));
         let text = config.to_toml();
         // What was told is checked like what somebody has typed.
         ClusterConfig::parse(&text, "the new configuration")
@@ -158,9 +160,9 @@ fn cluster_of(welcome: &Welcome, first_port: u16) -> ClusterConfig {
     }
 }
 
-fn gateway_of(welcome: &Welcome, ip: IpAddr, listen: u16, api: u16) -> ClusterNode {
-    let reached = SocketAddr::new(ip, listen).to_string();
-    let (listen, settings) = match ip.is_loopback() {
+fn gateway_of(welcome: &Welcome, host: &Host, listen: u16, api: u16) -> ClusterNode {
+    let reached = host.with_port(listen);
+    let (listen, settings) = match host.listens_on().is_loopback() {
         true => (reached, Table::new()),
         false => {
             let node = Table::from_iter([("advertise".to_owned(), Value::from(reached))]);

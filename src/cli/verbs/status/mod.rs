@@ -1,5 +1,6 @@
 //! `sensorctl status`: what every node says of itself, and one line that says healthy or why not.
 
+mod fleet;
 mod show;
 
 use std::collections::BTreeMap;
@@ -62,9 +63,9 @@ pub async fn run(cx: &Context, args: StatusArgs) -> Result<(), CliError> {
 pub async fn ask(client: &Client) -> Result<Status, CliError> {
     let mut status: Status = client.get("/v1/status", TIMEOUT).await?;
     let others = status.nodes.iter().filter(|node| node.id != status.answered_by && node.liveness == "alive");
-    let addrs = others.filter_map(|node| node.api.clone()).collect();
-    let parts: Vec<NodeStatus> = client.ask_all(addrs, "/v1/node", OWN_PART_TIMEOUT).await;
-    let mut parts: BTreeMap<String, NodeStatus> = parts.into_iter().map(|part| (part.id.clone(), part)).collect();
+    let parts = client.ask_each::<NodeStatus>(&status, &others.collect::<Vec<_>>(), "/v1/node", OWN_PART_TIMEOUT).await;
+    let mut parts: BTreeMap<String, NodeStatus> =
+        parts.into_iter().flatten().map(|part| (part.id.clone(), part)).collect();
     for node in status.nodes.iter_mut().filter(|node| node.id != status.answered_by) {
         let Some(part) = parts.remove(&node.id) else { continue };
         // What it says now replaces what the answering gateway had heard of it.

@@ -7,6 +7,7 @@ use crate::error::CliError;
 use crate::print::order::natural;
 use crate::print::output::{Column, Format, duration_ms, number, or_dash, printable, size, text, until_full, wide};
 use crate::print::{fields, output, time, wrap};
+use crate::verbs::status::fleet;
 use sensorctl_shell::api::model::{NodeStatus, Status};
 
 /// Faulty sensors that are named; `sensorctl sensors` names all of a gateway.
@@ -53,7 +54,9 @@ pub fn print(format: Format, status: &Status) -> Result<(), CliError> {
     }
     let mut out = anstream::stdout().lock();
     writeln!(out, "{}\n", summary(status))?;
-    if status.mode == "hierarchical" {
+    if fleet::is_large(status) && format != Format::Wide {
+        writeln!(out, "{}\n", fleet::regions(status))?;
+    } else if status.mode == "hierarchical" {
         writeln!(out, "{}", tree(status, format == Format::Wide))?;
     } else {
         writeln!(out, "{}\n", table(status, &status.nodes, format == Format::Wide))?;
@@ -67,16 +70,17 @@ pub fn print(format: Format, status: &Status) -> Result<(), CliError> {
     }
     match status.healthy {
         true => writeln!(out, "\x1b[32mhealthy\x1b[0m")?,
-        false => writeln!(out, "\x1b[1;31munhealthy\x1b[0m: {}", reasons(status, width))?,
+        false => writeln!(out, "\x1b[1;31munhealthy\x1b[0m: {}", reasons(status, format == Format::Wide, width))?,
     }
     Ok(())
 }
 
 /// What is wrong, each reason on a line of its own below the first.
-fn reasons(status: &Status, width: usize) -> String {
+fn reasons(status: &Status, wide: bool, width: usize) -> String {
     let margin = " ".repeat("unhealthy: ".len());
     let width = width.saturating_sub(margin.len());
-    let lines = status.reasons.iter().flat_map(|reason| wrap::folded(&printable(reason), width));
+    let reasons = if fleet::is_large(status) && !wide { fleet::grouped(status) } else { status.reasons.clone() };
+    let lines = reasons.iter().flat_map(|reason| wrap::folded(&printable(reason), width));
     lines.collect::<Vec<_>>().join(&format!("\n{margin}"))
 }
 
@@ -229,6 +233,7 @@ mod tests {
             lag_ms: None,
         };
         Status {
+            forwards: true,
             schema: String::new(),
             healthy: true,
             reasons: Vec::new(),
@@ -263,7 +268,7 @@ mod tests {
     fn reasons_stand_below_each_other_and_move_no_cursor() {
         let reasons_of = |width| {
             let all = ["gw-3 is dead", "gw-2: source a fails: \x1b[2J"].map(str::to_owned).to_vec();
-            reasons(&Status { reasons: all, ..status("flat") }, width)
+            reasons(&Status { reasons: all, ..status("flat") }, false, width)
         };
         let margin = " ".repeat(11);
         assert_eq!(reasons_of(usize::MAX), format!("gw-3 is dead\n{margin}gw-2: source a fails: \\u{{1b}}[2J"));

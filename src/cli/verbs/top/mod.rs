@@ -80,6 +80,8 @@ async fn show(
             },
             event = next(&mut events) => match event {
                 Ok(WatchEvent::Reading(row)) => top.on_reading(*row),
+                // The status on the same screen names the region.
+                Ok(WatchEvent::Unreachable(_)) => {}
                 Ok(WatchEvent::Missed(missed)) => top.arrived += missed,
                 Err(_) => events = None,
             },
@@ -262,6 +264,7 @@ mod tests {
             ..NodeStatus::default()
         };
         Status {
+            forwards: true,
             schema: "sensorctl/status/v1".into(),
             healthy: false,
             reasons: vec!["voter gw-3 is dead".into()],

@@ -18,13 +18,22 @@ const ASKED_FOR: Duration = Duration::from_secs(5);
 /// that link change, and a larger region has more of them.
 const SWAPPING: usize = 100;
 
+/// How long a node keeps the links to other regions that it needs, after it has failed to dial a gateway there.
+pub(super) const HOLDS_ABROAD_FOR: Duration = Duration::from_secs(3600);
+
 impl Overlay {
     /// A peer with too many links asks us to give up this one (O4). We do, unless it is pinned or our last one within
-    /// the region, or, for a voter, to other regions.
+    /// the region, or, for a voter, to other regions. A voter that cannot dial some gateways of other regions keeps as many
+    /// links there as it wants.
     pub fn on_release(&mut self, cx: &mut Cx<'_>, link: LinkId) {
         let Some(asking) = self.links.get(link) else { return };
         let everyone = !asking.foreign && self.is_small();
         if everyone || self.is_kept(&asking.node) || asking.parting {
+            return;
+        }
+        // Among sites that only dial out, a replacement would be the same hub again.
+        let is_scarce = asking.foreign && asking.ours && cx.now.mono < self.holds_abroad_until;
+        if is_scarce && !asking.temporary && self.count(true).0 <= self.wanted_abroad() {
             return;
         }
         let lasts = |other: &Neighbour| other.foreign == asking.foreign && !other.parting && !other.temporary;

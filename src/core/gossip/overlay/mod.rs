@@ -64,6 +64,8 @@ pub(super) struct Overlay {
     pinned: BTreeSet<NodeId>,
     /// Nodes to which a temporary link is made (O7), and until when it is needed.
     wanted: BTreeMap<NodeId, Mono>,
+    /// Until then, links to other regions that we need are not given up: we may find no others.
+    holds_abroad_until: Mono,
     /// When nodes that must be reached are dialed again.
     retries: BTreeMap<NodeId, Retry>,
     /// Deaths in our region since the last check for members that nobody watches (O12).
@@ -120,6 +122,7 @@ impl Overlay {
             last_seen: LastSeen::recover(last_seen),
             pinned: BTreeSet::new(),
             wanted: BTreeMap::new(),
+            holds_abroad_until: Mono::ZERO,
             retries: BTreeMap::new(),
             deaths: 0,
             look_due: Mono::NEVER,
@@ -236,6 +239,9 @@ impl Overlay {
         self.pick_due = self.pick_due.max(cx.now.mono + wait);
         self.due = Mono::ZERO;
         let node = node.filter(|node| self.members.get(node).is_some_and(|known| known.addr == *addr));
+        if node.as_ref().and_then(|node| self.members.get(node)).is_some_and(|member| member.foreign) {
+            self.holds_abroad_until = cx.now.mono + degree::HOLDS_ABROAD_FOR;
+        }
         node.map(|node| (node, since))
     }
 

@@ -249,6 +249,11 @@ impl Push {
         }
     }
 
+    /// The link over which the entries of `origin` come.
+    pub fn parent_of(&self, origin: &NodeId) -> Option<LinkId> {
+        self.origins[self.known(origin)? as usize].parent
+    }
+
     /// True if `link` is the parent of `origin`.
     pub fn is_parent(&mut self, link: LinkId, origin: &NodeId) -> bool {
         let number = self.number(origin);

@@ -238,6 +238,11 @@ impl Sharing {
         self.gossip.on_message(cx, &mut self.replica, link, message);
     }
 
+    /// The link over which the entries of `origin` come.
+    pub fn parent_of(&self, origin: &NodeId) -> Option<LinkId> {
+        self.gossip.parent_of(origin)
+    }
+
     /// Makes a temporary link to a node.
     pub fn want_link(&mut self, now: Mono, node: &NodeId) {
         self.gossip.want(now, node);

@@ -220,7 +220,12 @@ impl Sharing {
         let Some(start) = self.own.start else { return };
         let info = NodeInfo {
             addr: self.params.addr.clone(),
-            api: self.params.api.clone(),
+            // On other machines a loopback address leads to their own gateway.
+            api: self
+                .params
+                .api
+                .clone()
+                .filter(|api| !system::is_loopback(api) || system::is_loopback(&self.params.addr)),
             region: self.params.region.clone(),
             store: self.me.store,
             start,
@@ -228,6 +233,8 @@ impl Sharing {
             checkpoint_ms: Some(self.params.consensus.checkpoint_interval.as_millis() as u64),
             key: self.params.key,
             region_label: self.params.region_label.clone().map(Arc::new),
+            queries: true,
+            regional: self.params.scope == Scope::Region,
             left,
         };
         let (channel, scope) = (system::node_channel(), self.scope_of_self(part));

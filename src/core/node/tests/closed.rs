@@ -2,7 +2,7 @@
 
 use super::*;
 
-fn linked(world: &World, a: &str, b: &str) -> bool {
+pub(super) fn linked(world: &World, a: &str, b: &str) -> bool {
     world.nodes[a].sessions.link_of(&name(b)).is_some()
 }
 
@@ -18,9 +18,13 @@ fn token(world: &mut World, secret: &str, uses: u32, node: Option<&str>) -> Hash
 }
 
 /// Asks gw-1 to let in whoever has this key.
-fn admit(world: &mut World, token: Hash, key: Hash) -> Result<Box<Welcome>, RefusedCommand> {
+pub(super) fn admit(world: &mut World, token: Hash, key: Hash) -> Result<Box<Welcome>, RefusedCommand> {
+    admit_at(world, "gw-1", token, key)
+}
+
+pub(super) fn admit_at(world: &mut World, at: &str, token: Hash, key: Hash) -> Result<Box<Welcome>, RefusedCommand> {
     let newcomer = Newcomer { key, token, node: None, region: None };
-    let asked = world.ask("gw-1", Command::Admit { newcomer, me: key_of("gw-1") });
+    let asked = world.ask(at, Command::Admit { newcomer, me: key_of(at) });
     match world.reply(asked) {
         Some(Reply::Admitted(welcome)) => Ok(welcome.clone()),
         Some(Reply::Refused { why }) => Err(why.clone()),
@@ -29,7 +33,7 @@ fn admit(world: &mut World, token: Hash, key: Hash) -> Result<Box<Welcome>, Refu
 }
 
 /// Starts the node that was welcomed, with nothing but what it was told.
-fn start_welcomed(world: &mut World, welcome: &Welcome, store: u128) {
+pub(super) fn start_welcomed(world: &mut World, welcome: &Welcome, store: u128) {
     let node = welcome.node.to_string();
     world.roster = welcome.roster.iter().cloned().collect();
     let mut params = params_of(&node, welcome.region.as_str());

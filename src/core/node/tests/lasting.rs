@@ -38,6 +38,8 @@ fn introduce(node: &mut Node, other: &str) {
         checkpoint_ms: None,
         key: None,
         region_label: None,
+        queries: false,
+        regional: false,
         left: false,
     };
     let (mut rng, mut fx) = (Rng::new(1), Vec::new());

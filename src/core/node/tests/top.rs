@@ -306,6 +306,30 @@ fn a_region_is_added_to_a_running_hierarchy_and_taken_out_again() {
 }
 
 #[test]
+fn in_a_closed_cluster_the_first_region_leads_the_top_again_after_its_leader_is_killed() {
+    let mut world = World::closed(&THREE);
+    let voters = BTreeMap::from([(region("main"), THREE.map(name).to_vec())]);
+    world.run_until(SECONDS(30), |w| THREE.iter().all(|node| w.committed(node) >= Some(Index(1))));
+    world.insist("gw-1", &Command::Grow);
+    for (store, site) in [(11, "b"), (12, "c")] {
+        let (token, until) = (key_of(&format!("token of {site}")), world.now.wall + SECONDS(3600));
+        let (node, home) = (name(&format!("{site}1")), region(site));
+        let (issuer, uses, outpost) = (key_of("gw-1"), 1, false);
+        let grant =
+            Grant::Newcomers { issuer, uses, until, node: Some(node.clone()), region: Some(home.clone()), outpost };
+        world.ask("gw-1", Command::Grant { token, grant });
+        world.roster = closed::admit(&mut world, token, key_of(node.as_str())).unwrap().roster.into_iter().collect();
+        world.start_in(node.as_str(), site, &voters, store);
+        world.run_until(SECONDS(60), |w| w.nodes[node.as_str()].top().is_some() && w.top_leader().is_some());
+        world.insist("gw-1", &Command::AddRegion { region: home, voters: vec![node] });
+    }
+    world.run_until_named(&["main", "b", "c"]);
+    world.kill(&world.top_leader().unwrap());
+    world.run_until(SECONDS(30), |w| w.top_leader().is_some());
+    assert_eq!(world.top_leader(), world.region_leader("main"));
+}
+
+#[test]
 fn a_flat_cluster_grows_into_a_hierarchy_and_keeps_its_ledger() {
     let mut world = World::new(&THREE);
     world.run_until(SECONDS(30), |w| THREE.iter().all(|node| w.committed(node) >= Some(Index(2))));
@@ -592,6 +616,8 @@ fn doubted(suspect: &str, home: &str, now: Wall) -> Message {
         checkpoint_ms: None,
         key: None,
         region_label: None,
+        queries: false,
+        regional: false,
         left: false,
     };
     let of = |origin: &str, channel: Channel, value: Value| {

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::alarm::post::Notification;
+use crate::message::QueryMessage;
 
 /// Nodes on a perfect network and perfect disks: every effect happens at once, in order.
 pub(super) struct World {
@@ -27,6 +28,8 @@ pub(super) struct World {
     pub notices: Vec<(String, Notice)>,
     /// Messages about alarms, and who sent them.
     pub told: Vec<(String, Notification)>,
+    /// Queries and answers that have reached a driver, and whose driver that is.
+    pub queried: Vec<(String, QueryMessage)>,
     pub said: Vec<(String, Message)>,
     /// Who dialed whom.
     pub dialed: Vec<(String, String)>,
@@ -95,6 +98,7 @@ impl World {
             replies: Vec::new(),
             notices: Vec::new(),
             told: Vec::new(),
+            queried: Vec::new(),
             said: Vec::new(),
             dialed: Vec::new(),
             waiting: None,
@@ -255,6 +259,7 @@ impl World {
             Effect::Reply { request, reply } => self.replies.push((node.to_owned(), request, reply)),
             Effect::Notice(notice) => self.notices.push((node.to_owned(), notice)),
             Effect::Changed { .. } | Effect::Roster { .. } => {}
+            Effect::Query { message } => self.queried.push((node.to_owned(), *message)),
             Effect::Tell { letter } => {
                 self.told.push((node.to_owned(), (*letter).clone()));
                 self.queue.push_back((node.to_owned(), Event::Told { letter, outcome: Ok(()) }));

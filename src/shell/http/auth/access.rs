@@ -53,6 +53,8 @@ pub(crate) struct Connection {
     /// The address of this machine that the client has called.
     pub own: Option<IpAddr>,
     pub secured: Option<Secured>,
+    /// For a request that came over the gateway links: the role that the first gateway has checked its client for.
+    pub forwarded: Option<Role>,
 }
 
 /// Who sent a request, as far as its connection and its head tell without any token.
@@ -65,6 +67,7 @@ pub(crate) struct Caller {
     own: Option<IpAddr>,
     is_proxied: bool,
     secured: Option<Secured>,
+    forwarded: Option<Role>,
 }
 
 /// Why a request is refused.
@@ -109,9 +112,9 @@ impl Access {
 impl Caller {
     /// Who sent the request with these headers, which has passed the origin check.
     pub fn new(access: &Arc<Access>, at: Now, connection: Connection, headers: &HeaderMap) -> Self {
-        let Connection { peer, own, secured } = connection;
+        let Connection { peer, own, secured, forwarded } = connection;
         let (peer, own) = (peer.map(|peer| peer.to_canonical()), own.map(|own| own.to_canonical()));
-        Self { access: access.clone(), at, peer, own, is_proxied: is_proxied(headers), secured }
+        Self { access: access.clone(), at, peer, own, is_proxied: is_proxied(headers), secured, forwarded }
     }
 
     /// Checks that the caller has this role.
@@ -123,6 +126,9 @@ impl Caller {
     }
 
     fn judge(&self, headers: &HeaderMap, needs: Role) -> Result<(), Refusal> {
+        if let Some(has) = self.forwarded {
+            return if has >= needs { Ok(()) } else { Err(Refusal::TooSmall { has, needs }) };
+        }
         let roster = self.access.keyring.roster();
         if roster.closed().api {
             return self.judge_stranger(&roster, headers, needs);

@@ -5,7 +5,6 @@ use std::time::Duration;
 use axum::Json;
 use axum::extract::rejection::QueryRejection;
 use axum::extract::{Path, Query, State};
-use futures_util::future::join_all;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::Value;
@@ -13,6 +12,7 @@ use serde_json::Value;
 use crate::api::alarms::{AlarmList, AlarmRow, ToldRow};
 use crate::api::rfc3339;
 use crate::http::error::Failure;
+use crate::http::remote::{self, regions};
 use crate::http::routes::checkpoints::redirect;
 use crate::http::routes::commands;
 use crate::http::state::Api;
@@ -21,6 +21,8 @@ use sensorctl_core::event::Command;
 use sensorctl_core::id::{NodeId, RegionId};
 use sensorctl_core::view::View;
 
+/// Asks a gateway for the alarms of its own region.
+const HERE: &str = "/v1/alarms?here=true";
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Deserialize, JsonSchema)]
@@ -49,41 +51,26 @@ pub(super) async fn list(
         silent: Vec::new(),
     };
     if !here {
-        // Only its leader knows how a region's values are at this moment.
-        let leads = leader_of(&view, &region).is_some_and(|leader| leader == api.node.params().node);
-        let others = view.regions.iter().map(|other| &other.id).filter(|other| !leads || **other != region);
-        let answers = join_all(others.map(|other| {
-            let asked = ask(&api, &view, other);
-            async move { (other, asked.await) }
-        }))
-        .await;
-        for (other, answer) in answers {
+        // Only its leader knows how a region's values are at this moment. Otherwise what was agreed on last is shown.
+        let leader = leader_of(&view, &region).filter(|leader| *leader != api.node.params().node);
+        let own = async { remote::json::<AlarmList>(&api, leader.as_ref()?, HERE, TIMEOUT).await.ok() };
+        let others = regions::ask::<AlarmList>(&api, regions::others(&api).await?, TIMEOUT, |_| HERE.to_owned());
+        let (own, others) = tokio::join!(own, others);
+        if let Some(own) = own {
+            (list.alarms, list.omitted) = (own.alarms, own.omitted);
+        }
+        for (other, answer) in others {
             match answer {
-                Some(theirs) => {
-                    list.alarms.retain(|alarm| alarm.region != other.as_str());
+                Ok((_, theirs)) => {
                     list.alarms.extend(theirs.alarms);
                     list.omitted += theirs.omitted;
-                    list.omitted -= if *other == region { known.omitted } else { 0 };
                 }
-                // What was agreed on last is known here.
-                None if *other == region => {}
-                None => list.silent.push(other.to_string()),
+                Err(_) => list.silent.push(other.to_string()),
             }
         }
     }
     list.alarms.sort_by_key(|alarm| (alarm.state != Ring::Ringing, alarm.since.clone()));
     Ok(Json(list))
-}
-
-/// What a gateway of another region says, its leader if possible.
-async fn ask(api: &Api, view: &View, region: &RegionId) -> Option<AlarmList> {
-    let leader = leader_of(view, region);
-    let mut there: Vec<_> = view.members.iter().filter(|member| member.region == *region).collect();
-    there.sort_by_key(|member| Some(&member.node) != leader.as_ref());
-    let addr = there.into_iter().filter(|member| member.node != api.node.params().node);
-    let addr = addr.into_iter().find_map(|member| member.api.clone())?;
-    let answer = api.get(&format!("{addr}/v1/alarms?here=true")).timeout(TIMEOUT).send().await.ok()?;
-    answer.error_for_status().ok()?.json().await.ok()
 }
 
 fn leader_of(view: &View, region: &RegionId) -> Option<NodeId> {

@@ -16,13 +16,13 @@ use serde::Deserialize;
 
 use crate::api::model::{BlockChains, BlockHeaders};
 use crate::http::error::Failure;
+use crate::http::remote;
 use crate::http::state::Api;
 use crate::regions::Regions;
 use sensorctl_core::id::{NodeId, StoreId, Voter};
 use sensorctl_core::node::Node;
-use sensorctl_core::state::entry::Key;
 use sensorctl_core::system;
-use sensorctl_core::system::{Chain, Chains, NodeInfo};
+use sensorctl_core::system::{Chain, Chains};
 use sensorctl_runtime::task;
 
 /// Headers of one answer, unless told otherwise and at most.
@@ -70,9 +70,9 @@ pub(super) async fn headers(
     let limit = limit.unwrap_or(LIMIT).clamp(1, LIMIT_MAX);
     let mut holders = holders(&api, &chain, here).await?;
     // First the gateway with the most blocks; this gateway, if it has as many.
-    holders.sort_by_key(|holder| std::cmp::Reverse((holder.number, holder.api.is_none())));
-    for Holder { number: newest, api: addr } in holders {
-        let Some(addr) = addr else {
+    holders.sort_by_key(|holder| std::cmp::Reverse((holder.number, holder.other.is_none())));
+    for Holder { number: newest, other } in holders {
+        let Some(other) = other else {
             let to = after.saturating_add(limit).min(newest);
             let (history, wanted) = (api.node.history().clone(), after.saturating_add(1)..=to);
             let blocks = read(move || history.headers(&chain, wanted)).await?;
@@ -80,10 +80,8 @@ pub(super) async fn headers(
             return Ok(Json(BlockHeaders { schema, blocks, next: (to < newest).then_some(to) }));
         };
         let question =
-            format!("{addr}/v1/history/blocks/{chain}?after={after}&limit={limit}&here=true", chain = path(&chain));
-        if let Ok(answer) = ask(&api, &question).await
-            && let Ok(answer) = answer.json().await
-        {
+            format!("/v1/history/blocks/{chain}?after={after}&limit={limit}&here=true", chain = path(&chain));
+        if let Ok(answer) = remote::json(&api, &other, &question, TIMEOUT).await {
             return Ok(Json(answer));
         }
     }
@@ -112,21 +110,28 @@ pub(super) async fn payload(
     if holders.is_empty() || number == 0 {
         return Err(Failure::not_found(format!("nobody holds a block {number} of {node}/{store}")));
     }
-    holders.sort_by_key(|holder| holder.api.is_some());
+    holders.sort_by_key(|holder| holder.other.is_some());
     let mut is_gone = false;
-    for Holder { api: addr, .. } in holders {
-        let found: Option<Bytes> = match addr {
+    for Holder { other, .. } in holders {
+        let found: Option<Bytes> = match other {
             None => {
                 let (history, chain) = (api.node.history().clone(), chain.clone());
                 let held = read(move || history.payload(&chain, number)).await?;
                 is_gone |= held.is_none();
                 held.map(Bytes::from)
             }
-            Some(addr) => {
-                match ask(&api, &format!("{addr}/v1/history/blocks/{}/{number}?here=true", path(&chain))).await {
-                    Ok(answer) => answer.bytes().await.ok(),
+            Some(other) => {
+                match remote::bytes(
+                    &api,
+                    &other,
+                    &format!("/v1/history/blocks/{}/{number}?here=true", path(&chain)),
+                    TIMEOUT,
+                )
+                .await
+                {
+                    Ok(bytes) => Some(bytes),
                     Err(error) => {
-                        is_gone |= error.status() == Some(StatusCode::GONE);
+                        is_gone |= error.status == Some(StatusCode::GONE);
                         None
                     }
                 }
@@ -146,12 +151,12 @@ pub(super) async fn payload(
 struct Holder {
     /// The newest block that it has.
     number: u64,
-    /// Its address; `None` for this gateway itself.
-    api: Option<String>,
+    /// Its name; `None` for this gateway itself.
+    other: Option<NodeId>,
 }
 
 /// Who of this region holds which chains, as they say.
-fn held(node: &Node) -> Vec<(NodeId, Chain)> {
+pub(super) fn held(node: &Node) -> Vec<(NodeId, Chain)> {
     let (regions, home) = (Regions::known_to(node), &node.params().region);
     let said = node.replica().of_channel(system::HISTORY);
     let here = said.filter(|(holder, _)| regions.get(holder).is_none_or(|region| region == home));
@@ -162,15 +167,11 @@ fn held(node: &Node) -> Vec<(NodeId, Chain)> {
 async fn holders(api: &Api, chain: &Voter, here: bool) -> Result<Vec<Holder>, Failure> {
     let (wanted, me) = (chain.clone(), api.node.params().node.clone());
     let look = move |node: &Node| {
-        let addr = |of: &NodeId| {
-            let said = node.replica().get(&Key::new(of.clone(), system::node_channel()))?;
-            said.value.read::<NodeInfo>().ok()?.api.map(|api| api.to_string())
-        };
         let holders =
             held(node).into_iter().filter(|(_, chain)| (&chain.node, chain.store) == (&wanted.node, wanted.store));
         let holders = holders.filter_map(|(holder, Chain { number, .. })| match holder == me {
-            true => Some(Holder { number, api: None }),
-            false => addr(&holder).filter(|_| !here).map(|api| Holder { number, api: Some(api) }),
+            true => Some(Holder { number, other: None }),
+            false => (!here).then_some(Holder { number, other: Some(holder) }),
         });
         holders.collect::<Vec<_>>()
     };
@@ -195,10 +196,6 @@ fn path(chain: &Voter) -> String {
 fn silent(chain: &Voter) -> Failure {
     let message = format!("nobody who holds the blocks of {} answers", chain.node);
     Failure::new(StatusCode::GATEWAY_TIMEOUT, "timeout", message)
-}
-
-async fn ask(api: &Api, what: &str) -> reqwest::Result<reqwest::Response> {
-    api.get(what).timeout(TIMEOUT).send().await?.error_for_status()
 }
 
 /// Reads from the disk without keeping others waiting.

@@ -7,9 +7,9 @@ use std::time::Duration;
 use axum::Json;
 use axum::extract::rejection::QueryRejection;
 use axum::extract::{Query, State};
-use axum::response::Sse;
 use axum::response::sse::{Event, KeepAlive};
-use futures_util::{Stream, stream};
+use axum::response::{IntoResponse as _, Sse};
+use futures_util::{StreamExt as _, stream};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
@@ -17,13 +17,15 @@ use crate::api::model::{ContributionRow, EstimateRow, Estimates, FromRow, Reject
 use crate::api::rfc3339;
 use crate::fusion::{EstimateFilter, EstimateView};
 use crate::http::error::Failure;
+use crate::http::remote::regions;
 use crate::http::routes::checkpoints;
+use crate::http::routes::watch::Live;
 use crate::http::state::Api;
 use sensorctl_core::fusion::document::groups_of;
 use sensorctl_core::fusion::estimate::{Contribution, Estimate};
 use sensorctl_core::fusion::params::Rules;
-use sensorctl_core::id::GroupId;
-use sensorctl_core::spelling::written;
+use sensorctl_core::id::{GroupId, RegionId};
+use sensorctl_core::spelling::{encode, written};
 use sensorctl_core::time::Wall;
 
 /// How often a watched estimate may be shown, unless told otherwise, at least and at most.
@@ -52,12 +54,54 @@ pub(super) async fn fuse(
     if let Some(at) = &query.at {
         let (index, taken_at, shown) = at_checkpoint(&api, at, &wanted, query.explain)?;
         let estimates = shown.into_iter().map(|shown| labelled(&api, shown, taken_at)).collect();
-        return Ok(Json(Estimates { schema, at: Some(index), time: rfc3339(taken_at), estimates }));
+        return Ok(Json(Estimates { schema, at: Some(index), time: rfc3339(taken_at), estimates, silent: Vec::new() }));
     }
     let shown = api.fuser.estimates(&wanted, query.explain).await?;
     let now = api.node.inspect(|_, now| now.wall).await?;
-    let estimates = shown.into_iter().map(|shown| labelled(&api, shown, now)).collect();
-    Ok(Json(Estimates { schema, at: None, time: rfc3339(now), estimates }))
+    let mut estimates: Vec<_> = shown.into_iter().map(|shown| labelled(&api, shown, now)).collect();
+    let mut others = regions::others(&api).await?;
+    others.retain(|region| region.keeps_readings && is_wanted(&wanted, &region.id));
+    let mut silent = Vec::new();
+    if !others.is_empty() {
+        let path = |region: &RegionId| format!("/v1/fuse?{}&explain={}", of_region(&wanted, region), query.explain);
+        for (region, answer) in regions::ask::<Estimates>(&api, others, regions::TIMEOUT, path).await {
+            match answer {
+                Ok((_, theirs)) => {
+                    estimates.retain(|row| row.region.as_deref() != Some(region.as_str()));
+                    estimates.extend(theirs.estimates);
+                }
+                Err(_) => silent.push(region.to_string()),
+            }
+        }
+        // Estimates across regions need the readings of all, which no gateway has. The global checkpoint has these estimates.
+        estimates.retain(|row| row.region.is_some());
+        estimates.extend(across_regions(&api, &wanted, now).await?);
+        estimates.sort_by(|a, b| {
+            (&a.quantity, &a.unit, &a.group, &a.region).cmp(&(&b.quantity, &b.unit, &b.group, &b.region))
+        });
+    }
+    Ok(Json(Estimates { schema, at: None, time: rfc3339(now), estimates, silent }))
+}
+
+pub(super) fn is_wanted(wanted: &EstimateFilter, region: &RegionId) -> bool {
+    wanted.region.as_deref().is_none_or(|wanted| wanted == region.as_str())
+}
+
+/// The query string for the wanted estimates of one region.
+pub(super) fn of_region(wanted: &EstimateFilter, region: &RegionId) -> String {
+    let filters = [("quantity", &wanted.quantity), ("group", &wanted.group)];
+    let filters = filters.iter().filter_map(|(name, value)| Some(format!("&{name}={}", encode(value.as_ref()?))));
+    format!("region={region}{}", filters.collect::<String>())
+}
+
+/// The estimates of groups that span regions, from the newest global checkpoint.
+async fn across_regions(api: &Api, wanted: &EstimateFilter, now: Wall) -> Result<Vec<EstimateRow>, Failure> {
+    let newest = api.node.inspect(|node, _| node.top()?.committed().cloned()).await?;
+    let all = newest.iter().filter_map(|document| document.header().fused.as_ref()).flat_map(|fused| &fused.estimates);
+    let spanning = all.filter(|estimate| estimate.subject.region.is_none() && wanted.takes(&estimate.subject));
+    let plain =
+        |estimate: &Estimate| EstimateView { estimate: estimate.clone(), contributions: Vec::new(), smoothed: None };
+    Ok(spanning.map(|estimate| labelled(api, plain(estimate), now)).collect())
 }
 
 /// The estimates in a checkpoint's document. To explain them, its readings are fused again.
@@ -158,11 +202,12 @@ pub(super) struct WatchQuery {
     interval_ms: Option<u64>,
 }
 
-/// Events: `estimate` with a row as data, first for all estimates and then for those that have changed.
+/// Events: `estimate` with a row as data, first for all estimates and then for those that have changed; `unreachable` with
+/// the name of a region whose estimates are missing.
 pub(super) async fn watch(
     State(api): State<Api>,
     query: Result<Query<WatchQuery>, QueryRejection>,
-) -> Result<Sse<impl Stream<Item = Result<Event, Infallible>>>, Failure> {
+) -> Result<Live, Failure> {
     let Query(query) = query.map_err(|error| Failure::bad_request(error.body_text()))?;
     let interval = query.interval_ms.unwrap_or(INTERVAL_MS);
     if !INTERVALS_MS.contains(&interval) {
@@ -171,6 +216,12 @@ pub(super) async fn watch(
     let wanted = EstimateFilter { quantity: query.quantity, region: query.region, group: query.group };
     let mut ticks = tokio::time::interval(Duration::from_millis(interval));
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let filter = wanted.clone();
+    let path = move |region: &RegionId, _| {
+        is_wanted(&filter, region)
+            .then(|| format!("/v1/fuse/watch?{}&interval_ms={interval}", of_region(&filter, region)))
+    };
+    let others = regions::follow(api.clone(), None, path);
     let start = (api, wanted, ticks, BTreeMap::new());
     let looks = stream::unfold(start, |(api, wanted, mut ticks, mut last)| async move {
         ticks.tick().await;
@@ -182,11 +233,11 @@ pub(super) async fn watch(
             let seen = (estimate.value, estimate.status, estimate.n, estimate.used);
             if last.insert(estimate.subject.clone(), seen) != Some(seen) {
                 let data = serde_json::to_string(&labelled(&api, one, now)).expect("a row is JSON");
-                events.push(Ok(Event::default().event("estimate").data(data)));
+                events.push(Ok::<_, Infallible>(Event::default().event("estimate").data(data)));
             }
         }
         Some((stream::iter(events), (api, wanted, ticks, last)))
     });
     let keep_alive = KeepAlive::new().interval(Duration::from_secs(5));
-    Ok(Sse::new(futures_util::StreamExt::flatten(looks)).keep_alive(keep_alive))
+    Ok(Live::with_others(Sse::new(looks.flatten()).keep_alive(keep_alive).into_response().into_body(), others))
 }

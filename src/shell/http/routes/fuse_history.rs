@@ -16,7 +16,8 @@ use crate::api::model::{HistoryRow, PastEstimate, PastEstimates};
 use crate::api::rfc3339;
 use crate::fusion::{EstimateFilter, fuse};
 use crate::http::error::Failure;
-use crate::http::routes::fuse::row;
+use crate::http::remote::regions;
+use crate::http::routes::fuse::{is_wanted, of_region, row};
 use crate::http::routes::history::{LIMIT_MAX, every, moment, page, times};
 use crate::http::routes::local_history::HistoryRequest;
 use crate::http::routes::readings::parse_pattern;
@@ -29,12 +30,15 @@ use sensorctl_core::spelling::written;
 use sensorctl_core::state::entry::Key;
 use sensorctl_core::time::Wall;
 use sensorctl_runtime::task;
+use std::time::Duration;
 
 /// Times that a question is divided into unless it says otherwise, and at most.
 const TIMES: u64 = 300;
 const TIMES_MAX: u64 = 10_000;
 /// Channels of different names that may be fused here: each is a question of its own.
 const CHANNELS_MAX: usize = 200;
+/// How long a region whose readings stay there may take for its own estimates.
+const REGION_TIMEOUT: Duration = Duration::from_secs(15);
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -60,6 +64,11 @@ pub(super) async fn band(
         return Err(Failure::bad_request(message).hint("make it longer, or ask for a shorter time"));
     }
     let wanted = EstimateFilter { quantity: query.quantity, region: query.region, group: query.group };
+    let mut others = regions::others(&api).await?;
+    others.retain(|region| region.keeps_readings && is_wanted(&wanted, &region.id));
+    let times = format!("since={}&until={}&every={every}ms", rfc3339(since), rfc3339(until));
+    let path = |region: &RegionId| format!("/v1/fuse/history?{}&{times}", of_region(&wanted, region));
+    let theirs = regions::ask::<PastEstimates>(&api, others, REGION_TIMEOUT, path).await;
     let sensors = api.fuser.sensors(&wanted).await?;
     let channels: BTreeSet<&Channel> = sensors.iter().map(|sensor| &sensor.channel).collect();
     if channels.len() > CHANNELS_MAX {
@@ -71,8 +80,8 @@ pub(super) async fn band(
         let text = written(channel.as_str()).into_owned();
         let mut from = since;
         while from < until {
-            let (pattern, text) = (parse_pattern(Some(&text))?, text.clone());
-            let asked = HistoryRequest { pattern, text, since: from, until, every: Some(every), limit: LIMIT_MAX };
+            let pattern = parse_pattern(Some(&text))?;
+            let asked = HistoryRequest { pattern, since: from, until, every: Some(every), limit: LIMIT_MAX };
             let page = page(&api, asked, false).await?;
             silent.extend(page.silent);
             for row in page.rows {
@@ -96,9 +105,21 @@ pub(super) async fn band(
         let estimates = fuse(readings, rules.clone(), &wanted, end).into_iter();
         estimates.map(|shown| PastEstimate { time: rfc3339(time), estimate: row(shown, end) }).collect::<Vec<_>>()
     };
-    let estimates = task::spawn_blocking(move || said.into_iter().flat_map(estimate).collect())
+    let mut estimates: Vec<PastEstimate> = task::spawn_blocking(move || said.into_iter().flat_map(estimate).collect())
         .await
         .map_err(|error| Failure::new(StatusCode::INTERNAL_SERVER_ERROR, "fuse", error.to_string()))?;
+    for (region, answer) in theirs {
+        // An estimate across regions would lack the readings of this one.
+        estimates.retain(|past| past.estimate.region.as_deref().is_some_and(|of| of != region.as_str()));
+        match answer {
+            Ok((_, theirs)) => {
+                estimates.extend(theirs.estimates);
+                silent.extend(theirs.silent);
+            }
+            Err(_) => drop(silent.insert(region.to_string())),
+        }
+    }
+    estimates.sort_by(|a, b| a.time.cmp(&b.time));
     Ok(Json(PastEstimates {
         schema: "sensorctl/fuse-history/v1".to_owned(),
         since: rfc3339(since),

@@ -28,7 +28,6 @@ const PART_ROWS: u64 = 200_000;
 #[derive(Clone)]
 pub(super) struct HistoryRequest {
     pub pattern: Pattern,
-    pub text: String,
     pub since: Wall,
     pub until: Wall,
     pub every: Option<u64>,

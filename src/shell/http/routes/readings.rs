@@ -9,17 +9,18 @@ use axum::http::StatusCode;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use crate::api::model::{PutReply, ReadingRow, Readings};
+use crate::api::model::{Forwarded, PutReply, Readings};
 use crate::formats::json::{PushReading, read_batch};
 use crate::http::error::Failure;
-use crate::http::routes::{checkpoints, forward};
+use crate::http::remote::regions;
+use crate::http::routes::checkpoints;
 use crate::http::signature::JsonBytes;
 use crate::http::state::Api;
 use crate::status::readings::matching;
 use sensorctl_core::event::{Ack, Reply};
-use sensorctl_core::id::NodeId;
+use sensorctl_core::id::{NodeId, RegionId};
 use sensorctl_core::pattern::Pattern;
-use sensorctl_core::state::entry::Scope;
+use sensorctl_core::spelling::encode;
 use sensorctl_runtime::runner::{AskError, answer};
 
 /// How long a write waits for the safety it asked for, unless told otherwise.
@@ -52,15 +53,29 @@ pub(crate) async fn list(
     let held = pattern.clone();
     let mut readings = api.node.inspect(move |node, now| matching(node, &held, now.wall)).await?;
     let mut forwarded = Vec::new();
-    // Where readings stay in their region, a region that is named is asked itself.
-    if api.node.params().scope == Scope::Region && !query.here {
-        let view = api.node.view().await?;
-        let (theirs, how) = forward::ask(&api, &view, query.pattern.as_deref().unwrap_or("**"), &pattern).await;
-        let asked = |row: &ReadingRow| how.iter().any(|way| way.node.is_some() && way.region == row.region);
-        readings.retain(|row| !asked(row));
-        readings.extend(theirs);
-        readings.sort_by(|a, b| (&a.node, &a.channel).cmp(&(&b.node, &b.channel)));
-        forwarded = how;
+    if !query.here {
+        let mut others = regions::matching(&api, Some(&pattern)).await?;
+        others.retain(|region| region.keeps_readings);
+        let path = |region: &RegionId| {
+            format!("/v1/readings?pattern={}&here=true", encode(&pattern.for_region(region.as_str())))
+        };
+        for (region, answer) in regions::ask::<Readings>(&api, others, regions::TIMEOUT, path).await {
+            let mut how =
+                Forwarded { region: region.to_string(), node: None, readings: 0, newest_age_ms: None, error: None };
+            match answer {
+                Ok((node, theirs)) => {
+                    (how.node, how.readings) = (Some(node.to_string()), theirs.readings.len() as u64);
+                    how.newest_age_ms = theirs.readings.iter().map(|row| row.age_ms).min();
+                    readings.retain(|row| row.region != how.region);
+                    readings.extend(theirs.readings);
+                }
+                Err(why) => how.error = Some(why),
+            }
+            forwarded.push(how);
+        }
+        if !forwarded.is_empty() {
+            readings.sort_by(|a, b| (&a.node, &a.channel).cmp(&(&b.node, &b.channel)));
+        }
     }
     Ok(Json(Readings { schema, answered_by, as_of: None, readings, forwarded }))
 }

@@ -44,6 +44,7 @@ pub(super) async fn status(State(api): State<Api>) -> Result<Json<Status>, Failu
         regions,
         converged: view.converged,
         answered_by: api.node.params().node.to_string(),
+        forwards: true,
         history: disk::history(&api).await?,
     }))
 }

@@ -4,15 +4,16 @@ use std::convert::Infallible;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use axum::body::Body;
+use axum::body::{Body, Bytes};
 use axum::extract::{Query, State};
 use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE};
 use axum::response::{IntoResponse, Response, Sse};
-use futures_util::{FutureExt, stream};
+use futures_util::{FutureExt, Stream, StreamExt as _, stream};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
 use crate::http::error::Failure;
+use crate::http::remote::regions;
 use crate::http::routes::readings::parse_pattern;
 use crate::http::routes::rows::RowWriter;
 use crate::http::signature::{Operation, Responder};
@@ -22,6 +23,7 @@ use crate::status::readings::matching;
 use sensorctl_core::id::RegionId;
 use sensorctl_core::node::Node;
 use sensorctl_core::pattern::Pattern;
+use sensorctl_core::spelling::encode;
 use sensorctl_core::system;
 use sensorctl_core::time::Now;
 use sensorctl_runtime::clock::Clock;
@@ -46,7 +48,8 @@ pub(super) struct WatchQuery {
     initial: bool,
 }
 
-/// Events: `reading` with a row as data; `missed` with a number when the watcher was too slow: ask again then.
+/// Events: `reading` with a row as data; `missed` with a number when the watcher was too slow: ask again then; `unreachable`
+/// with the name of a region whose readings are missing from now on.
 pub(super) async fn watch(
     State(api): State<Api>,
     query: Result<Query<WatchQuery>, axum::extract::rejection::QueryRejection>,
@@ -62,22 +65,41 @@ pub(super) async fn watch(
     let held = pattern.clone();
     let look = move |node: &Node, now: Now| {
         let initial = if query.initial { matching(node, &held, now.wall) } else { Vec::new() };
-        (initial, Regions::known_to(node))
+        (initial, Regions::known_to(node), node.top().is_some())
     };
-    let (initial, regions) = api.node.inspect(look).await?;
+    let (initial, known, has_regions) = api.node.inspect(look).await?;
     let mut buffer = Vec::new();
     for row in &initial {
         append_event(&mut buffer, |buffer| serde_json::to_writer(buffer, row).is_ok());
     }
     let (clock, region) = (api.node.clock(), api.node.params().region.clone());
     let (rows, idle) = (RowWriter::default(), IdleTimer::new(SILENCE_MAX));
-    let mut watcher = Watcher { clock, region, pattern, changes, regions, rows, buffer, idle };
+    let narrowed = pattern.clone();
+    let path = move |region: &RegionId, has_missed: bool| {
+        let pattern = encode(&narrowed.for_region(region.as_str()));
+        Some(format!("/v1/watch?pattern={pattern}&initial={}", query.initial || has_missed))
+    };
+    let others = has_regions.then(|| regions::follow(api.clone(), Some(pattern.clone()), path));
+    let mut watcher = Watcher { clock, region, pattern, changes, regions: known, rows, buffer, idle };
     let live = stream::poll_fn(move |cx| watcher.poll(cx).map(|buffer| Some(Ok::<_, Infallible>(buffer))));
-    Ok(Live(Body::from_stream(live)))
+    let live = Body::from_stream(live);
+    Ok(match others {
+        Some(others) => Live::with_others(live, others),
+        None => Live(live),
+    })
 }
 
 /// Server-sent events as they come.
 pub(super) struct Live(Body);
+
+impl Live {
+    /// This gateway's own events, with those of other regions between them. It ends with the own ones.
+    pub fn with_others(own: Body, others: impl Stream<Item = Bytes> + Send + 'static) -> Self {
+        let own = own.into_data_stream().map(Some).chain(stream::iter([None]));
+        let both = stream::select(own, others.map(|events| Some(Ok(events))));
+        Self(Body::from_stream(both.scan((), |(), next| std::future::ready(next))))
+    }
+}
 
 impl IntoResponse for Live {
     fn into_response(self) -> Response {

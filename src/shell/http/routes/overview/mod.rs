@@ -32,13 +32,18 @@ use sensorctl_core::time::Wall;
 use sensorctl_core::view::{Liveness, MemberView, RegionView, View};
 
 use crate::api::overview::{GatewayRow, Overview, RegionRow, RoomRow};
+use crate::http::remote;
 use crate::status;
 use crate::status::regions::{region_state, voters_alive};
 use past::Window;
+use sensorctl_core::id::RegionId;
 
 /// Time of which lines are shown, unless told otherwise, at least and at most.
 const SPAN: Duration = Duration::from_secs(15 * 60);
 const SPANS: RangeInclusive<Duration> = Duration::from_secs(90)..=Duration::from_secs(366 * 24 * 3600);
+
+/// How long another region may take. The page gives up after a few seconds.
+const REGION_TIMEOUT: Duration = Duration::from_millis(1500);
 
 /// Events that are shown.
 const EVENTS: usize = 12;
@@ -49,6 +54,9 @@ pub(super) struct OverviewQuery {
     span: Option<String>,
     /// Show the cluster as it was at this time.
     at: Option<String>,
+    /// Only what this gateway holds, without asking other regions for their rooms.
+    #[serde(default)]
+    here: bool,
 }
 
 pub(super) async fn overview(
@@ -91,7 +99,7 @@ pub(super) async fn overview(
         let label = room.label(&api.node.params().fusion);
         RoomRow { label, ..rooms::row(room, past, until) }
     };
-    Ok(Json(Overview {
+    let mut overview = Overview {
         schema: "sensorctl/overview/v1".into(),
         time: rfc3339(until),
         cluster: ClusterRef {
@@ -106,7 +114,47 @@ pub(super) async fn overview(
         rooms: rooms.into_iter().map(row).collect(),
         more_rooms,
         events,
-    }))
+    };
+    if !query.here {
+        add_other_regions(&api, &mut overview, span, at).await?;
+    }
+    overview.regions.sort_by_key(|region| region.state == "ok");
+    Ok(Json(overview))
+}
+
+/// Adds the rooms of the regions whose readings stay there, or a reason for each region that could not be asked.
+async fn add_other_regions(
+    api: &Api,
+    overview: &mut Overview,
+    span: Duration,
+    at: Option<Wall>,
+) -> Result<(), Failure> {
+    let mut others = remote::regions::others(api).await?;
+    others.retain(|region| region.keeps_readings);
+    let at = at.map(|at| format!("&at={}", rfc3339(at))).unwrap_or_default();
+    let path = |_: &RegionId| format!("/v1/overview?here=true&span={}ms{at}", span.as_millis());
+    for (region, answer) in remote::regions::ask::<Overview>(api, others, REGION_TIMEOUT, path).await {
+        let is_there = |room: &RoomRow| room.region.as_deref() == Some(region.as_str());
+        match answer {
+            Ok((_, theirs)) => {
+                overview.rooms.retain(|room| !is_there(room));
+                overview.rooms.extend(theirs.rooms.into_iter().filter(is_there));
+                overview.more_rooms += theirs.more_rooms;
+                for gateway in theirs.gateways.into_iter().filter(|gateway| gateway.region == region.as_str()) {
+                    match overview.gateways.iter_mut().find(|known| known.id == gateway.id) {
+                        Some(known) => known.sensors = gateway.sensors,
+                        None => overview.gateways.push(GatewayRow { last_heard_ms: None, ..gateway }),
+                    }
+                }
+            }
+            Err(why) => overview.reasons.push(format!("the rooms of region {region} are missing: {why}")),
+        }
+    }
+    if overview.rooms.len() > rooms::ROOMS_MAX {
+        overview.rooms.sort_by_key(|room| room.status != "inconsistent");
+        overview.more_rooms += overview.rooms.split_off(rooms::ROOMS_MAX).len() as u64;
+    }
+    Ok(())
 }
 
 /// The time that is asked for, of which only a history tells.

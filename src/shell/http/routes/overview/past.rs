@@ -203,8 +203,8 @@ pub(super) async fn said(api: &Api, since: Wall, until: Wall, every: u64) -> Res
     let mut said = BTreeMap::<Wall, Snapshot>::new();
     let mut from = since;
     while from < until {
-        let (pattern, text) = (parse_pattern(None)?, "**".to_owned());
-        let asked = HistoryRequest { pattern, text, since: from, until, every: Some(every), limit: LIMIT_MAX };
+        let pattern = parse_pattern(None)?;
+        let asked = HistoryRequest { pattern, since: from, until, every: Some(every), limit: LIMIT_MAX };
         let page = page(api, asked, false).await?;
         for row in page.rows {
             let Some(time) = moment(&row.time, until) else { continue };

@@ -16,7 +16,7 @@ use sensorctl_core::spelling::written;
 use sensorctl_core::time::Wall;
 
 /// Estimates of one answer.
-const ROOMS_MAX: usize = 200;
+pub(super) const ROOMS_MAX: usize = 200;
 /// Sensors that are named of each.
 const SENSORS_MAX: usize = 12;
 

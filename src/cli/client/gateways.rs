@@ -1,0 +1,116 @@
+//! Asks particular gateways of a cluster. An answer counts only if it comes from the gateway that was asked.
+//!
+//! The API address that a gateway publishes may be closed, or lead to another gateway from here. So gateways are asked through
+//! one that this client reaches.
+
+use std::time::Duration;
+
+use futures_util::{StreamExt as _, stream};
+use serde::de::DeserializeOwned;
+
+use crate::client::Client;
+use crate::error::CliError;
+use sensorctl_core::system::is_loopback;
+use sensorctl_shell::api::model::{NodeStatus, Status};
+
+/// How long a gateway may take to list the others.
+const LOOK_UP_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long an API address may take to say which gateway is there.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+/// Gateways that are asked at a time.
+const AT_ONCE: usize = 64;
+
+impl Client {
+    /// A client for one gateway of `status`, which this client has been told. It has no address if there is no way to ask.
+    pub fn of_gateway(&self, status: &Status, node: &NodeStatus) -> Self {
+        // All gateways of a cluster that runs on this machine alone can be asked directly.
+        let is_here = self.target.cluster.is_some() && is_loopback(&node.addr) && node.api.is_some();
+        match status.forwards && !is_here {
+            true => self.via(&node.id),
+            false => self.asking(node.api.iter().cloned().collect()),
+        }
+    }
+
+    /// A client that tries the gateways of a region in turn: the one that told `status`, then those that are alive.
+    pub fn of_region(&self, status: &Status, region: &str) -> Self {
+        let mut there: Vec<_> = status.nodes.iter().filter(|node| node.region == region).collect();
+        there.sort_by_key(|node| (node.liveness != "alive", node.id != status.answered_by));
+        self.asking(there.into_iter().flat_map(|node| self.of_gateway(status, node).target.addrs).collect())
+    }
+
+    /// Asks these gateways at once, and gives each one's answer in their order.
+    pub async fn ask_each<T: DeserializeOwned>(
+        &self,
+        status: &Status,
+        nodes: &[&NodeStatus],
+        path: &str,
+        timeout: Duration,
+    ) -> Vec<Result<T, CliError>> {
+        let clients: Vec<Self> = nodes.iter().map(|node| self.of_gateway(status, node)).collect();
+        let one = |client: Self| async move { client.get(path, timeout).await };
+        stream::iter(clients).map(one).buffered(AT_ONCE).collect().await
+    }
+
+    /// The address at which this client reaches a gateway without any other between them.
+    pub async fn direct_addr(&self, status: &Status, node: &NodeStatus) -> Option<String> {
+        let own = self.target.addrs.iter().filter(|addr| node.id == status.answered_by && !addr.contains('/'));
+        for addr in own.chain(&node.api) {
+            if self.get_from::<NodeStatus>(addr, "/v1/node", PROBE_TIMEOUT).await.is_ok_and(|there| there.id == node.id)
+            {
+                return Some(addr.clone());
+            }
+        }
+        None
+    }
+
+    fn via(&self, name: &str) -> Self {
+        self.asking(self.target.addrs.iter().map(|addr| format!("{addr}/via/{name}")).collect())
+    }
+
+    /// The address of the gateway called `name`: its own if that can be reached, else one through another gateway.
+    pub(super) async fn look_up(&self, name: &str) -> Result<String, CliError> {
+        let mut failure = CliError::unreachable("no gateway is known that could be asked");
+        for addr in &self.target.addrs {
+            let status = match self.get_from::<Status>(addr, "/v1/status", LOOK_UP_TIMEOUT).await {
+                Ok(status) => status,
+                Err(error) => {
+                    failure = error;
+                    continue;
+                }
+            };
+            return match self.direct_addr(&status, named(&status, name)?).await {
+                Some(direct) => Ok(direct),
+                None if status.forwards => Ok(format!("{addr}/via/{name}")),
+                None => Err(CliError::unreachable(format!("the API of {name} cannot be reached from here"))),
+            };
+        }
+        Err(failure.hint(format!("the address of {name} is not known here: use --node HOST:PORT")))
+    }
+}
+
+fn named<'a>(status: &'a Status, name: &str) -> Result<&'a NodeStatus, CliError> {
+    status.nodes.iter().find(|node| node.id == name).ok_or_else(|| {
+        let names: Vec<&str> = status.nodes.iter().map(|node| node.id.as_str()).collect();
+        CliError::usage(format!("cluster {} has no gateway {name}", status.cluster.name))
+            .hint(format!("gateways: {}", names.join(", ")))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_gateway_elsewhere_is_known_by_the_name_that_status_shows() {
+        let status: Status = serde_json::from_str(
+            r#"{"schema":"","healthy":true,"reasons":[],"cluster":{"name":"site"},"mode":"flat","term":1,"regions":[],
+                "answered_by":"gw-1","nodes":[
+                {"id":"gw-1","region":"main","liveness":"alive","voter":true,"addr":"a","version":"1","api":"h1:7501"},
+                {"id":"gw-4","region":"main","liveness":"alive","voter":true,"addr":"a","version":"1","api":"h4:7501"}]}"#,
+        )
+        .unwrap();
+        assert_eq!(named(&status, "gw-4").unwrap().api.as_deref(), Some("h4:7501"));
+        let unknown = named(&status, "gw-9").unwrap_err();
+        assert_eq!(unknown.hint.as_deref(), Some("gateways: gw-1, gw-4"), "{}", unknown.message);
+    }
+}

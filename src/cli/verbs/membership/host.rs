@@ -1,0 +1,64 @@
+//! The address under which other gateways reach this machine.
+
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::str::FromStr;
+
+/// An IP address or a DNS name.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Host {
+    Ip(IpAddr),
+    Name(String),
+}
+
+impl Host {
+    /// The address itself if it is loopback, else all addresses of this machine: a name may lead to a router in front of it.
+    pub fn listens_on(&self) -> IpAddr {
+        match self {
+            Self::Ip(ip) if ip.is_loopback() => *ip,
+            Self::Name(name) if name == "localhost" => Ipv4Addr::LOCALHOST.into(),
+            _ => Ipv4Addr::UNSPECIFIED.into(),
+        }
+    }
+
+    pub fn with_port(&self, port: u16) -> String {
+        match self {
+            Self::Ip(ip) => SocketAddr::new(*ip, port).to_string(),
+            Self::Name(name) => format!("{name}:{port}"),
+        }
+    }
+}
+
+impl FromStr for Host {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        if let Ok(ip) = text.trim_matches(['[', ']']).parse() {
+            return Ok(Self::Ip(ip));
+        }
+        let name = text.trim_end_matches('.');
+        let is_label = |label: &str| {
+            (1..=63).contains(&label.len()) && label.bytes().all(|c| c.is_ascii_alphanumeric() || b"-_".contains(&c))
+        };
+        // Digits alone at the end are a mistyped IP address (RFC 1123, section 2.1).
+        let ends_in_digits = name.rsplit('.').next().is_some_and(|last| last.bytes().all(|c| c.is_ascii_digit()));
+        match name.len() <= 253 && name.split('.').all(is_label) && !ends_in_digits {
+            true => Ok(Self::Name(text.to_ascii_lowercase())),
+            false => Err("write an IP address or a DNS name, without a port; --port sets that".to_owned()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn addresses_and_names_are_taken_and_ports_are_not() {
+        let with_port = |text: &str| text.parse::<Host>().map(|host| host.with_port(7401)).ok();
+        assert_eq!(with_port("Hub.Example.org").as_deref(), Some("hub.example.org:7401"));
+        assert_eq!(with_port("2001:db8::1").as_deref(), Some("[2001:db8::1]:7401"));
+        for wrong in ["", "hub:7401", "10.0.0.256", "http://hub", "a..b"] {
+            assert_eq!(with_port(wrong), None, "{wrong}");
+        }
+    }
+}

@@ -1,0 +1,111 @@
+//! The status of a cluster with many regions: a line for each region, and each cause once.
+
+use std::collections::BTreeSet;
+
+use crate::print::order::natural;
+use crate::print::output::{self, Column, duration_ms, number, or_dash, text};
+use sensorctl_shell::api::model::{NodeStatus, RegionStatus, Status};
+
+/// Regions that are shown with all their gateways.
+const REGIONS_IN_FULL: usize = 8;
+/// Others with the same cause that are named.
+const NAMED_MAX: usize = 8;
+
+/// A region with its state and the number of its gateways.
+type Row<'a> = (&'a RegionStatus, String, usize);
+
+pub(super) fn is_large(status: &Status) -> bool {
+    status.regions.len() > REGIONS_IN_FULL
+}
+
+/// A table of the regions, those in trouble first.
+pub(super) fn regions(status: &Status) -> String {
+    let row = |region| {
+        let nodes: Vec<&NodeStatus> = nodes_of(status, region).collect();
+        (region, state(status, region, &nodes), nodes.len().max(region.alive as usize))
+    };
+    let mut rows: Vec<Row<'_>> = status.regions.iter().map(row).collect();
+    rows.sort_by(|a, b| (a.1 == OK).cmp(&(b.1 == OK)).then_with(|| natural(&a.0.id, &b.0.id)));
+    let columns: [Column<Row<'_>>; 6] = [
+        text("region", |(region, ..)| region.id.clone()),
+        text("state", |(_, state, _)| state.clone()),
+        text("leader", |(region, ..)| or_dash(region.leader.clone())),
+        number("online", |(region, _, all)| format!("{}/{all}", region.alive)),
+        number("checkpoint", |(region, ..)| or_dash(region.checkpoint.as_ref().map(|at| at.index))),
+        number("age", |(region, ..)| or_dash(region.checkpoint.as_ref().map(|at| duration_ms(at.age_ms)))),
+    ];
+    format!("{}\n`-o wide` lists all gateways and all causes", output::table(&columns, &rows, false))
+}
+
+const OK: &str = "ok";
+
+fn nodes_of<'a>(status: &'a Status, region: &'a RegionStatus) -> impl Iterator<Item = &'a NodeStatus> {
+    status.nodes.iter().filter(|node| node.region == region.id && node.liveness != "left")
+}
+
+fn state(status: &Status, region: &RegionStatus, nodes: &[&NodeStatus]) -> String {
+    let offline = nodes.iter().filter(|node| node.liveness != "alive").count();
+    let is_named = |word: &str| word == region.id || nodes.iter().any(|node| node.id == word);
+    match () {
+        () if region.alive == 0 => "unreachable".to_owned(),
+        () if 2 * region.voters_alive <= region.voters => "no majority".to_owned(),
+        () if region.leader.is_none() => "no leader".to_owned(),
+        () if offline > 0 => format!("{offline} offline"),
+        () if status.reasons.iter().any(|reason| words(reason).any(is_named)) => "see below".to_owned(),
+        () => OK.to_owned(),
+    }
+}
+
+/// The reasons, with those that differ only in names and numbers as one.
+pub(super) fn grouped(status: &Status) -> Vec<String> {
+    let nodes = status.nodes.iter().map(|node| node.id.as_str());
+    group(&status.reasons, &nodes.chain(status.regions.iter().map(|region| region.id.as_str())).collect())
+}
+
+fn group(reasons: &[String], names: &BTreeSet<&str>) -> Vec<String> {
+    // For each cause: its words, its first reason, and whom the others are about.
+    let mut causes: Vec<(Vec<&str>, &String, Vec<&str>)> = Vec::new();
+    for reason in reasons {
+        let is_common = |word: &&str| {
+            !names.contains(word) && word.parse::<f64>().is_err() && !["ms", "s", "min", "h", "d"].contains(word)
+        };
+        let cause: Vec<&str> = words(reason).filter(is_common).collect();
+        let subject = words(reason).find(|word| names.contains(word));
+        match causes.iter_mut().find(|(known, ..)| *known == cause).zip(subject) {
+            Some(((.., others), subject)) => others.push(subject),
+            None => causes.push((cause, reason, Vec::new())),
+        }
+    }
+    let line = |(_, first, mut others): (_, &String, Vec<&str>)| {
+        others.sort_by(|a, b| natural(a, b));
+        let more =
+            others.len().checked_sub(NAMED_MAX + 1).map(|more| format!(" and {} more", more + 1)).unwrap_or_default();
+        others.truncate(NAMED_MAX);
+        if others.is_empty() { first.clone() } else { format!("{first}; likewise {}{more}", others.join(", ")) }
+    };
+    causes.into_iter().map(line).collect()
+}
+
+fn words(text: &str) -> impl Iterator<Item = &str> {
+    text.split_whitespace().map(|word| word.trim_matches([',', ':', ';', '.', '(', ')', '`']))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reasons_that_differ_in_names_and_times_become_one() {
+        let names: Vec<String> = (1..=12).map(|n| format!("gw-{n}")).collect();
+        let mut reasons: Vec<String> =
+            names.iter().enumerate().map(|(n, name)| format!("voter {name} is dead, last heard {n}.5 s ago")).collect();
+        reasons.push("gw-3: the disk is full".to_owned());
+        assert_eq!(
+            group(&reasons, &names.iter().map(String::as_str).collect()),
+            [
+                "voter gw-1 is dead, last heard 0.5 s ago; likewise gw-2, gw-3, gw-4, gw-5, gw-6, gw-7, gw-8, gw-9 and 3 more",
+                "gw-3: the disk is full"
+            ]
+        );
+    }
+}

@@ -1,0 +1,81 @@
+//! Requests to the API of another gateway, and their answers, on their way over the links.
+
+use serde::{Deserialize, Serialize};
+
+use crate::base64_bytes;
+use crate::id::NodeId;
+use crate::roster::Role;
+
+/// A request, or the wish for the next part of its answer.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Query {
+    /// Drawn by the asker. The answer and all later parts have the same.
+    pub id: u64,
+    /// The gateway that is to answer.
+    pub to: NodeId,
+    /// The gateways on the way so far, the asker first.
+    pub route: Vec<NodeId>,
+    /// Gateways from which no way led on.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub avoid: Vec<NodeId>,
+    /// The role that the asker has checked its client for.
+    pub role: Role,
+    /// What is wanted.
+    pub ask: Ask,
+}
+
+/// What a [`Query`] wants.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Ask {
+    /// The first part of the answer to this HTTP request.
+    Start {
+        method: String,
+        path: String,
+        #[serde(default, with = "base64_bytes", skip_serializing_if = "Vec::is_empty")]
+        body: Vec<u8>,
+    },
+    /// The part with this number.
+    Part(u64),
+}
+
+/// The answer to one [`Query`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct QueryAnswer {
+    /// The id of the query.
+    pub id: u64,
+    /// The gateway that answers. Only a failure may come from another one than was asked.
+    pub by: NodeId,
+    /// The gateways that are left on the way back, the asker first.
+    pub route: Vec<NodeId>,
+    /// The answer itself.
+    pub outcome: Outcome,
+}
+
+/// What a [`QueryAnswer`] brings.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Outcome {
+    /// A part of the HTTP response.
+    Part(Part),
+    /// Why there is no answer.
+    Failed(String),
+}
+
+/// A part of an HTTP response.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Part {
+    /// Counts the parts from 0.
+    pub number: u64,
+    /// The HTTP status.
+    pub status: u16,
+    /// HTTP headers, in the first part.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub headers: Vec<(String, String)>,
+    /// This part of the body, compressed by DEFLATE.
+    #[serde(with = "base64_bytes")]
+    pub data: Vec<u8>,
+    /// Whether the body goes on.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub more: bool,
+}

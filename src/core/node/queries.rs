@@ -1,0 +1,115 @@
+//! Routes queries to the gateway that is asked, and answers back the same way (Q1, Q2, Q4).
+//!
+//! A query carries its route, so the gateways on the way remember nothing of it.
+
+use crate::cx::Cx;
+use crate::effect::Effect;
+use crate::id::{LinkId, NodeId};
+use crate::message::QueryMessage;
+use crate::message::query::{Outcome, Query, QueryAnswer};
+use crate::node::Node;
+use crate::notice::Notice;
+use crate::queries::{HOPS_MAX, is_within_limits};
+use crate::roster::Role;
+
+impl Node {
+    /// A query or an answer of this node's driver.
+    #[inline(never)]
+    pub(super) fn on_own_query(&mut self, cx: &mut Cx<'_>, message: QueryMessage) {
+        match message {
+            QueryMessage::Query(query) => self.route_query(cx, query),
+            QueryMessage::QueryAnswer(answer) => self.route_answer(cx, answer),
+        }
+    }
+
+    #[inline(never)]
+    pub(super) fn on_query_message(&mut self, cx: &mut Cx<'_>, link: LinkId, mut message: QueryMessage) {
+        let Some(peer) = self.sessions.name_on(link) else { return };
+        // An outpost speaks for itself alone, and may only read.
+        let is_allowed = !self.is_outpost(peer)
+            || match &mut message {
+                QueryMessage::Query(query) => {
+                    query.role = Role::Read;
+                    query.route == [peer.clone()]
+                }
+                QueryMessage::QueryAnswer(answer) => answer.by == *peer,
+            };
+        if !is_allowed || !is_within_limits(&message) {
+            let why = format!("{} is too large, or an outpost sent it in another's name", message.type_name());
+            return cx.notice(Notice::Rejected { link, why });
+        }
+        self.on_own_query(cx, message);
+    }
+
+    /// Passes a query on. From a dead end it goes back one step, to try another way from there.
+    fn route_query(&mut self, cx: &mut Cx<'_>, query: Query) {
+        let me = self.me.node.clone();
+        if query.to == me {
+            return cx.fx.push(Effect::Query { message: Box::new(QueryMessage::Query(query)) });
+        }
+        let mut onward = query.clone();
+        let link = match self.next_hop(&query) {
+            _ if query.route.len() + query.avoid.len() >= HOPS_MAX => None,
+            Some(link) => {
+                onward.route.push(me.clone());
+                Some(link)
+            }
+            None => {
+                onward.avoid.push(me.clone());
+                onward.route.pop().and_then(|previous| self.sessions.link_of(&previous))
+            }
+        };
+        let onward = QueryMessage::Query(onward);
+        let why = match link {
+            Some(link) if self.queries.has_room(link, &onward) => return self.queries.send(cx, link, onward),
+            Some(_) => format!("too many requests wait at {me}"),
+            None => "no link leads there".to_owned(),
+        };
+        self.route_answer(cx, QueryAnswer { id: query.id, by: me, route: query.route, outcome: Outcome::Failed(why) });
+    }
+
+    /// Passes an answer back. If its way is gone or full, the asker times out.
+    fn route_answer(&mut self, cx: &mut Cx<'_>, mut answer: QueryAnswer) {
+        let Some(previous) = answer.route.pop() else {
+            return cx.fx.push(Effect::Query { message: Box::new(QueryMessage::QueryAnswer(answer)) });
+        };
+        let answer = QueryMessage::QueryAnswer(answer);
+        if let Some(link) = self.sessions.link_of(&previous).filter(|link| self.queries.has_room(*link, &answer)) {
+            self.queries.send(cx, link, answer);
+        }
+    }
+
+    /// The link that most probably leads to the gateway that is asked, of those that the query has not tried.
+    fn next_hop(&self, query: &Query) -> Option<LinkId> {
+        let is_open = |peer: &NodeId| {
+            !query.route.contains(peer)
+                && !query.avoid.contains(peer)
+                && (*peer == query.to || !self.is_outpost(peer))
+                && self.sharing.info_of(peer).is_some_and(|info| info.queries)
+        };
+        let is_usable = |link: &LinkId| self.sessions.name_on(*link).is_some_and(is_open);
+        // A gateway's entries come over its parent in the tree of push, so that link leads to it, also behind NAT.
+        let towards = |node: &NodeId| {
+            self.sessions.link_of(node).filter(is_usable).or_else(|| self.sharing.parent_of(node).filter(is_usable))
+        };
+        towards(&query.to).or_else(|| {
+            let peers = self.sessions.peers();
+            let region = self.sharing.info_of(&query.to).map(|info| info.region);
+            let is_there = |peer: &&NodeId| self.sharing.info_of(peer).map(|info| info.region) == region;
+            let regions = self.hierarchy.as_ref().map(|hierarchy| hierarchy.regions());
+            let their_leader = regions.zip(region.as_ref()).and_then(|(regions, region)| regions.leader(region));
+            // A leader has links to all voters of its region, and the top-level leader to all regions.
+            let waypoints = (their_leader.map(|claim| &claim.node).into_iter())
+                .chain(self.region.leader().filter(|_| region.as_ref() == Some(&self.params.region)))
+                .chain(peers.iter().filter(is_there))
+                .chain(regions.and_then(|regions| regions.top_leader()))
+                .chain(self.region.leader())
+                .chain(&peers);
+            waypoints.filter(|node| **node != self.me.node).find_map(towards)
+        })
+    }
+
+    fn is_outpost(&self, node: &NodeId) -> bool {
+        self.access.roster().outposts().any(|outpost| outpost == node)
+    }
+}

@@ -1,0 +1,99 @@
+//! Queries on the links: their limits, and a queue for each link.
+//!
+//! A link has one frame of queries under way, and the next one follows when the network has taken it. So a heartbeat waits for
+//! one such frame at most (Q3). Which link a query takes is decided by the node.
+
+use std::collections::VecDeque;
+
+use crate::cx::Cx;
+use crate::id::LinkId;
+use crate::message::QueryMessage;
+use crate::message::query::{Ask, Outcome};
+use crate::vec_map::VecMap;
+
+/// Longest body of a request, and longest part of an answer before it is compressed, in bytes.
+pub const PART_BYTES_MAX: usize = 64 * 1024;
+/// Gateways that a query may visit.
+pub const HOPS_MAX: usize = 32;
+/// Room for the path or the headers, and for data that DEFLATE makes longer.
+const HEAD_BYTES_MAX: usize = 20 * 1024;
+/// What may wait for one link.
+const WAITING_MAX: usize = 512;
+const WAITING_BYTES_MAX: usize = 4 * 1024 * 1024;
+
+/// The queues of all links that have a frame under way.
+#[derive(Default)]
+pub(crate) struct Queries(VecMap<LinkId, Queue>);
+
+#[derive(Default)]
+struct Queue {
+    waiting: VecDeque<QueryMessage>,
+    bytes: usize,
+}
+
+impl Queries {
+    /// Whether the link's queue can take this message.
+    pub fn has_room(&self, link: LinkId, message: &QueryMessage) -> bool {
+        let fits =
+            |queue: &Queue| queue.waiting.len() < WAITING_MAX && queue.bytes + bytes(message) <= WAITING_BYTES_MAX;
+        self.0.get(&link).is_none_or(fits)
+    }
+
+    /// Sends a message, now or after those that wait.
+    pub fn send(&mut self, cx: &mut Cx<'_>, link: LinkId, message: QueryMessage) {
+        match self.0.get_mut(&link) {
+            Some(queue) => {
+                queue.bytes += bytes(&message);
+                queue.waiting.push_back(message);
+            }
+            None => {
+                self.0.insert(link, Queue::default());
+                cx.send_then_notify(link, message);
+            }
+        }
+    }
+
+    /// The network has taken what was sent on this link.
+    pub fn on_link_ready(&mut self, cx: &mut Cx<'_>, link: LinkId) {
+        let Some(queue) = self.0.get_mut(&link) else { return };
+        match queue.waiting.pop_front() {
+            Some(message) => {
+                queue.bytes -= bytes(&message);
+                cx.send_then_notify(link, message);
+            }
+            None => drop(self.0.remove(&link)),
+        }
+    }
+
+    /// Drops what waits for a link. The askers time out.
+    pub fn on_link_down(&mut self, link: LinkId) {
+        self.0.remove(&link);
+    }
+}
+
+/// Whether a message is within the limits of size and hops.
+pub(crate) fn is_within_limits(message: &QueryMessage) -> bool {
+    let hops = match message {
+        QueryMessage::Query(query) => query.route.len() + query.avoid.len(),
+        QueryMessage::QueryAnswer(answer) => answer.route.len(),
+    };
+    hops <= HOPS_MAX && bytes(message) <= PART_BYTES_MAX + HEAD_BYTES_MAX
+}
+
+/// The size of the parts of a message that have no fixed limit.
+fn bytes(message: &QueryMessage) -> usize {
+    match message {
+        QueryMessage::Query(query) => match &query.ask {
+            Ask::Start { method, path, body } => method.len() + path.len() + body.len(),
+            Ask::Part(_) => 0,
+        },
+        QueryMessage::QueryAnswer(answer) => match &answer.outcome {
+            Outcome::Part(part) => {
+                let header =
+                    |(name, value): &(String, String)| size_of::<(String, String)>() + name.len() + value.len();
+                part.data.len() + part.headers.iter().map(header).sum::<usize>()
+            }
+            Outcome::Failed(why) => why.len(),
+        },
+    }
+}

@@ -1,0 +1,157 @@
+//! Queries between gateways: the own ones that wait for an answer, and those of others that wait for this gateway's API.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard};
+use std::time::Duration;
+
+use tokio::sync::mpsc::error::TrySendError;
+use tokio::sync::{mpsc, oneshot};
+
+use crate::runner::{Input, NodeHandle};
+use sensorctl_core::event::Event;
+use sensorctl_core::id::NodeId;
+use sensorctl_core::message::QueryMessage;
+use sensorctl_core::message::query::{Ask, Outcome, Part, Query, QueryAnswer};
+use sensorctl_core::roster::Role;
+
+/// Own queries that may wait for an answer.
+const OPEN_MAX: usize = 1024;
+/// Queries of others that may wait for the API.
+const INCOMING_MAX: usize = 256;
+
+/// Why a query got no answer.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum QueryError {
+    /// The query was not carried out.
+    #[error("{0}")]
+    Failed(String),
+    /// The query may have been carried out.
+    #[error("no answer within {} s", .0.as_secs_f64())]
+    TimedOut(Duration),
+}
+
+#[derive(Default)]
+pub(super) struct Queries(Mutex<State>);
+
+#[derive(Default)]
+struct State {
+    open: BTreeMap<u64, (NodeId, oneshot::Sender<Outcome>)>,
+    incoming: Option<mpsc::Sender<Query>>,
+}
+
+/// Forgets an open query when its asker stops waiting.
+struct Open<'a>(&'a Queries, u64);
+
+impl Queries {
+    /// Takes what the node has received. Returns the answer to a query that the API cannot take.
+    pub fn deliver(&self, me: &NodeId, message: QueryMessage) -> Option<Event> {
+        let mut state = self.state();
+        let query = match message {
+            QueryMessage::Query(query) => query,
+            QueryMessage::QueryAnswer(answer) => {
+                // An answer counts only from the gateway that was asked.
+                let (asked, _) = state.open.get(&answer.id)?;
+                if answer.by == *asked || matches!(answer.outcome, Outcome::Failed(_)) {
+                    let _ = state.open.remove(&answer.id)?.1.send(answer.outcome);
+                }
+                return None;
+            }
+        };
+        let sent = match &state.incoming {
+            Some(incoming) => incoming.try_send(query),
+            None => Err(TrySendError::Closed(query)),
+        };
+        let (query, why) = match sent.err()? {
+            TrySendError::Full(query) => (query, format!("too many requests wait at {me}")),
+            TrySendError::Closed(query) => (query, format!("{me} runs no API")),
+        };
+        Some(answer(me, &query, Outcome::Failed(why)))
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.0.lock().expect("no holder panics")
+    }
+}
+
+impl Drop for Open<'_> {
+    fn drop(&mut self) {
+        self.0.state().open.remove(&self.1);
+    }
+}
+
+impl NodeHandle {
+    /// Sends one query over the links and waits for its answer. `id` is random, and the same for all parts of a response.
+    ///
+    /// # Errors
+    /// If the gateway cannot be reached, or does not answer in time.
+    pub async fn query(
+        &self,
+        id: u64,
+        to: &NodeId,
+        role: Role,
+        ask: Ask,
+        timeout: Duration,
+    ) -> Result<Part, QueryError> {
+        let (sender, answered) = oneshot::channel();
+        {
+            let open = &mut self.queries.state().open;
+            if open.len() >= OPEN_MAX {
+                return Err(QueryError::Failed(format!("too many requests wait at {}", self.params.node)));
+            }
+            open.insert(id, (to.clone(), sender));
+        }
+        let _open = Open(&self.queries, id);
+        let query = QueryMessage::Query(Query { id, to: to.clone(), route: Vec::new(), avoid: Vec::new(), role, ask });
+        let asking = async {
+            self.inputs.send(Input::Event(Event::Query { message: Box::new(query) })).await.ok()?;
+            answered.await.ok()
+        };
+        match tokio::time::timeout(timeout, asking).await {
+            Ok(Some(Outcome::Part(part))) => Ok(part),
+            Ok(Some(Outcome::Failed(why))) => Err(QueryError::Failed(why)),
+            Ok(None) => Err(QueryError::Failed(format!("{} has stopped", self.params.node))),
+            Err(_) => Err(QueryError::TimedOut(timeout)),
+        }
+    }
+
+    /// The queries of other gateways from now on. Each needs a call of [`NodeHandle::answer_query`].
+    pub fn incoming_queries(&self) -> mpsc::Receiver<Query> {
+        let (sender, incoming) = mpsc::channel(INCOMING_MAX);
+        self.queries.state().incoming = Some(sender);
+        incoming
+    }
+
+    /// Sends the answer to a query back on the way that the query came.
+    pub async fn answer_query(&self, query: &Query, outcome: Outcome) {
+        let _ = self.inputs.send(Input::Event(answer(&self.params.node, query, outcome))).await;
+    }
+}
+
+fn answer(me: &NodeId, query: &Query, outcome: Outcome) -> Event {
+    let answer = QueryAnswer { id: query.id, by: me.clone(), route: query.route.clone(), outcome };
+    Event::Query { message: Box::new(QueryMessage::QueryAnswer(answer)) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_answer_of_another_gateway_does_not_count() {
+        let [me, asked, other] = ["gw-1", "gw-2", "gw-3"].map(|name| NodeId::new(name).unwrap());
+        let (queries, (sender, mut answered)) = (Queries::default(), oneshot::channel());
+        queries.state().open.insert(7, (asked.clone(), sender));
+        let by = |by: &NodeId| {
+            QueryMessage::QueryAnswer(QueryAnswer {
+                id: 7,
+                by: by.clone(),
+                route: Vec::new(),
+                outcome: Outcome::Part(Part::default()),
+            })
+        };
+        queries.deliver(&me, by(&other));
+        assert!(answered.try_recv().is_err());
+        queries.deliver(&me, by(&asked));
+        assert!(answered.try_recv().is_ok());
+    }
+}

@@ -1,0 +1,106 @@
+//! Passes a client's request on to another gateway: to the one that `/via/NAME/…` names, or to the leader.
+
+use std::time::Duration;
+
+use axum::body::Bytes;
+use axum::http::request::Parts;
+use axum::http::{Request, StatusCode};
+use axum::response::{IntoResponse, Response};
+
+use crate::http::error::{Failure, LEADER};
+use crate::http::remote;
+use crate::http::state::Api;
+use sensorctl_core::id::NodeId;
+use sensorctl_core::queries::PART_BYTES_MAX;
+use sensorctl_core::roster::Role;
+
+const PREFIX: &str = "/via/";
+/// Names in one path: a gateway of another region, and one that is known only there.
+const NAMES_MAX: usize = 2;
+/// How long another gateway may take. Some commands wait for five minutes, and a client that leaves ends the wait.
+const TIMEOUT: Duration = Duration::from_secs(330);
+/// Leaders that are asked in turn, while each names the next.
+const LEADERS_MAX: usize = 3;
+
+/// The gateway for which a request is meant, and the path to ask it for.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Via {
+    node: NodeId,
+    path: String,
+}
+
+/// Takes the prefixes `/via/NAME` off a request's path, so that its route is found, and notes them as a [`Via`].
+///
+/// # Errors
+/// If a name is wrong, or there are too many.
+pub(super) fn take_prefixes<B>(me: &NodeId, request: &mut Request<B>) -> Result<(), Failure> {
+    let Some(mut path) = request.uri().path_and_query().map(|all| all.as_str()).filter(|all| all.starts_with(PREFIX))
+    else {
+        return Ok(());
+    };
+    let wrong = || Failure::bad_request(format!("write {PREFIX}GATEWAY/v1/…, with at most {NAMES_MAX} gateways"));
+    let (mut via, mut names) = (None, 0);
+    while let Some(rest) = path.strip_prefix(PREFIX) {
+        names += 1;
+        let (name, rest) = rest.split_at(rest.find('/').filter(|_| names <= NAMES_MAX).ok_or_else(wrong)?);
+        let node = NodeId::new(name).map_err(|error| Failure::bad_request(error.to_string()))?;
+        via = via.or_else(|| (node != *me).then(|| Via { node, path: rest.to_owned() }));
+        path = rest;
+    }
+    *request.uri_mut() = path.parse().map_err(|_| wrong())?;
+    if let Some(via) = via {
+        request.extensions_mut().insert(via);
+    }
+    Ok(())
+}
+
+/// The answer of the gateway that the path named, or of the leader to which that one refers.
+pub(super) async fn via(api: &Api, Via { node, path }: Via, head: &Parts, body: Bytes, role: Role) -> Response {
+    if body.len() > PART_BYTES_MAX {
+        let why = format!("a request that is passed on to another gateway has at most {PART_BYTES_MAX} bytes");
+        let hint = format!("send it to the API of {node} itself");
+        return Failure::new(StatusCode::PAYLOAD_TOO_LARGE, "too_large", why).hint(hint).into_response();
+    }
+    let request = remote::Request { method: head.method.clone(), path, body, role };
+    match remote::send(api, &node, &request, TIMEOUT).await {
+        Ok(response) => to_leader(api, request, response).await,
+        Err(error) => Failure::from(error).into_response(),
+    }
+}
+
+/// The leader's answer, if `response` refers to a leader. If that one cannot be asked, the client is told who it is.
+pub(super) async fn to_leader(api: &Api, request: remote::Request, mut response: Response) -> Response {
+    for _ in 0..LEADERS_MAX {
+        let leader = response.headers().get(LEADER).and_then(|name| NodeId::new(name.to_str().ok()?).ok());
+        let Some(leader) = leader.filter(|_| request.body.len() <= PART_BYTES_MAX) else { break };
+        match remote::send(api, &leader, &request, TIMEOUT).await {
+            Ok(theirs) => response = theirs,
+            Err(_) => break,
+        }
+    }
+    response
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn taken(path: &str) -> Option<(String, Option<(String, String)>)> {
+        let mut request = Request::get(path).body(()).unwrap();
+        take_prefixes(&NodeId::new("me").unwrap(), &mut request).ok()?;
+        let via = request.extensions().get::<Via>().map(|via| (via.node.to_string(), via.path.clone()));
+        Some((request.uri().to_string(), via))
+    }
+
+    #[test]
+    fn the_first_other_gateway_gets_the_rest_of_the_path() {
+        let to = |node: &str, path: &str| Some(("/v1/node?a=b".to_owned(), Some((node.to_owned(), path.to_owned()))));
+        assert_eq!(taken("/via/gw-2/v1/node?a=b"), to("gw-2", "/v1/node?a=b"));
+        assert_eq!(taken("/via/me/via/gw-2/v1/node?a=b"), to("gw-2", "/v1/node?a=b"));
+        assert_eq!(taken("/via/gw-2/via/gw-3/v1/node?a=b"), to("gw-2", "/via/gw-3/v1/node?a=b"));
+        assert_eq!(taken("/via/me/livez"), Some(("/livez".to_owned(), None)));
+        for wrong in ["/via/gw-2", "/via//v1/node", "/via/a/via/b/via/c/v1/node"] {
+            assert_eq!(taken(wrong), None, "{wrong}");
+        }
+    }
+}

@@ -1,0 +1,71 @@
+//! A request over the gateway links. The response comes in parts, and the next part is asked for when the last one is taken.
+
+use std::io::{self, Read as _, Write as _};
+use std::time::Duration;
+
+use axum::body::{Body, Bytes};
+use axum::response::Response;
+use flate2::Compression;
+use flate2::read::DeflateDecoder;
+use flate2::write::DeflateEncoder;
+use futures_util::{StreamExt as _, stream};
+
+use crate::http::remote::Request;
+use crate::http::state::Api;
+use sensorctl_core::id::NodeId;
+use sensorctl_core::message::query::Ask;
+use sensorctl_core::queries::PART_BYTES_MAX;
+use sensorctl_runtime::entropy;
+use sensorctl_runtime::runner::QueryError;
+
+/// How long a later part may take. A gateway that has nothing to send yet sends an empty part before that.
+const PART_TIMEOUT: Duration = Duration::from_secs(20);
+
+pub(super) async fn send(api: &Api, to: &NodeId, request: &Request, timeout: Duration) -> Result<Response, QueryError> {
+    let (id, role) = (entropy::seed(), request.role);
+    let ask =
+        Ask::Start { method: request.method.to_string(), path: request.path.clone(), body: request.body.to_vec() };
+    let first = api.node.query(id, to, role, ask, timeout).await?;
+    let head = first
+        .headers
+        .iter()
+        .fold(Response::builder().status(first.status), |head, (name, value)| head.header(name, value));
+    let start = (api.node.clone(), to.clone(), first.more.then_some(1));
+    let rest = stream::try_unfold(start, move |(node, to, number)| async move {
+        let Some(number) = number else { return Ok(None) };
+        let part = node.query(id, &to, role, Ask::Part(number), PART_TIMEOUT).await.map_err(io::Error::other)?;
+        if part.number != number {
+            return Err(io::Error::other("a part of the answer is missing"));
+        }
+        Ok(Some((decompress(&part.data)?, (node, to, part.more.then_some(number + 1)))))
+    });
+    let body = Body::from_stream(stream::iter([decompress(&first.data)]).chain(rest));
+    head.body(body).map_err(|error| QueryError::Failed(error.to_string()))
+}
+
+/// The data of a part, from at most [`PART_BYTES_MAX`] bytes of a body.
+pub fn compress(bytes: &[u8]) -> Vec<u8> {
+    let mut encoder = DeflateEncoder::new(Vec::new(), Compression::fast());
+    encoder.write_all(bytes).and_then(|()| encoder.finish()).expect("a vector takes everything")
+}
+
+fn decompress(data: &[u8]) -> io::Result<Bytes> {
+    let mut bytes = Vec::new();
+    DeflateDecoder::new(data).take(PART_BYTES_MAX as u64 + 1).read_to_end(&mut bytes)?;
+    if bytes.len() > PART_BYTES_MAX {
+        Err(io::Error::other("a part of the answer is too long"))
+    } else {
+        Ok(bytes.into())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_part_that_expands_beyond_the_limit_is_refused() {
+        assert_eq!(decompress(&compress(&[7; PART_BYTES_MAX])).unwrap().len(), PART_BYTES_MAX);
+        assert!(decompress(&compress(&[7; PART_BYTES_MAX + 1])).is_err());
+    }
+}

@@ -1,0 +1,142 @@
+//! Asks the API of another gateway. An answer counts only if it comes from the gateway that was asked.
+//!
+//! Requests travel over the gateway links, so they need no other open port, and reach sites behind NAT. Gateways of versions
+//! that do not know `QUERY` are asked over HTTP.
+
+mod links;
+mod over_http;
+pub mod regions;
+
+use std::time::Duration;
+
+use axum::body::{Body, Bytes};
+use axum::http::{Method, StatusCode};
+use axum::response::Response;
+use serde::de::DeserializeOwned;
+
+use crate::api::model::ApiErrorBody;
+use crate::http::error::Failure;
+use crate::http::state::Api;
+use sensorctl_core::id::NodeId;
+use sensorctl_core::node::Node;
+use sensorctl_core::roster::Role;
+use sensorctl_core::state::entry::Key;
+use sensorctl_core::system::{self, NodeInfo};
+use sensorctl_core::view::Liveness;
+use sensorctl_runtime::runner::QueryError;
+
+pub use links::compress;
+
+/// Requests of one client request that are under way at a time.
+pub const AT_ONCE: usize = 32;
+/// Bytes of an answer that are taken whole.
+const ANSWER_BYTES_MAX: usize = 64 << 20;
+
+/// A request to another gateway.
+pub struct Request {
+    pub method: Method,
+    /// With the query string.
+    pub path: String,
+    pub body: Bytes,
+    /// The role that this gateway has checked its client for.
+    pub role: Role,
+}
+
+/// Why another gateway gave no answer, or none that is a success.
+#[derive(Debug)]
+pub struct RemoteError {
+    /// The gateway's name and the cause.
+    pub why: String,
+    /// The status, if it answered with an error.
+    pub status: Option<StatusCode>,
+}
+
+impl Request {
+    /// A `GET` with the role `read`.
+    pub fn get(path: impl Into<String>) -> Self {
+        Self { method: Method::GET, path: path.into(), body: Bytes::new(), role: Role::Read }
+    }
+}
+
+impl RemoteError {
+    fn new(node: &NodeId, why: impl std::fmt::Display) -> Self {
+        Self { why: format!("{node} cannot be asked: {why}"), status: None }
+    }
+}
+
+impl From<RemoteError> for Failure {
+    fn from(error: RemoteError) -> Self {
+        Self::new(StatusCode::BAD_GATEWAY, "unreachable", error.why)
+            .hint("`sensorctl status` shows which gateways are offline")
+    }
+}
+
+/// Sends a request, and returns the response whatever its status. Its head must come within `timeout`.
+///
+/// # Errors
+/// If there is no response of that gateway.
+pub async fn send(api: &Api, node: &NodeId, request: &Request, timeout: Duration) -> Result<Response, RemoteError> {
+    let wanted = node.clone();
+    let known = api.node.inspect(move |own, _| Some((info_of(own, &wanted)?, own.life_of(&wanted)))).await;
+    let (info, life) =
+        known.ok().flatten().ok_or_else(|| RemoteError::new(node, "no gateway of this name is known here"))?;
+    if matches!(life, Some(Liveness::Dead | Liveness::Left)) {
+        return Err(RemoteError::new(node, "it is offline"));
+    }
+    let why = match info.queries {
+        true => match links::send(api, node, request, timeout).await {
+            Ok(response) => return Ok(response),
+            Err(error @ QueryError::TimedOut(_)) => return Err(RemoteError::new(node, error)),
+            // All ways may lead through gateways of an older version.
+            Err(QueryError::Failed(why)) => why,
+        },
+        false => "it runs an older version, which is asked only over HTTP, and only to read".to_owned(),
+    };
+    match info.api.filter(|_| request.method == Method::GET) {
+        Some(addr) => over_http::get(api, node, &addr, &request.path, timeout)
+            .await
+            .map_err(|more| RemoteError::new(node, format!("{why}; {addr}: {more}"))),
+        None => Err(RemoteError::new(node, why)),
+    }
+}
+
+/// The body of a successful `GET`, as a stream.
+///
+/// # Errors
+/// If there is no response of that gateway, or it is no success.
+pub async fn stream(api: &Api, node: &NodeId, path: &str, timeout: Duration) -> Result<Body, RemoteError> {
+    let (head, body) = send(api, node, &Request::get(path), timeout).await?.into_parts();
+    if head.status.is_success() {
+        return Ok(body);
+    }
+    let text = axum::body::to_bytes(body, ANSWER_BYTES_MAX).await.unwrap_or_default();
+    let message = serde_json::from_slice::<ApiErrorBody>(&text).map(|body| body.error.message).unwrap_or_default();
+    Err(RemoteError { why: format!("{node} answers {}: {message}", head.status), status: Some(head.status) })
+}
+
+/// The whole body of a successful `GET`.
+///
+/// # Errors
+/// As for [`stream`], or if the body breaks off or is too long.
+pub async fn bytes(api: &Api, node: &NodeId, path: &str, timeout: Duration) -> Result<Bytes, RemoteError> {
+    let body = stream(api, node, path, timeout).await?;
+    axum::body::to_bytes(body, ANSWER_BYTES_MAX).await.map_err(|error| RemoteError::new(node, error))
+}
+
+/// The JSON of a successful `GET`.
+///
+/// # Errors
+/// As for [`bytes`], or if the answer has another form.
+pub async fn json<T: DeserializeOwned>(
+    api: &Api,
+    node: &NodeId,
+    path: &str,
+    timeout: Duration,
+) -> Result<T, RemoteError> {
+    serde_json::from_slice(&bytes(api, node, path, timeout).await?).map_err(|error| RemoteError::new(node, error))
+}
+
+/// What a gateway has published about itself.
+pub fn info_of(node: &Node, of: &NodeId) -> Option<NodeInfo> {
+    node.replica().get(&Key::new(of.clone(), system::node_channel()))?.value.read().ok()
+}

@@ -1,0 +1,40 @@
+//! A request to the API address of a gateway of an older version.
+
+use std::time::Duration;
+
+use axum::body::Body;
+use axum::http::header::CONTENT_TYPE;
+use axum::response::Response;
+
+use crate::api::model::NodeStatus;
+use crate::http::state::Api;
+use crate::text::chain;
+use crate::tls::by_key::UnknownKey;
+use sensorctl_core::id::NodeId;
+
+/// Asks `addr`, once it has shown to be `node`: a loopback or private address may lead to another gateway from here.
+pub(super) async fn get(
+    api: &Api,
+    node: &NodeId,
+    addr: &str,
+    path: &str,
+    timeout: Duration,
+) -> Result<Response, String> {
+    let asking = async {
+        let there: NodeStatus = api.get(&format!("{addr}/v1/node")).send().await?.error_for_status()?.json().await?;
+        if there.id != node.as_str() {
+            return Ok(Err(format!("{} answers there", there.id)));
+        }
+        api.get(&format!("{addr}{path}")).send().await.map(Ok)
+    };
+    let answer = tokio::time::timeout(timeout, asking).await.map_err(|_| "no answer in time")?.map_err(explain)??;
+    let mut head = Response::builder().status(answer.status());
+    if let Some(kind) = answer.headers().get(CONTENT_TYPE) {
+        head = head.header(CONTENT_TYPE, kind);
+    }
+    head.body(Body::from_stream(answer.bytes_stream())).map_err(|error| error.to_string())
+}
+
+fn explain(error: reqwest::Error) -> String {
+    if UnknownKey::is_why(&error) { UnknownKey.to_string() } else { chain(&error.without_url()) }
+}

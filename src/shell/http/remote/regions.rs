@@ -1,0 +1,166 @@
+//! Asks other regions, each by its leader if possible.
+
+use std::time::Duration;
+
+use axum::body::Bytes;
+use futures_util::{Stream, StreamExt as _, stream};
+use serde::de::DeserializeOwned;
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
+
+use crate::http::error::Failure;
+use crate::http::remote::{self, AT_ONCE};
+use crate::http::state::Api;
+use sensorctl_core::id::{NodeId, RegionId};
+use sensorctl_core::pattern::Pattern;
+use sensorctl_core::state::entry::Scope;
+use sensorctl_core::view::{Liveness, MemberView, RegionView, View};
+use sensorctl_runtime::backoff::Backoff;
+use sensorctl_runtime::task;
+
+/// How long one gateway of a region may take.
+pub const TIMEOUT: Duration = Duration::from_secs(5);
+/// Gateways of a region that are tried in turn.
+const TRIES: usize = 3;
+/// Time between two looks for new regions while a client watches.
+const LOOK: Duration = Duration::from_secs(5);
+/// First and longest delay before the stream of a region is opened again.
+const RETRY_MIN: Duration = Duration::from_secs(1);
+const RETRY_MAX: Duration = Duration::from_secs(10);
+/// Longest event of another region's stream.
+const EVENT_BYTES_MAX: usize = 1 << 20;
+
+/// A region, and how to ask it.
+#[derive(Clone)]
+pub struct Region {
+    pub id: RegionId,
+    /// The gateways to try, in this order.
+    pub gateways: Vec<NodeId>,
+    /// Whether it has readings that do not come to this gateway.
+    pub keeps_readings: bool,
+}
+
+impl Region {
+    fn of(api: &Api, view: &View, region: &RegionView) -> Self {
+        let params = api.node.params();
+        let mut there: Vec<&MemberView> = view.members.iter().filter(|member| member.region == region.id).collect();
+        // An older version does not say its scope, which is usually the same everywhere.
+        let keeps = |member: &&MemberView| member.regional || (!member.queries && params.scope == Scope::Region);
+        let keeps_readings = there.is_empty() || there.iter().any(keeps);
+        there.retain(|member| member.node != params.node);
+        there.sort_by_key(|member| (member.liveness != Liveness::Alive, Some(&member.node) != region.leader.as_ref()));
+        let gateways = there.iter().take(TRIES).map(|member| member.node.clone()).collect();
+        Self { id: region.id.clone(), gateways, keeps_readings }
+    }
+
+    /// The answer of the first of its gateways that gives one, and that gateway.
+    ///
+    /// # Errors
+    /// Why the first one gave none.
+    pub async fn json<T: DeserializeOwned>(
+        &self,
+        api: &Api,
+        path: &str,
+        timeout: Duration,
+    ) -> Result<(NodeId, T), String> {
+        let mut why = None;
+        for gateway in &self.gateways {
+            match remote::json(api, gateway, path, timeout).await {
+                Ok(answer) => return Ok((gateway.clone(), answer)),
+                Err(error) => why = why.or(Some(error.why)),
+            }
+        }
+        Err(why.unwrap_or_else(|| format!("no gateway of {} is known here", self.id)))
+    }
+}
+
+/// All regions but this gateway's own.
+pub async fn others(api: &Api) -> Result<Vec<Region>, Failure> {
+    matching(api, None).await
+}
+
+/// The other regions in which `pattern` can match.
+pub async fn matching(api: &Api, pattern: Option<&Pattern>) -> Result<Vec<Region>, Failure> {
+    let Some(view) = api.node.inspect(|node, now| node.top().map(|_| node.view(now))).await? else {
+        return Ok(Vec::new());
+    };
+    let only = pattern.and_then(Pattern::only_node);
+    let home = view.members.iter().find(|member| Some(member.node.as_str()) == only).map(|member| &member.region);
+    let is_wanted = |region: &&RegionView| {
+        region.id != api.node.params().region
+            && home.is_none_or(|home| *home == region.id)
+            && pattern.is_none_or(|pattern| pattern.matches_region(region.id.as_str()))
+    };
+    Ok(view.regions.iter().filter(is_wanted).map(|region| Region::of(api, &view, region)).collect())
+}
+
+/// Asks each region for its own path, several at a time.
+pub async fn ask<T: DeserializeOwned>(
+    api: &Api,
+    regions: Vec<Region>,
+    timeout: Duration,
+    path: impl Fn(&RegionId) -> String,
+) -> Vec<(RegionId, Result<(NodeId, T), String>)> {
+    let paths: Vec<(String, Region)> = regions.into_iter().map(|region| (path(&region.id), region)).collect();
+    let one = |(path, region): (String, Region)| async move {
+        let answer = region.json(api, &path, timeout).await;
+        (region.id, answer)
+    };
+    stream::iter(paths).map(one).buffered(AT_ONCE).collect().await
+}
+
+/// The server-sent events of the other regions whose readings stay there, for as long as the stream is held.
+///
+/// `path` gives the stream of a region, if that is wanted. Its second argument says that events may have been missed. Each time
+/// a region's stream is lost there is an event `unreachable` with the region's name.
+pub fn follow(
+    api: Api,
+    pattern: Option<Pattern>,
+    path: impl Fn(&RegionId, bool) -> Option<String> + Send + 'static,
+) -> impl Stream<Item = Bytes> + Send {
+    let (out, mut events) = mpsc::channel(4);
+    task::spawn(async move {
+        let (mut followed, mut tasks) = (Vec::new(), JoinSet::new());
+        let mut looks = tokio::time::interval(LOOK);
+        loop {
+            tokio::select! {
+                _ = looks.tick() => {}
+                () = out.closed() => return,
+            }
+            let Ok(regions) = matching(&api, pattern.as_ref()).await else { return };
+            for Region { id, .. } in regions.into_iter().filter(|region| region.keeps_readings) {
+                if let Some(paths) = path(&id, false).zip(path(&id, true)).filter(|_| !followed.contains(&id)) {
+                    followed.push(id.clone());
+                    tasks.spawn(follow_one(api.clone(), id, paths, out.clone()));
+                }
+            }
+        }
+    });
+    stream::poll_fn(move |cx| events.poll_recv(cx))
+}
+
+/// Passes on the events of one region until the region is removed.
+async fn follow_one(api: Api, id: RegionId, (mut path, again): (String, String), out: mpsc::Sender<Bytes>) {
+    let (mut backoff, mut is_reported) = (Backoff::new(RETRY_MIN, RETRY_MAX), false);
+    while let Some(region) = others(&api).await.unwrap_or_default().into_iter().find(|region| region.id == id) {
+        for gateway in &region.gateways {
+            let Ok(body) = remote::stream(&api, gateway, &path, TIMEOUT).await else { continue };
+            backoff.reset();
+            is_reported = false;
+            let (mut parts, mut buffer) = (body.into_data_stream(), Vec::new());
+            while let (true, Some(Ok(part))) = (buffer.len() < EVENT_BYTES_MAX, parts.next().await) {
+                buffer.extend_from_slice(&part);
+                // Whole events only, since those of other regions come between them.
+                if let Some(end) = buffer.windows(2).rposition(|pair| pair == b"\n\n") {
+                    let _ = out.send(buffer.drain(..end + 2).collect()).await;
+                }
+            }
+            break;
+        }
+        if !std::mem::replace(&mut is_reported, true) {
+            let _ = out.send(format!("event: unreachable\ndata: {id}\n\n").into()).await;
+        }
+        path.clone_from(&again);
+        tokio::time::sleep(backoff.next_delay()).await;
+    }
+}

@@ -1,0 +1,147 @@
+//! Answers the requests that other gateways send over the links, with the same service as those of clients.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::body::{Body, BodyDataStream, Bytes};
+use axum::http::Request;
+use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderName, RETRY_AFTER};
+use futures_util::{FutureExt as _, StreamExt as _};
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+
+use crate::http::auth::access::Connection;
+use crate::http::error::LEADER;
+use crate::http::remote::compress;
+use crate::http::service::ApiService;
+use crate::offload::offload;
+use sensorctl_core::id::NodeId;
+use sensorctl_core::message::query::{Ask, Outcome, Part, Query};
+use sensorctl_core::queries::PART_BYTES_MAX;
+use sensorctl_runtime::runner::NodeHandle;
+
+/// Requests of other gateways that are open at a time, watches included.
+const OPEN_MAX: usize = 256;
+/// How long a stream may have nothing to send before an empty part shows that it is still open.
+const POLL: Duration = Duration::from_secs(8);
+/// How long the asker may take to ask for the next part.
+const ASKER_TIMEOUT: Duration = Duration::from_secs(20);
+/// The headers of a response that are passed on.
+const HEADERS: [HeaderName; 4] = [CONTENT_TYPE, CACHE_CONTROL, RETRY_AFTER, LEADER];
+
+/// Answers queries until the node stops. Dropping the future ends all open responses.
+pub(super) async fn run(node: NodeHandle, service: Arc<ApiService>) {
+    let mut incoming = node.incoming_queries();
+    let mut open: BTreeMap<(Option<NodeId>, u64), mpsc::Sender<Query>> = BTreeMap::new();
+    let mut tasks = JoinSet::new();
+    while let Some(query) = incoming.recv().await {
+        while tasks.try_join_next().is_some() {}
+        open.retain(|_, parts| !parts.is_closed());
+        let key = (query.route.first().cloned(), query.id);
+        let why = match (&query.ask, open.get(&key)) {
+            (Ask::Part(_), Some(parts)) => {
+                let _ = parts.try_send(query);
+                continue;
+            }
+            // A copy of a request is not carried out again.
+            (Ask::Start { .. }, Some(_)) => continue,
+            (Ask::Start { .. }, None) if open.len() < OPEN_MAX => {
+                let (parts, asked) = mpsc::channel(1);
+                open.insert(key, parts);
+                tasks.spawn(respond(node.clone(), service.clone(), query, asked));
+                continue;
+            }
+            (Ask::Start { .. }, None) => format!("it answers {OPEN_MAX} requests of other gateways already"),
+            (Ask::Part(_), None) => "it has given up this answer".to_owned(),
+        };
+        node.answer_query(&query, Outcome::Failed(why)).await;
+    }
+}
+
+async fn respond(node: NodeHandle, service: Arc<ApiService>, mut query: Query, mut asked: mpsc::Receiver<Query>) {
+    let Ask::Start { method, path, body } = std::mem::replace(&mut query.ask, Ask::Part(0)) else { return };
+    let request = Request::builder().method(method.as_str()).uri(path).header(CONTENT_TYPE, "application/json");
+    let request = match request.body(Body::from(body)) {
+        Ok(request) => request,
+        Err(error) => return node.answer_query(&query, Outcome::Failed(error.to_string())).await,
+    };
+    let connection = Connection { forwarded: Some(query.role), ..Connection::default() };
+    let Ok(response) = service.answer(connection, request).await;
+    let (head, body) = response.into_parts();
+    let header = |name: &HeaderName| Some((name.to_string(), head.headers.get(name)?.to_str().ok()?.to_owned()));
+    let mut headers: Vec<_> = HEADERS.iter().filter_map(header).collect();
+    let mut parts = Parts { body: Some(body.into_data_stream()), rest: Bytes::new() };
+    for number in 0.. {
+        // The head of a stream goes out at once.
+        let bytes = match parts.next(if number == 0 { Duration::ZERO } else { POLL }).await {
+            Ok(bytes) => bytes,
+            Err(error) => return node.answer_query(&query, Outcome::Failed(error.to_string())).await,
+        };
+        let (data, more) = (offload(async move { compress(&bytes) }).await, parts.has_more());
+        let part = Part { number, status: head.status.as_u16(), headers: std::mem::take(&mut headers), data, more };
+        node.answer_query(&query, Outcome::Part(part)).await;
+        if !more {
+            return;
+        }
+        // The next query may come on another way.
+        match timeout(ASKER_TIMEOUT, asked.recv()).await {
+            Ok(Some(next)) if next.ask == Ask::Part(number + 1) => query = next,
+            _ => return,
+        }
+    }
+}
+
+/// Cuts a body into parts.
+struct Parts {
+    /// `None` once it has ended.
+    body: Option<BodyDataStream>,
+    rest: Bytes,
+}
+
+impl Parts {
+    /// As much as is there, up to the limit of a part. Waits for the first bytes for at most `wait`.
+    async fn next(&mut self, wait: Duration) -> Result<Vec<u8>, axum::Error> {
+        let mut part = Vec::new();
+        loop {
+            part.extend_from_slice(&self.rest.split_to(self.rest.len().min(PART_BYTES_MAX - part.len())));
+            let Some(body) = self.body.as_mut().filter(|_| self.rest.is_empty()) else { return Ok(part) };
+            let next = match part.is_empty() && !wait.is_zero() {
+                true => timeout(wait, body.next()).await.ok(),
+                false => body.next().now_or_never(),
+            };
+            match next {
+                Some(Some(bytes)) => self.rest = bytes?,
+                Some(None) => self.body = None,
+                None => return Ok(part),
+            }
+        }
+    }
+
+    fn has_more(&self) -> bool {
+        self.body.is_some() || !self.rest.is_empty()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_body_is_cut_at_the_limit_and_a_short_one_takes_one_part() {
+        for (length, expected) in [
+            (0, vec![0]),
+            (9, vec![9]),
+            (PART_BYTES_MAX, vec![PART_BYTES_MAX]),
+            (2 * PART_BYTES_MAX + 1, vec![PART_BYTES_MAX, PART_BYTES_MAX, 1]),
+        ] {
+            let mut parts = Parts { body: Some(Body::from(vec![1; length]).into_data_stream()), rest: Bytes::new() };
+            let mut lengths = Vec::new();
+            while parts.has_more() {
+                lengths.push(parts.next(Duration::ZERO).await.unwrap().len());
+            }
+            assert_eq!(lengths, expected);
+        }
+    }
+}

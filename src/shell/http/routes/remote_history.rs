@@ -1,0 +1,122 @@
+//! The part of a page of the past that other gateways have: those of this region one by one, other regions as a whole.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use futures_util::{StreamExt as _, stream};
+use jiff::Timestamp;
+
+use crate::api::model::HistoryPage;
+use crate::api::rfc3339;
+use crate::http::error::Failure;
+use crate::http::remote::{self, AT_ONCE, info_of, regions};
+use crate::http::routes::blocks;
+use crate::http::routes::local_history::{HistoryRequest, Rows};
+use crate::http::state::Api;
+use crate::regions::Regions;
+use sensorctl_core::id::{NodeId, RegionId};
+use sensorctl_core::node::Node;
+use sensorctl_core::pattern::Pattern;
+use sensorctl_core::spelling::encode;
+use sensorctl_core::system;
+use sensorctl_core::time::Wall;
+
+/// How long a gateway of this region may take.
+const TIMEOUT: Duration = Duration::from_secs(10);
+/// How long another region may take, which asks its own gateways.
+const REGION_TIMEOUT: Duration = Duration::from_secs(25);
+
+/// Rows, and the time at which the next page begins.
+type Page = (Rows, Option<Wall>);
+
+/// A gateway of this region for whose readings others have to be asked.
+pub(super) struct Source {
+    origin: NodeId,
+    /// The others that hold its history, those that should have all of it first.
+    keepers: Vec<NodeId>,
+    /// When it was started. What it lost in a crash before that, only its keepers have.
+    started: Option<Wall>,
+}
+
+/// The gateways of this region whose past the pattern can match, also if they have no current reading, and of which this
+/// gateway is no keeper.
+pub(super) fn sources(node: &Node, regions: &Regions, pattern: &Pattern) -> Vec<Source> {
+    let Some(history) = node.history() else { return Vec::new() };
+    let (me, home) = (&node.params().node, &node.params().region);
+    let readings = node.replica().iter().filter(|(key, _)| {
+        !key.channel.is_system() && pattern.matches_in_any_region(key.origin.as_str(), &key.channel.written())
+    });
+    let keeping = node.replica().of_channel(system::HISTORY).map(|(origin, _)| origin);
+    let mut origins: BTreeSet<NodeId> = readings.map(|(key, _)| key.origin).chain(keeping).cloned().collect();
+    origins.extend(blocks::held(node).into_iter().map(|(_, chain)| chain.node));
+    let is_wanted = |origin: &NodeId| {
+        regions.get(origin).is_none_or(|region| region == home)
+            && pattern.matches_node(home.as_str(), origin.as_str())
+            && (origin == me || !history.holds(origin))
+    };
+    let source = |origin: NodeId| {
+        let mut keepers: Vec<NodeId> = Vec::new();
+        for keeper in history.keepers_of(&origin).cloned().chain(history.holders_of(&origin)) {
+            if keeper != *me && keeper != origin && !keepers.contains(&keeper) {
+                keepers.push(keeper);
+            }
+        }
+        Source { started: info_of(node, &origin).map(|info| info.start.wall()), origin, keepers }
+    };
+    origins.into_iter().filter(is_wanted).map(source).collect()
+}
+
+/// The pages of all others. An error names the gateway or region whose readings are missing.
+pub(super) async fn ask(
+    api: &Api,
+    asked: &HistoryRequest,
+    sources: Vec<Source>,
+) -> Result<Vec<Result<Page, String>>, Failure> {
+    let near = stream::iter(sources).map(|source| ask_source(api, asked, source)).buffered(AT_ONCE).concat();
+    let others = regions::matching(api, Some(&asked.pattern)).await?;
+    let of_region = |region: &RegionId| path(asked, &asked.pattern.for_region(region.as_str()), asked.until);
+    let (mut pages, far) = tokio::join!(near, regions::ask::<HistoryPage>(api, others, REGION_TIMEOUT, of_region));
+    for (region, answer) in far {
+        match answer {
+            Ok((_, mut page)) => {
+                pages.extend(std::mem::take(&mut page.silent).into_iter().map(Err));
+                pages.push(Ok(rows(page)));
+            }
+            Err(_) => pages.push(Err(format!("region {region}"))),
+        }
+    }
+    Ok(pages)
+}
+
+async fn ask_source(api: &Api, asked: &HistoryRequest, source: Source) -> Vec<Result<Page, String>> {
+    let Source { origin, keepers, started } = source;
+    let pattern = asked.pattern.for_node(origin.as_str());
+    let page = async |node: &NodeId, until: Wall| {
+        remote::json(api, node, &(path(asked, &pattern, until) + "&here=true"), TIMEOUT).await.ok().map(rows)
+    };
+    let is_own = origin == api.node.params().node;
+    let mut pages: Vec<_> = if is_own { None } else { page(&origin, asked.until).await }.map(Ok).into_iter().collect();
+    let has_origin = is_own || !pages.is_empty();
+    let until = started.filter(|_| has_origin).map_or(asked.until, |started| started.min(asked.until));
+    for keeper in keepers.iter().filter(|_| asked.since < until) {
+        if let Some(kept) = page(keeper, until).await {
+            pages.push(Ok(kept));
+            return pages;
+        }
+    }
+    if has_origin { pages } else { vec![Err(origin.to_string())] }
+}
+
+fn path(asked: &HistoryRequest, pattern: &str, until: Wall) -> String {
+    let every = asked.every.map(|every| format!("&every={every}ms")).unwrap_or_default();
+    let (since, until) = (rfc3339(asked.since), rfc3339(until));
+    format!("/v1/history?pattern={}&since={since}&until={until}&limit={}{every}", encode(pattern), asked.limit)
+}
+
+fn rows(page: HistoryPage) -> Page {
+    let time = |text: &str| Some(Wall::from_millis(text.parse::<Timestamp>().ok()?.as_millisecond().try_into().ok()?));
+    (
+        page.rows.into_iter().filter_map(|row| Some((time(&row.time)?, row))).collect(),
+        page.next.as_deref().and_then(time),
+    )
+}

@@ -1,0 +1,105 @@
+//! Gateways ask each other over the links, and the judge of those queries (Q1 to Q4).
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::cluster::state::Cluster;
+use crate::queue::SimEvent;
+use sensorctl_core::event::Event;
+use sensorctl_core::message::QueryMessage;
+use sensorctl_core::message::query::{Ask, Outcome, Part, Query, QueryAnswer};
+use sensorctl_core::queries::PART_BYTES_MAX;
+use sensorctl_core::roster::Role;
+use sensorctl_core::view::Liveness;
+
+/// The share of readings that a query follows.
+const SHARE: f64 = 0.3;
+
+/// All queries of a run.
+#[derive(Default)]
+pub(super) struct QueryLog {
+    /// By id: the asker, the gateway that is asked, and the role.
+    sent: Vec<(usize, usize, Role)>,
+    /// The first id after all faults were healed.
+    healed_from: Option<u64>,
+    /// The pairs that got an answer since then.
+    answered: BTreeSet<(usize, usize)>,
+    /// The last failure of each pair since then.
+    failures: BTreeMap<(usize, usize), String>,
+}
+
+impl Cluster {
+    /// Lets a gateway ask a random other one, now and then.
+    pub(super) fn maybe_query(&mut self, m: usize) {
+        if self.plan.scenario.queries && self.rng.chance(SHARE) {
+            let to = self.rng.below(self.members.len());
+            let role = [Role::Read, Role::Write, Role::Admin][self.rng.below(3)];
+            self.query(m, to, role);
+        }
+    }
+
+    fn query(&mut self, m: usize, to: usize, role: Role) {
+        let id = self.queries.sent.len() as u64;
+        self.queries.sent.push((m, to, role));
+        let ask = Ask::Start { method: "GET".to_owned(), path: "/v1/node".to_owned(), body: Vec::new() };
+        let query =
+            Query { id, to: self.members[to].params.node.clone(), route: Vec::new(), avoid: Vec::new(), role, ask };
+        self.queue.after(0, SimEvent::Query { member: m, message: Box::new(QueryMessage::Query(query)) });
+    }
+
+    /// Hands the driver's query or answer to its node.
+    pub(super) fn send_query(&mut self, m: usize, message: Box<QueryMessage>) {
+        self.step(m, Event::Query { message });
+    }
+
+    /// Judges what has reached the driver of a gateway, and answers queries.
+    pub(super) fn on_query(&mut self, m: usize, message: QueryMessage) {
+        let me = self.members[m].params.node.clone();
+        let verdict = match message {
+            QueryMessage::Query(query) => {
+                let (_, to, role) = self.queries.sent[query.id as usize];
+                let bytes = if query.id.is_multiple_of(16) { PART_BYTES_MAX } else { 100 };
+                let outcome = Outcome::Part(Part { status: 200, data: vec![0; bytes], ..Part::default() });
+                let answer = QueryAnswer { id: query.id, by: me.clone(), route: query.route, outcome };
+                self.queue
+                    .after(0, SimEvent::Query { member: m, message: Box::new(QueryMessage::QueryAnswer(answer)) });
+                let is_right = self.members[to].params.node == me && query.role <= role;
+                is_right.then_some(()).ok_or_else(|| format!("{me} got query {} for another gateway or role", query.id))
+            }
+            QueryMessage::QueryAnswer(answer) => {
+                let (from, to, _) = self.queries.sent[answer.id as usize];
+                let is_healed = self.queries.healed_from.is_some_and(|first| answer.id >= first);
+                let is_right = self.members[from].params.node == me
+                    && (answer.by == self.members[to].params.node || matches!(answer.outcome, Outcome::Failed(_)));
+                match answer.outcome {
+                    Outcome::Part(_) if is_healed => drop(self.queries.answered.insert((from, to))),
+                    Outcome::Failed(why) if is_healed => drop(self.queries.failures.insert((from, to), why)),
+                    Outcome::Part(_) | Outcome::Failed(_) => {}
+                }
+                is_right
+                    .then_some(())
+                    .ok_or_else(|| format!("{me} got a wrong answer of {} to query {}", answer.by, answer.id))
+            }
+        };
+        self.check("queries", verdict);
+    }
+
+    /// Once all is well, every gateway must get an answer from each one that it knows to be alive. Asks those that are missing.
+    pub(super) fn unanswered_queries(&mut self) -> Option<(&'static str, String)> {
+        if !self.plan.scenario.queries {
+            return None;
+        }
+        self.queries.healed_from.get_or_insert(self.queries.sent.len() as u64);
+        let running: Vec<usize> = (0..self.members.len()).filter(|m| self.members[*m].node.is_some()).collect();
+        let knows = |(from, to): &(usize, usize)| {
+            let node = self.members[*from].node.as_ref();
+            node.is_some_and(|node| node.life_of(&self.members[*to].params.node) == Some(Liveness::Alive))
+        };
+        let pairs = running.iter().flat_map(|from| running.iter().map(move |to| (*from, *to)));
+        let missing: Vec<_> = pairs.filter(|pair| !self.queries.answered.contains(pair)).filter(knows).collect();
+        missing.iter().for_each(|(from, to)| self.query(*from, *to, Role::Read));
+        let pair = missing.first()?;
+        let why = self.queries.failures.get(pair).map_or("no answer", String::as_str);
+        let [from, to] = [pair.0, pair.1].map(|m| &self.members[m].params.node);
+        Some(("queries", format!("{from} cannot ask {to}: {why}")))
+    }
+}
