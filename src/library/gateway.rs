@@ -108,13 +108,15 @@ impl Gateway {
         Ok(rows.map_err(unavailable)?.into_iter().map(Reading::of).collect())
     }
 
-    /// Answers open requests, tells the other gateways that it goes, writes what is pending, and stops.
+    /// Answers open requests, tells the other gateways that it goes, writes what is pending, and frees its data directory.
     ///
     /// # Errors
     /// If the gateway had stopped before, because its store failed or another gateway runs on a copy of its data.
     pub async fn leave(mut self) -> Result<(), Error> {
         self.0.leave().await;
-        self.0.run().await.map(drop).map_err(|error| Error::new(ErrorKind::Failed, chain(&error)))
+        let outcome = self.0.run().await;
+        self.0.close().await;
+        outcome.map(drop).map_err(|error| Error::new(ErrorKind::Failed, chain(&error)))
     }
 }
 
