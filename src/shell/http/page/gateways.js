@@ -7,6 +7,9 @@ import { Count, clock, span } from './words.js';
 
 const STATES = { alive: ['up', 'good'], suspect: ['not sure', 'warn'], dead: ['lost', 'bad'], left: ['stopped', 'soft'] };
 
+/** With more regions than this, each is one line until it is opened. */
+const REGIONS_IN_FULL = 8;
+
 export function gateways({ overview: { gateways, regions, saved, answered_by: by } }) {
   const lost = gateways.filter(gateway => gateway.liveness === 'dead').length;
   return [
@@ -21,9 +24,15 @@ export function gateways({ overview: { gateways, regions, saved, answered_by: by
         return make('tr', { 'data-key': gateway.id }, cell([gateway.id, gateway.id === region.leader && make('span', { class: 'soft' }, ' leads')], 'name'),
           cell(state, level), cell(heard, 'right soft'), cell(String(gateway.sensors), 'right'), cell(gateway.version, 'wide soft'));
       });
+      const table = make('table', { class: 'gateways' }, head([['Gateway'], ['State'], ['Heard', 'right'], ['Sensors', 'right'], ['Version', 'wide']]), make('tbody', {}, rows));
+      if (regions.length > REGIONS_IN_FULL) {
+        const up = own.filter(gateway => gateway.liveness === 'alive').length;
+        const line = `${region.label ?? region.id}: ${region.state}, ${up} of ${own.length} up`;
+        return make('details', { 'data-key': region.id }, make('summary', { class: region.state !== 'ok' && 'bad' }, line), table);
+      }
       return make('section', { 'data-key': region.id },
         make('div', { class: 'head' }, make('h2', {}, region.label ?? region.id), make('span', { class: 'soft' }, spare(region))),
-        make('table', { class: 'gateways' }, head([['Gateway'], ['State'], ['Heard', 'right'], ['Sensors', 'right'], ['Version', 'wide']]), make('tbody', {}, rows)));
+        table);
     }),
   ];
 }

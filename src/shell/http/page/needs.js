@@ -5,6 +5,9 @@ import { isAutomatic, nameOf } from './names.js';
 import { link, roomLink } from './place.js';
 import { count, sentence } from './words.js';
 
+/** More unreachable regions than this are one entry, since they usually have one cause. */
+const SILENT_IN_FULL = 3;
+
 /** Entries `{key, title, more, to, act}`. `before` are the reasons that the last answer gave. */
 export function needs(overview, { alarms }, before) {
   const { regions, gateways, rooms, reasons } = overview;
@@ -15,7 +18,7 @@ export function needs(overview, { alarms }, before) {
   const lost = gateways.filter(gateway => gateway.liveness === 'dead' && !isGone(gateway.region) && !rings({ gateway: gateway.id }));
   return [
     ...ringing.filter(alarm => !isGone(alarm.region)).map(alarm => ring(alarm, overview)),
-    ...silent.map(region => silentRegion(region, gateways)),
+    ...(silent.length > SILENT_IN_FULL ? [silentRegions(silent)] : silent.map(region => silentRegion(region, gateways))),
     ...lost.map(gateway => lostGateway(gateway, regions)),
     ...rooms.filter(row => row.status === 'inconsistent' && !isAutomatic(row) && !isGone(row.region)
       && !rings({ group: row.group, quantity: row.quantity })).map(contradiction),
@@ -27,6 +30,11 @@ function silentRegion(region, gateways) {
   const own = gateways.filter(gateway => gateway.region === region.id && gateway.liveness !== 'left');
   const more = `None of its ${count(own.length, 'gateway')} answers. They may be well, and only the line to them is cut. Its last values stay here in grey.`;
   return { key: `region ${region.id}`, title: `${region.label ?? region.id} cannot be reached`, more, to: link({ screen: 'gateways' }) };
+}
+
+function silentRegions(silent) {
+  const more = `${silent.map(region => region.label ?? region.id).join(', ')}. Check the uplink of this site first.`;
+  return { key: 'regions', title: `${count(silent.length, 'region')} cannot be reached`, more, to: link({ screen: 'gateways' }) };
 }
 
 function lostGateway(gateway, regions) {
