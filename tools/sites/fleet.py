@@ -1,0 +1,164 @@
+"""A test bed of machines in network namespaces: hubs with addresses of their own, and sites behind NAT.
+
+All sites use the subnet 192.168.1.0/24. The router between them lets only connections to port 7401 of a hub through, and has no
+way out of the test bed. Needs root, iproute2 and nftables.
+"""
+
+import contextlib
+import os
+import re
+import shutil
+import signal
+import subprocess
+import tempfile
+import time
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+from pathlib import Path
+
+COMMAND_TIMEOUT = 90
+
+FIREWALL = """table ip firewall { chain forward { type filter hook forward priority 0;
+  ct state established accept; ip daddr 10.77.0.0/16 tcp dport 7401 accept; reject; }; }"""
+NAT = 'table ip nat { chain postrouting { type nat hook postrouting priority 100; oifname "eth0" masquerade; }; }'
+
+
+def run(command: str, text: str | None = None) -> str:
+    return subprocess.run(command.split(), input=text, text=True, check=True, stdout=subprocess.PIPE).stdout
+
+
+def kill_all(namespace: str) -> None:
+    for pid in run(f"ip netns pids {namespace}").split():
+        with contextlib.suppress(ProcessLookupError):
+            os.kill(int(pid), signal.SIGKILL)
+
+
+def eventually(check: Callable[[], object], seconds: float = 60) -> None:
+    """Repeats a check until it raises no AssertionError, or the time is over."""
+    end = time.monotonic() + seconds
+    while True:
+        try:
+            check()
+            return
+        except AssertionError:
+            if time.monotonic() > end:
+                raise
+        time.sleep(0.3)
+
+
+@dataclass
+class Machine:
+    """A network namespace with its own SENSORCTL_HOME."""
+
+    name: str
+    region: str
+    namespace: str
+    home: Path
+    program: Path
+
+    def command(self, *arguments: str) -> list[str]:
+        return ["ip", "netns", "exec", self.namespace, "env", "-i", f"SENSORCTL_HOME={self.home}", str(self.program), *arguments]
+
+    def attempt(self, *arguments: str) -> subprocess.CompletedProcess[str]:
+        command = self.command(*arguments)
+        return subprocess.run(command, text=True, capture_output=True, stdin=subprocess.DEVNULL, timeout=COMMAND_TIMEOUT)
+
+    def sensorctl(self, *arguments: str, code: int = 0) -> str:
+        """The standard output of a command that must end with `code`."""
+        done = self.attempt(*arguments)
+        said = done.stdout[-1500:] + done.stderr
+        assert done.returncode == code, f"{self.name}: {arguments} ends with {done.returncode}\n{said}"
+        return done.stdout
+
+    def token(self, *arguments: str) -> str:
+        return str(re.findall(r"sctl_\w+", self.sensorctl("token", *arguments))[-1])
+
+    def configure(self, text: str) -> None:
+        """Appends to the gateway's file, and restarts it."""
+        with next(self.home.rglob("node.toml")).open("a") as file:
+            file.write(text)
+        self.sensorctl("cluster", "restart", self.name)
+
+    def kill(self) -> None:
+        kill_all(self.namespace)
+
+
+class Fleet:
+    def __init__(self, program: Path, folder: Path) -> None:
+        self.program, self.folder = program, folder
+        self.namespaces: list[str] = []
+        self.machines: list[Machine] = []
+        self.router = self.namespace("router")
+
+    def namespace(self, name: str) -> str:
+        namespace = f"sensorctl-{os.getpid()}-{name}"
+        run(f"ip netns add {namespace}")
+        self.namespaces.append(namespace)
+        run(f"ip -n {namespace} link set lo up")
+        run(f"ip netns exec {namespace} sysctl -qw net.ipv4.ip_forward=1")
+        return namespace
+
+    def connect(self, namespace: str, router: str, port: str, address: str, via: str) -> None:
+        run(f"ip -n {namespace} link add eth0 type veth peer name {port} netns {router}")
+        run(f"ip -n {router} link set {port} up")
+        run(f"ip -n {namespace} address add {address}/24 dev eth0")
+        run(f"ip -n {namespace} link set eth0 up")
+        run(f"ip -n {namespace} route add default via {via}")
+
+    def uplink(self, name: str, network: str) -> str:
+        """A namespace at the router, in a subnet of its own within `network`."""
+        namespace, subnet = self.namespace(name), f"{network}.{len(self.namespaces)}"
+        self.connect(namespace, self.router, name, f"{subnet}.2", f"{subnet}.1")
+        run(f"ip -n {self.router} address add {subnet}.1/24 dev {name}")
+        return namespace
+
+    def machine(self, name: str, region: str, namespace: str) -> Machine:
+        self.machines.append(Machine(name, region, namespace, self.folder / name, self.program))
+        return self.machines[-1]
+
+    def hub(self, region: str, count: int) -> list[Machine]:
+        names = [f"{region}-{number}" for number in range(1, count + 1)]
+        return [self.machine(name, region, self.uplink(name, "10.77")) for name in names]
+
+    def site(self, region: str, count: int) -> list[Machine]:
+        router, machines = self.uplink(region, "10.78"), []
+        run(f"ip netns exec {router} nft -f -", NAT)
+        run(f"ip -n {router} link add lan up type bridge")
+        run(f"ip -n {router} address add 192.168.1.1/24 dev lan")
+        for number in range(1, count + 1):
+            name = f"{region}-{number}"
+            namespace = self.namespace(name)
+            self.connect(namespace, router, name, f"192.168.1.{10 + number}", "192.168.1.1")
+            run(f"ip -n {router} link set {name} master lan")
+            machines.append(self.machine(name, region, namespace))
+        return machines
+
+    @contextlib.contextmanager
+    def without_uplink(self, region: str) -> Iterator[None]:
+        """Drops all packets to and from a site."""
+        rules = f'type filter hook forward priority -1; iifname "{region}" drop; oifname "{region}" drop;'
+        run(f"ip netns exec {self.router} nft -f -", f"table ip cut {{ chain forward {{ {rules} }}; }}")
+        yield
+        run(f"ip netns exec {self.router} nft delete table ip cut")
+
+
+def is_possible() -> bool:
+    if os.geteuid() != 0 or not all(map(shutil.which, ["ip", "nft", "unshare"])):
+        return False
+    rules = f"{NAT}\n{FIREWALL}".encode()
+    script = "ip link add lan type bridge && ip link add eth0 type veth peer name eth1 && nft -f -"
+    return subprocess.run(["unshare", "--net", "sh", "-c", script], input=rules, capture_output=True).returncode == 0
+
+
+@contextlib.contextmanager
+def start(program: Path) -> Iterator[Fleet]:
+    """A fleet without machines. At the end its namespaces are deleted, with every process in them."""
+    with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as folder:
+        fleet = Fleet(program.resolve(), Path(folder))
+        try:
+            run(f"ip netns exec {fleet.router} nft -f -", FIREWALL)
+            yield fleet
+        finally:
+            for namespace in fleet.namespaces:
+                kill_all(namespace)
+                run(f"ip netns delete {namespace}")
