@@ -18,6 +18,7 @@ macro_rules! pages {
             "[measuring]: crate::docs::measuring\n",
             "[protocol]: crate::docs::protocol\n",
             "[scale]: crate::docs::scale\n",
+            "[sites]: crate::docs::sites\n",
             "[verification]: crate::docs::verification\n",
             "[wire]: crate::docs::wire\n",
             "[core]: sensorctl_core\n",
@@ -32,4 +33,4 @@ macro_rules! pages {
     )*};
 }
 
-pages! { guide install alarms connect access glossary architecture protocol wire decisions fusion scale measuring verification }
+pages! { guide install sites alarms connect access glossary architecture protocol wire decisions fusion scale measuring verification }
