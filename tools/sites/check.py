@@ -67,6 +67,8 @@ def complete_answers(machine, everyone):
     same(machine, "get", rows(ask(machine, "get", "door/temp"), "readings"), values)
     same(machine, "get --since", rows(ask(machine, "get", "door/temp", "--since", "1h"), "rows"), values)
     same(machine, "forgotten channel", rows(ask(machine, "get", "old/temp", "--since", "1h"), "rows"), {"shop-1": 7.0})
+    expired = ask(machine, "get", "old/hum", "--since", "1h")
+    same(machine, "forgotten channel of a region of five", rows(expired, "rows"), {"hub-5": 8.0})
     for since in [], ["--since", "1h"]:
         lines = ask(machine, "plot", "door/temp", *since)["series"]
         same(machine, f"plot {since}", {line["node"] for line in lines}, set(values))
@@ -121,6 +123,8 @@ def main(bed):
         machine.sensorctl("put", "door/temp", str(number), "--sigma", "50", "--ack", "disk")
     shop[0].sensorctl("put", "old/temp", "7", "--ack", "disk")
     shop[0].sensorctl("forget", "shop-1:old/temp")
+    hub[4].sensorctl("put", "old/hum", "8", "--ack", "disk")
+    hub[4].sensorctl("forget", "hub-5:old/hum")
     barn[0].sensorctl("put", "freezer/temp", "-2", "--sigma", "0.1", "--ack", "disk")
 
     def all_answer():

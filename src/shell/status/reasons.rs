@@ -221,9 +221,13 @@ fn is_cut_off(node: &NodeHandle, view: &View) -> bool {
     let is_abroad = |member: &&MemberView| {
         member.region != node.params().region && view.regions.iter().any(|region| region.id == member.region)
     };
-    let mut abroad = view.members.iter().filter(is_abroad);
-    abroad.clone().any(|member| member.liveness == Liveness::Dead)
-        && abroad.all(|member| member.liveness != Liveness::Alive)
+    let abroad = || view.members.iter().filter(is_abroad).filter(|member| member.liveness != Liveness::Left);
+    // A gateway to which nobody here has a link may go on counting as alive.
+    let is_heard = |member: &MemberView| member.liveness == Liveness::Alive && member.last_heard.is_some();
+    let lost = abroad().filter(|member| member.liveness != Liveness::Alive).count();
+    let has_top_leader = view.top.as_ref().is_some_and(|top| top.leader.is_some());
+    abroad().any(|member| member.liveness == Liveness::Dead)
+        && (lost == abroad().count() || (!has_top_leader && 2 * lost >= abroad().count() && !abroad().any(is_heard)))
 }
 
 #[cfg(test)]

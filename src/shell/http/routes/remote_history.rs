@@ -46,8 +46,8 @@ pub(super) fn sources(node: &Node, regions: &Regions, pattern: &Pattern) -> Vec<
     let readings = node.replica().iter().filter(|(key, _)| {
         !key.channel.is_system() && pattern.matches_in_any_region(key.origin.as_str(), &key.channel.written())
     });
-    let keeping = node.replica().of_channel(system::HISTORY).map(|(origin, _)| origin);
-    let mut origins: BTreeSet<NodeId> = readings.map(|(key, _)| key.origin).chain(keeping).cloned().collect();
+    let members = node.replica().of_channel(system::NODE).map(|(origin, _)| origin);
+    let mut origins: BTreeSet<NodeId> = readings.map(|(key, _)| key.origin).chain(members).cloned().collect();
     origins.extend(blocks::held(node).into_iter().map(|(_, chain)| chain.node));
     let is_wanted = |origin: &NodeId| {
         regions.get(origin).is_none_or(|region| region == home)
