@@ -1,6 +1,6 @@
 //! JSON lines in a file that grows, as `tail -F` reads it, or from a named pipe or a serial port.
 //!
-//! A file that is replaced, cut or written anew is read from its start. [`places`] remembers how far each was read, so that
+//! A file that is replaced, cut or written anew is read from its start. [`positions`] remembers how far each was read, so that
 //! the next life of the gateway goes on there.
 
 mod piece;
