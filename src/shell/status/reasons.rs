@@ -225,9 +225,11 @@ fn is_cut_off(node: &NodeHandle, view: &View) -> bool {
     // A gateway to which nobody here has a link may go on counting as alive.
     let is_heard = |member: &MemberView| member.liveness == Liveness::Alive && member.last_heard.is_some();
     let lost = abroad().filter(|member| member.liveness != Liveness::Alive).count();
-    let has_top_leader = view.top.as_ref().is_some_and(|top| top.leader.is_some());
+    let leader = view.top.as_ref().and_then(|top| top.leader.as_ref());
+    let leads = |member: &MemberView| Some(&member.node) == leader && member.liveness == Liveness::Alive;
+    let is_top_lost = !view.members.iter().any(leads);
     abroad().any(|member| member.liveness == Liveness::Dead)
-        && (lost == abroad().count() || (!has_top_leader && 2 * lost >= abroad().count() && !abroad().any(is_heard)))
+        && (lost == abroad().count() || (2 * lost > abroad().count() && is_top_lost && !abroad().any(is_heard)))
 }
 
 #[cfg(test)]
