@@ -152,8 +152,10 @@ def main(bed):
 
         eventually(is_told)
         incomplete_answers(shop[0])
-    healthy(everyone)
-    eventually(lambda: complete_answers(barn[0], everyone))
+    # The barn's own `status` is not checked: it may go on calling an observer of the other site dead (src/docs/sites.md).
+    healthy(hub)
+    eventually(lambda: complete_answers(hub[0], everyone))
+    eventually(lambda: same(barn[0], "get", len(ask(barn[0], "get", "door/temp")["readings"]), len(everyone)))
     passed("a site without its uplink is told so, and comes back")
 
 
