@@ -1,6 +1,6 @@
 //! `sensorctl plot`: readings over time as a chart in the terminal, from the ledger's checkpoints and then live.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{IsTerminal, Write as _};
 use std::time::Duration;
 
@@ -17,17 +17,18 @@ use serde::Serialize;
 use crate::client::Client;
 use crate::complete;
 use crate::context::Context;
-use crate::error::CliError;
-use crate::print::output::{printable, value_text};
+use crate::error::{CliError, Kind};
+use crate::print::output::{printable, say, value_text};
 use crate::print::{output, time};
 use crate::values::seconds;
 use crate::verbs::fuse::history;
 use crate::verbs::fuse::history::BandArgs;
 use crate::verbs::get::history::{Pages, PastArgs};
 use crate::verbs::watch::{Events, WatchEvent};
+use sensorctl_core::pattern::Pattern;
 use sensorctl_core::spelling::encode;
 use sensorctl_core::time::Wall;
-use sensorctl_shell::api::model::{Checkpoints, PastEstimate, ReadingRow, Readings};
+use sensorctl_shell::api::model::{CheckpointRow, Checkpoints, PastEstimate, ReadingRow, Readings};
 use sensorctl_shell::api::rfc3339;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -83,7 +84,7 @@ pub async fn run(cx: &Context, args: PlotArgs) -> Result<(), CliError> {
     let mut lines = Lines::new();
     match args.past.since {
         Some(since) if args.fused => fused(&client, &args, since, &mut lines).await?,
-        Some(since) => past(&client, &args, since, &mut lines).await?,
+        Some(since) => past(&client, &args, &args.pattern, since, &mut lines).await?,
         None => history(&client, &args, &mut lines).await?,
     }
     if let Some(seconds) = args.follow {
@@ -108,11 +109,17 @@ pub async fn run(cx: &Context, args: PlotArgs) -> Result<(), CliError> {
 }
 
 /// What was measured since a time: no more points than a screen has columns, unless more were asked for.
-async fn past(client: &Client, args: &PlotArgs, since: Timestamp, lines: &mut Lines) -> Result<(), CliError> {
+async fn past(
+    client: &Client,
+    args: &PlotArgs,
+    pattern: &str,
+    since: Timestamp,
+    lines: &mut Lines,
+) -> Result<(), CliError> {
     let until = args.past.until.unwrap_or_else(Timestamp::now);
     let each_ms = (until.as_millisecond() - since.as_millisecond()).max(0) / POINTS_MAX;
     let every = args.past.every.clone().or_else(|| (each_ms > 1000).then(|| format!("{}s", each_ms / 1000)));
-    let mut pages = Pages::new(client, &args.pattern, &PastArgs { every, ..args.past.clone() }, since);
+    let mut pages = Pages::new(client, pattern, &PastArgs { every, ..args.past.clone() }, since);
     while let Some(page) = pages.next().await? {
         page.rows.iter().for_each(|row| add_point(lines, &row.node, &row.channel, &row.unit, row.value, &row.time));
     }
@@ -144,9 +151,8 @@ async fn fused(client: &Client, args: &PlotArgs, since: Timestamp, lines: &mut L
 /// What the newest checkpoints hold, oldest first, and what is held now.
 async fn history(client: &Client, args: &PlotArgs, lines: &mut Lines) -> Result<(), CliError> {
     let pattern = encode(&args.pattern);
-    let mut places = kept(client, args.history).await?;
-    places.sort_unstable();
-    for index in places {
+    let places = kept(client, args.history).await?;
+    for CheckpointRow { index, .. } in places.iter().rev() {
         let path = format!("/v1/readings?pattern={pattern}&as_of={index}");
         // Retention may drop a body between the listing and the question.
         if let Ok(readings) = client.get::<Readings>(&path, TIMEOUT).await {
@@ -154,6 +160,19 @@ async fn history(client: &Client, args: &PlotArgs, lines: &mut Lines) -> Result<
         }
     }
     let now: Readings = client.get(&format!("/v1/readings?pattern={pattern}"), TIMEOUT).await?;
+    // A region's checkpoints hold no readings of other regions. Their history covers the same time.
+    let oldest = places.last().and_then(|oldest| Some((&oldest.group, oldest.taken_at.parse::<Timestamp>().ok()?)));
+    if let (Some((own, since)), Ok(pattern)) = (oldest, Pattern::parse(&args.pattern)) {
+        let regions: BTreeSet<&String> = now.readings.iter().map(|row| &row.region).collect();
+        for region in regions.into_iter().filter(|region| *region != own.trim_start_matches("region:")) {
+            match past(client, args, &pattern.for_region(region), since, lines).await {
+                Err(error) if error.kind == Kind::Failed => {
+                    say(&format!("only the present of {region}: {}", error.message))
+                }
+                outcome => outcome?,
+            }
+        }
+    }
     now.readings.iter().for_each(|row| add(lines, row));
     let missing = now.forwarded.into_iter().filter(|way| way.node.is_none());
     answered(&missing.map(|way| format!("region {}", way.region)).collect::<Vec<_>>())
@@ -164,13 +183,13 @@ const FIRST: u64 = 200;
 /// Checkpoints asked for at a time after that.
 const PAGE: u64 = 10_000;
 
-/// Up to `count` of the newest checkpoints whose readings are still kept.
-async fn kept(client: &Client, count: usize) -> Result<Vec<u64>, CliError> {
+/// Up to `count` of the newest checkpoints whose readings are still kept, newest first.
+async fn kept(client: &Client, count: usize) -> Result<Vec<CheckpointRow>, CliError> {
     let mut kept = Vec::new();
     let mut asked = format!("limit={FIRST}");
     while kept.len() < count {
         let page: Checkpoints = client.get(&format!("/v1/checkpoints?{asked}"), TIMEOUT).await?;
-        kept.extend(page.checkpoints.iter().filter(|row| row.body_held).map(|row| row.index));
+        kept.extend(page.checkpoints.iter().filter(|row| row.body_held && row.index > 0).cloned());
         match page.checkpoints.last().and_then(|oldest| oldest.index.checked_sub(1)) {
             // Beyond a page without any, there are none.
             Some(next) if page.checkpoints.iter().any(|row| row.body_held) => asked = format!("limit={PAGE}&to={next}"),

@@ -12,17 +12,18 @@ use axum::http::StatusCode;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use crate::api::model::{HistoryRow, PastEstimate, PastEstimates};
+use crate::api::model::{Estimates, HistoryRow, PastEstimate, PastEstimates};
 use crate::api::rfc3339;
 use crate::fusion::{EstimateFilter, fuse};
 use crate::http::error::Failure;
 use crate::http::remote::regions;
-use crate::http::routes::fuse::{is_wanted, of_region, row};
+use crate::http::routes::fuse::{across_regions, is_wanted, of_region, row};
 use crate::http::routes::history::{LIMIT_MAX, every, moment, page, times};
 use crate::http::routes::local_history::HistoryRequest;
 use crate::http::routes::readings::parse_pattern;
 use crate::http::state::Api;
 use crate::regions::Regions;
+use sensorctl_core::fusion::estimate::COPY;
 use sensorctl_core::fusion::partial::Sensor;
 use sensorctl_core::id::{Channel, NodeId, RegionId};
 use sensorctl_core::reading::{Quality, Reading};
@@ -68,14 +69,16 @@ pub(super) async fn band(
     others.retain(|region| region.keeps_readings && is_wanted(&wanted, &region.id));
     let times = format!("since={}&until={}&every={every}ms", rfc3339(since), rfc3339(until));
     let path = |region: &RegionId| format!("/v1/fuse/history?{}&{times}", of_region(&wanted, region));
+    let (abroad, mut silent) = sensors_abroad(&api, &wanted, others.clone()).await?;
     let theirs = regions::ask::<PastEstimates>(&api, others, REGION_TIMEOUT, path).await;
-    let sensors = api.fuser.sensors(&wanted).await?;
+    let mut sensors = api.fuser.sensors(&wanted).await?;
+    sensors.extend(abroad.keys().cloned());
     let channels: BTreeSet<&Channel> = sensors.iter().map(|sensor| &sensor.channel).collect();
     if channels.len() > CHANNELS_MAX {
         let message = format!("these are {} channels, and at most {CHANNELS_MAX} are fused over time", channels.len());
         return Err(Failure::bad_request(message).hint("name one quantity, as lobby/temp"));
     }
-    let (mut said, mut silent) = (BTreeMap::<Wall, Vec<(Sensor, HistoryRow)>>::new(), BTreeSet::new());
+    let mut said = BTreeMap::<Wall, Vec<(Sensor, HistoryRow)>>::new();
     for channel in channels {
         let text = written(channel.as_str()).into_owned();
         let mut from = since;
@@ -99,7 +102,7 @@ pub(super) async fn band(
     let estimate = move |(time, rows): (Wall, Vec<(Sensor, HistoryRow)>)| {
         let end = Wall::from_millis(time.as_millis() + every);
         let readings = rows.iter().map(|(sensor, row)| {
-            let region: &RegionId = regions.get(&sensor.node).unwrap_or(&home);
+            let region: &RegionId = abroad.get(sensor).or_else(|| regions.get(&sensor.node)).unwrap_or(&home);
             (region, sensor, reading(row, newest.get(sensor), end))
         });
         let estimates = fuse(readings, rules.clone(), &wanted, end).into_iter();
@@ -109,8 +112,7 @@ pub(super) async fn band(
         .await
         .map_err(|error| Failure::new(StatusCode::INTERNAL_SERVER_ERROR, "fuse", error.to_string()))?;
     for (region, answer) in theirs {
-        // An estimate across regions would lack the readings of this one.
-        estimates.retain(|past| past.estimate.region.as_deref().is_some_and(|of| of != region.as_str()));
+        estimates.retain(|past| past.estimate.region.as_deref() != Some(region.as_str()));
         match answer {
             Ok((_, theirs)) => {
                 estimates.extend(theirs.estimates);
@@ -128,6 +130,34 @@ pub(super) async fn band(
         estimates,
         silent: silent.into_iter().collect(),
     }))
+}
+
+/// The sensors of `others`, whose readings stay there, if an estimate across regions is wanted; and the regions that did not
+/// answer.
+async fn sensors_abroad(
+    api: &Api,
+    wanted: &EstimateFilter,
+    others: Vec<regions::Region>,
+) -> Result<(BTreeMap<Sensor, RegionId>, BTreeSet<String>), Failure> {
+    let (mut sensors, mut silent) = (BTreeMap::new(), BTreeSet::new());
+    if others.is_empty() || across_regions(api, wanted, Wall::default()).await?.is_empty() {
+        return Ok((sensors, silent));
+    }
+    let of_any_group = EstimateFilter { group: None, ..wanted.clone() };
+    let path = |region: &RegionId| format!("/v1/fuse?{}&explain=true", of_region(&of_any_group, region));
+    for (region, answer) in regions::ask::<Estimates>(api, others, regions::TIMEOUT, path).await {
+        let Ok((_, theirs)) = answer else {
+            silent.insert(region.to_string());
+            continue;
+        };
+        let parts = theirs.estimates.iter().flat_map(|estimate| &estimate.contributions);
+        for part in parts.filter(|part| part.reason.as_deref() != Some(COPY)) {
+            if let (Ok(node), Ok(channel)) = (NodeId::new(&part.node), Channel::new(&part.channel)) {
+                sensors.insert(Sensor { node, channel }, region.clone());
+            }
+        }
+    }
+    Ok((sensors, silent))
 }
 
 /// The next longer time that people think in, in milliseconds.

@@ -65,9 +65,9 @@ pub(super) async fn watch(
     let held = pattern.clone();
     let look = move |node: &Node, now: Now| {
         let initial = if query.initial { matching(node, &held, now.wall) } else { Vec::new() };
-        (initial, Regions::known_to(node), node.top().is_some())
+        (initial, Regions::known_to(node))
     };
-    let (initial, known, has_regions) = api.node.inspect(look).await?;
+    let (initial, known) = api.node.inspect(look).await?;
     let mut buffer = Vec::new();
     for row in &initial {
         append_event(&mut buffer, |buffer| serde_json::to_writer(buffer, row).is_ok());
@@ -79,14 +79,10 @@ pub(super) async fn watch(
         let pattern = encode(&narrowed.for_region(region.as_str()));
         Some(format!("/v1/watch?pattern={pattern}&initial={}", query.initial || has_missed))
     };
-    let others = has_regions.then(|| regions::follow(api.clone(), Some(pattern.clone()), path));
+    let others = regions::follow(api.clone(), Some(pattern.clone()), path);
     let mut watcher = Watcher { clock, region, pattern, changes, regions: known, rows, buffer, idle };
     let live = stream::poll_fn(move |cx| watcher.poll(cx).map(|buffer| Some(Ok::<_, Infallible>(buffer))));
-    let live = Body::from_stream(live);
-    Ok(match others {
-        Some(others) => Live::with_others(live, others),
-        None => Live(live),
-    })
+    Ok(Live::with_others(Body::from_stream(live), others))
 }
 
 /// Server-sent events as they come.
