@@ -7,7 +7,7 @@
 //! Invariants: rosters that have heard the same changes are equal, in whatever order those came. What was removed stays
 //! removed.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::OnceLock;
 
 use serde::{Deserialize, Serialize};
@@ -288,6 +288,20 @@ impl Roster {
         self.lines.iter().filter(move |(_, line)| has(line)).map(|(key, _)| *key)
     }
 
+    /// Names under which several gateways were let in, by gateways that could not reach each other.
+    #[doc(hidden)]
+    pub fn duplicate_names(&self) -> BTreeSet<&NodeId> {
+        // A second key of the same gateway has used no token.
+        let joined: BTreeSet<&Hash> = self.lines.values().flat_map(|line| line.used.keys()).collect();
+        let mut seen = BTreeSet::new();
+        joined
+            .into_iter()
+            .filter_map(|key| self.gateway(key))
+            .map(|place| &place.node)
+            .filter(|node| !seen.insert(*node))
+            .collect()
+    }
+
     /// Tells two rosters apart.
     ///
     /// # Panics
@@ -425,8 +439,7 @@ impl Roster {
 
     /// The first of gw-1, gw-2, ... that nobody has or had.
     fn next_name(&self, is_taken: impl Fn(&NodeId) -> bool) -> NodeId {
-        let had: std::collections::BTreeSet<&NodeId> =
-            self.lines.values().filter_map(Line::place).map(|place| &place.node).collect();
+        let had: BTreeSet<&NodeId> = self.lines.values().filter_map(Line::place).map(|place| &place.node).collect();
         let names = (1u32..).filter_map(|number| NodeId::new(&format!("gw-{number}")).ok());
         let mut free = names.filter(|name| !had.contains(name) && !is_taken(name));
         free.next().expect("there are more numbers than gateways")

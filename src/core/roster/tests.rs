@@ -85,6 +85,18 @@ fn a_new_disk_takes_the_place_of_the_old_one() {
 }
 
 #[test]
+fn a_name_that_was_given_on_both_sides_of_a_split_is_found() {
+    let mut here: Roster = [gateway("gw-1"), token("s", 1, None), token("t", 1, None)].into_iter().collect();
+    let mut there = here.clone();
+    admit(&mut here, &newcomer("one", "s", Some("barn")), NOW).unwrap();
+    admit(&mut there, &newcomer("other", "t", Some("barn")), NOW).unwrap();
+    here.merge([(key("second key"), gateway("barn").1)]);
+    assert_eq!(here.duplicate_names().len(), 0, "a gateway has two keys during `rekey`");
+    here.merge(there.into_lines());
+    assert_eq!(Vec::from_iter(here.duplicate_names()), [&node("barn")]);
+}
+
+#[test]
 fn a_removed_key_never_comes_back() {
     let mut roster: Roster = [gateway("gw-1"), gateway("gw-2"), token("s", 9, None)].into_iter().collect();
     let removed = roster.removing([key("gw-2")], &node("gw-1"), NOW);

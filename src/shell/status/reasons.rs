@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::status::health::Health;
 use crate::text::duration;
 use sensorctl_core::id::Voter;
-use sensorctl_core::roster::Closed;
+use sensorctl_core::roster::{Closed, Roster};
 use sensorctl_core::system::{Addr, is_loopback};
 use sensorctl_core::time::Now;
 use sensorctl_core::view::{CheckpointView, Liveness, MemberView, RegionView, View};
@@ -35,10 +35,16 @@ fn not_joined(node: &NodeHandle, view: &View) -> String {
 }
 
 /// Everything that is wrong, as this node sees it and as the others say of themselves.
-pub(crate) fn all(node: &NodeHandle, health: &Health, view: &View, now: Now) -> Vec<String> {
+pub(crate) fn all(node: &NodeHandle, roster: &Roster, health: &Health, view: &View, now: Now) -> Vec<String> {
     let mut reasons = of_cluster(node, view, now);
     reasons.extend(health.reasons(&view.condition, now));
     reasons.extend(of_others(node, view));
+    reasons.extend(roster.duplicate_names().into_iter().map(|name| {
+        format!(
+            "several gateways have joined as {name} while the network was split: `sensorctl remove {name}`, and let each join \
+             again under a name of its own"
+        )
+    }));
     reasons
 }
 

@@ -18,7 +18,7 @@ use sensorctl_runtime::telemetry::fusion::StandingFault;
 pub(super) async fn status(State(api): State<Api>) -> Result<Json<Status>, Failure> {
     api.intake.drop_gone().await;
     let (view, now) = api.node.inspect(|node, now| (node.view(now), now)).await?;
-    let reasons = reasons::all(&api.node, &api.health, &view, now);
+    let reasons = reasons::all(&api.node, &api.keyring.roster(), &api.health, &view, now);
     let checkpoint = view.group.checkpoint.as_ref().map(|checkpoint| age(checkpoint, now.wall));
     let nodes: Vec<NodeStatus> = view.members.iter().map(|member| member_status(&api, &view, member, now)).collect();
     let regions =

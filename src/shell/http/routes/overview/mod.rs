@@ -76,7 +76,12 @@ pub(super) async fn overview(
         None => {
             let saved = view.top.as_ref().unwrap_or(&view.group).checkpoint.as_ref().map(|saved| saved.taken_at);
             let shown = status::rooms::all(&api.fuser).await?;
-            (shown, reasons::all(&api.node, &api.health, &view, now), saved, api.events.newest(EVENTS, |_| true))
+            (
+                shown,
+                reasons::all(&api.node, &api.keyring.roster(), &api.health, &view, now),
+                saved,
+                api.events.newest(EVENTS, |_| true),
+            )
         }
         Some(at) => {
             let mut events = api.events.list(|_| true);
