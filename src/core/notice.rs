@@ -97,7 +97,7 @@ pub enum StepDown {
     Removed,
     /// The node leaves.
     Leaving,
-    /// It no longer leads its region (H1).
+    /// It no longer leads its region (H1), or has no link to another region (H11).
     LostRegion,
     /// Its group has lost something that was committed.
     Forked,

@@ -74,6 +74,8 @@ def complete_answers(machine, everyone):
         same(machine, f"plot {since}", {line["node"] for line in lines}, set(values))
         estimates = ask(machine, "fuse", "door/temp", *since)["estimates"]
         same(machine, f"fuse {since}", {row["region"] for row in estimates if row.get("region")}, regions)
+    hour = ask(machine, "fuse", "door/temp", "--since", "1h", "--every", "7d")["estimates"]
+    same(machine, "fuse --since across regions", sum(row["n"] for row in hour if not row.get("region")), len(values))
     same(machine, "sensors --all", {of["node"] for of in ask(machine, "sensors", "--all")["gateways"]}, set(values))
     ringing = [(alarm["region"], alarm["state"]) for alarm in ask(machine, "alarms", code=UNHEALTHY)["alarms"]]
     assert ("barn", "ringing") in ringing, f"{machine.name}: alarms gives {ringing}"
@@ -152,10 +154,8 @@ def main(bed):
 
         eventually(is_told)
         incomplete_answers(shop[0])
-    # The barn's own `status` is not checked: it may go on calling an observer of the other site dead (src/docs/sites.md).
-    healthy(hub)
-    eventually(lambda: complete_answers(hub[0], everyone))
-    eventually(lambda: same(barn[0], "get", len(ask(barn[0], "get", "door/temp")["readings"]), len(everyone)))
+    healthy(everyone)
+    all_answer()
     passed("a site without its uplink is told so, and comes back")
 
 

@@ -43,9 +43,13 @@ impl Rotation {
     /// Adds a body. Returns those that have left `newest` or `hourly`; some of them may still be kept for their hour.
     fn add(&mut self, at: (Wall, Index), held: HeldBody, newest_kept: usize) -> Vec<HeldBody> {
         self.newest.insert(at, held);
-        let mut gone = Vec::new();
+        // An earlier checkpoint has a later time if the clocks were ahead (C9). Its body is not among the newest.
+        let mut leaving: Vec<_> = self.newest.extract_if(at.., |(_, index), _| *index < at.1).collect();
         while self.newest.len() > newest_kept.max(1) {
-            let Some(((taken_at, _), old)) = self.newest.pop_first() else { break };
+            leaving.extend(self.newest.pop_first());
+        }
+        let mut gone = Vec::new();
+        for ((taken_at, _), old) in leaving {
             // The first body of an hour is the one kept for that hour.
             self.hourly.entry(taken_at.as_millis() / HOUR_MS).or_insert(old);
             gone.push(old);
@@ -200,6 +204,15 @@ mod tests {
     fn commit(retention: &mut Retention, (document, body): &(Document, Hash)) -> Vec<Hash> {
         retention.write(*body);
         retention.on_committed(document, *body, None).1
+    }
+
+    #[test]
+    fn the_newest_stay_after_the_clocks_were_set_back() {
+        let mut retention = Retention::recover(3, &[], std::iter::empty());
+        let all: Vec<_> = (0..10).map(|i| region("eu", i, if i < 5 { 7200 + i } else { i })).collect();
+        let gone: Vec<Hash> = all.iter().flat_map(|one| commit(&mut retention, one)).collect();
+        let kept: Vec<usize> = (0..10).filter(|i| !gone.contains(&all[*i].1)).collect();
+        assert_eq!(kept, [0, 5, 7, 8, 9]);
     }
 
     #[test]

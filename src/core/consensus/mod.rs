@@ -434,6 +434,12 @@ impl Group {
         self.election_delay = delay;
     }
 
+    /// Stops leading, and campaigns again after the next election timeout.
+    pub(crate) fn step_down(&mut self, cx: &mut Cx<'_>) {
+        self.become_follower(cx, StepDown::LostRegion);
+        self.rearm_election(cx);
+    }
+
     /// The node leaves: it stops leading, and campaigns no more.
     pub fn leave(&mut self, cx: &mut Cx<'_>) {
         self.become_follower(cx, StepDown::Leaving);

@@ -1,4 +1,4 @@
-//! The top level: the voters of all regions agree on global checkpoints (rules H1 to H10 of the protocol page).
+//! The top level: the voters of all regions agree on global checkpoints (rules H1 to H11 of the protocol page).
 //!
 //! It uses the same [`Group`] as a region. This module adds what crosses regions: which node may campaign, the way of a
 //! question to another region and of its answers back, and the state of all regions. Questions go through the leader of
@@ -79,6 +79,8 @@ struct Route {
 
 /// After this many unanswered questions another voter of the region relays (H8).
 const UNANSWERED_MAX: u32 = 4;
+/// After this many, a leader of a later region that has no link to the region steps down (H11).
+const UNANSWERED_LEADING_MAX: u32 = 20;
 /// Number of ways back that are remembered. Only leaders of regions ask, and few of them at a time.
 const RETURNS_MAX: usize = 256;
 
@@ -89,6 +91,8 @@ pub struct Hierarchy {
     region: RegionId,
     /// The term of our region, which answers name (H2).
     region_term: Term,
+    /// True if our region was added to a closed cluster (H11).
+    is_later: bool,
     group: Group,
     relays: Relays,
     regions: Regions,
@@ -119,6 +123,7 @@ impl Hierarchy {
             me: group.me().clone(),
             region,
             region_term: Term(0),
+            is_later: false,
             group,
             relays: Relays::default(),
             regions: Regions::default(),
@@ -142,7 +147,19 @@ impl Hierarchy {
 
     /// Lets the cluster's first regions campaign before this one, which may be a site that reaches only them (H11).
     pub(crate) fn yield_to_first_regions(&mut self) {
+        self.is_later = true;
         self.group.set_election_delay(LATER_REGION_DELAY);
+    }
+
+    /// Steps down if this node leads for a later region, and another region does not answer whose leader `is_unreachable`
+    /// although it runs. A first region wins the next election (H11).
+    pub(crate) fn yield_if_unreachable(&mut self, cx: &mut Cx<'_>, is_unreachable: impl Fn(&NodeId) -> bool) {
+        let silent = self.routes.iter().filter(|(_, route)| route.unanswered >= UNANSWERED_LEADING_MAX);
+        let mut leaders = silent.filter_map(|(region, _)| self.regions.leader(region));
+        if self.is_later && self.group.is_leader() && leaders.any(|claim| is_unreachable(&claim.node)) {
+            self.routes = VecMap::new();
+            self.group.step_down(cx);
+        }
     }
 
     /// Lets this node campaign at the top only while it leads a region that takes part (H1). It may not be a voter of

@@ -98,7 +98,7 @@ impl Anchor {
     /// (UTC).
     pub fn is_followed(&self, taken_at: Wall) -> bool {
         let day = |wall: Wall| wall.as_millis() / DAY_MS;
-        day(taken_at) > day(self.taken_at)
+        day(taken_at) != day(self.taken_at)
     }
 }
 

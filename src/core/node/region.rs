@@ -243,7 +243,7 @@ impl Region {
         let abroad = if top == TopLevel::There { sharing.members_abroad() } else { BTreeSet::new() };
         let Some(group) = &self.group else { return };
         let (parent, before) = (group.accepted().hash(), group.accepted().header().taken_at.time);
-        let taken_at = stamp.filter(|stamp| *stamp > before).unwrap_or(before.next());
+        let taken_at = sharing.checkpoint_time(cx, stamp, before);
         let held = sharing.replica().iter().filter(|(key, _)| !key.channel.is_system() && !abroad.contains(key.origin));
         let readings = Readings {
             parent,

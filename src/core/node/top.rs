@@ -122,7 +122,7 @@ impl Node {
         let Some(hierarchy) = &mut self.hierarchy else { return };
         let parent = hierarchy.group().accepted().clone();
         let before = parent.header().taken_at.time;
-        let time = stamp.filter(|stamp| *stamp > before).unwrap_or(before.next());
+        let time = self.sharing.checkpoint_time(cx, stamp, before);
         let fresh = self.params.consensus.checkpoint_interval_min() * STALE_AFTER + Duration::from_secs(2);
         let regions = hierarchy.regions().contents(&parent, wall, fresh);
         let counts = hierarchy::total(&regions);
@@ -207,6 +207,10 @@ impl Node {
     /// Lets the top's voters follow those of the regions, if this node leads the top (H9).
     pub(super) fn plan_regions(&mut self, cx: &mut Cx<'_>) {
         let Some(hierarchy) = &mut self.hierarchy else { return };
+        let (sharing, sessions) = (&self.sharing, &self.sessions);
+        let is_unreachable =
+            |node: &NodeId| sharing.life_of(node) == Some(Liveness::Alive) && sessions.link_of(node).is_none();
+        hierarchy.yield_if_unreachable(cx, is_unreachable);
         if hierarchy.group().is_leader() {
             let wanted = hierarchy.regions().wanted(&hierarchy.group().voters());
             hierarchy.group_mut(cx, self.region.lead()).plan_regions(cx, &wanted);

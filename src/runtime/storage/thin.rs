@@ -39,6 +39,10 @@ impl Storage {
             let mut end = (from + LOOKED_AT).min(newest.index.get());
             for Position { index, hash } in self.positions(group, Index(from), Index(end.saturating_sub(1)))? {
                 if let Some(document) = self.document(&hash)? {
+                    // It was taken while the clocks were ahead, so its age is unknown.
+                    if taken_ms(&document) > newest_taken {
+                        continue;
+                    }
                     if taken_ms(&document) + kept.as_millis() as u64 >= newest_taken {
                         end = index.get();
                         break;

@@ -158,6 +158,7 @@ impl Cluster {
                 true
             }
             Fault::ClockMad => {
+                self.oracles.ledger.skew_max = Some(self.members[m].params.clock_skew_max);
                 let by = (30_000.0 + rng.unit() * 3_600_000.0) as i64 * if rng.chance(0.5) { 1 } else { -1 };
                 self.members[m].clock.jump(by);
                 let span = seconds(rng, 0.5, 5.0);

@@ -1,5 +1,5 @@
 //! C9: all gateways commit the same document at an index, for ever. Each document names the one before it and was taken
-//! later, and no store goes back to an older committed document.
+//! later, unless wrong clocks were set back. No store goes back to an older committed document.
 
 use std::collections::BTreeMap;
 
@@ -8,6 +8,7 @@ use sensorctl_core::hard_state::Position;
 use sensorctl_core::hlc::Hlc;
 use sensorctl_core::id::{GroupId, Hash, Index, StoreId};
 use sensorctl_core::ledger::document::Document;
+use std::time::Duration;
 
 /// The committed documents of every group.
 #[derive(Debug, Default)]
@@ -15,6 +16,8 @@ pub struct Ledger {
     chains: Vec<(GroupId, BTreeMap<Index, Hash>)>,
     /// For each document, its parent (the document before it) and the time at which it was taken.
     documents: BTreeMap<Hash, (Option<Hash>, Hlc)>,
+    /// By how much clocks may differ, if the run has wrong ones. A document may then be earlier than its parent by more.
+    pub skew_max: Option<Duration>,
     /// The newest committed index on each disk.
     newest: BTreeMap<(StoreId, GroupId), Index>,
 }
@@ -27,8 +30,9 @@ impl Ledger {
     pub fn document(&mut self, document: &Document) -> OracleResult {
         let (parent, taken_at) = (document.header().parent, document.header().taken_at.time);
         self.documents.insert(document.hash(), (parent, taken_at));
+        let is_set_back = |before: &Hlc| self.skew_max.is_some_and(|skew| taken_at.wall() + skew < before.wall());
         match parent.and_then(|parent| self.documents.get(&parent)) {
-            Some((_, before)) if *before >= taken_at => {
+            Some((_, before)) if *before >= taken_at && !is_set_back(before) => {
                 Err(format!("{} was taken at {taken_at:?} and follows one of {before:?}", document.header().index))
             }
             _ => Ok(()),

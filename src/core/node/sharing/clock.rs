@@ -197,8 +197,12 @@ impl Timekeeper {
         self.set_offset(cx.raw_now(), node, offset_ms);
         self.believe(cx);
         self.judge(cx);
-        let agreed = self.is_off(cx.raw_now()) || !self.differs(cx.raw_now());
-        agreed && self.last().wall() > cx.now.wall + self.skew_max
+        self.is_agreed(cx) && self.last().wall() > cx.now.wall + self.skew_max
+    }
+
+    /// True unless a single neighbour contradicts the clock for stamps.
+    pub(super) fn is_agreed(&self, cx: &Cx<'_>) -> bool {
+        self.is_off(cx.raw_now()) || !self.differs(cx.raw_now())
     }
 
     /// The link to a neighbour is gone, and its clock no longer counts.

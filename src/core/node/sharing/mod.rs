@@ -25,7 +25,7 @@ use crate::notice::{Notice, SuspicionCause};
 use crate::params::Params;
 use crate::replica::Replica;
 use crate::session::Peer;
-use crate::state::entry::{Entry, EntryRefusal, Key, KeyRef, KeyedEntry};
+use crate::state::entry::{Entry, EntryRefusal, Key, KeyRef, KeyedEntry, Scope};
 use crate::system::{Addr, Meaning, NodeInfo, Suspicion};
 use crate::time::{Mono, Now, Wall};
 use crate::vec_map::VecMap;
@@ -334,11 +334,22 @@ impl Sharing {
     pub fn on_watched(&mut self, cx: &mut Cx<'_>, fact: liveness::Fact, part: Part) {
         match fact {
             liveness::Fact::Changed { node, state, why } => self.on_life(cx, &node, state, why),
-            liveness::Fact::Publish { channel, value } => self.publish(cx, channel, value),
+            liveness::Fact::Publish { channel, value } => {
+                let scope = self.scope_of_suspicion(&channel);
+                self.publish_scoped(cx, channel, value, scope);
+            }
             liveness::Fact::Refute => self.publish_self(cx, part, false),
             liveness::Fact::Seek { node } if self.asks_itself(&node, part) => self.gossip.want(cx.now.mono, &node),
             liveness::Fact::Seek { .. } => {}
         }
+    }
+
+    /// A suspicion must reach its suspect, or that could never object (L2).
+    fn scope_of_suspicion(&self, channel: &Channel) -> Scope {
+        let suspect = channel.as_str().strip_prefix(system::SUSPECT).and_then(|name| NodeId::new(name).ok());
+        let is_abroad =
+            suspect.and_then(|node| self.info_of(&node)).is_some_and(|info| info.region != self.params.region);
+        if is_abroad { Scope::Global } else { self.params.scope }
     }
 
     /// True if this node asks a suspect directly (L3). For suspects of other regions only voters do, or every node
@@ -425,6 +436,13 @@ impl Sharing {
         footprint.unwritten = self.own.unwritten();
         self.gossip.count(footprint);
         self.liveness.count(footprint);
+    }
+
+    /// The time of a checkpoint that is taken at `stamp`, and follows one of `before` (C9).
+    pub fn checkpoint_time(&self, cx: &Cx<'_>, stamp: Option<Hlc>, before: Hlc) -> Hlc {
+        let was_ahead =
+            |stamp: &Hlc| self.clock.is_agreed(cx) && stamp.wall() + self.params.clock_skew_max < before.wall();
+        stamp.filter(|stamp| *stamp > before || was_ahead(stamp)).unwrap_or(before.next())
     }
 
     /// `now` with the wall clock that this node believes.

@@ -40,6 +40,22 @@ fn what_was_stamped_in_a_future_that_was_left_is_stamped_anew_and_who_waits_for_
 }
 
 #[test]
+fn checkpoints_have_the_present_time_after_all_clocks_were_ahead() {
+    let mut world = World::new(&THREE);
+    world.ahead = THREE.iter().map(|node| ((*node).to_owned(), SECONDS(7200))).collect();
+    let lead = |w: &World| {
+        let newest = w.nodes["gw-1"].group()?.committed()?;
+        Some(newest.header().taken_at.time.wall().millis_after(w.now.wall) / 1000)
+    };
+    world.run_until(SECONDS(60), |w| lead(w) > Some(7000));
+    THREE.iter().for_each(|node| world.kill(node));
+    world.ahead.clear();
+    let voters = BTreeMap::from([(RegionId::new("main").unwrap(), THREE.map(name).to_vec())]);
+    THREE.iter().for_each(|node| world.restart_in(node, "main", &voters));
+    world.run_until(SECONDS(60), |w| lead(w).is_some_and(|lead| lead.abs() < 2));
+}
+
+#[test]
 fn a_clock_moves_above_what_its_node_wrote_and_does_not_remember() {
     let mut world = World::new(&THREE);
     world.run_until(SECONDS(20), |w| w.nodes["gw-1"].sessions.peers().len() == 2);

@@ -305,9 +305,10 @@ fn a_region_is_added_to_a_running_hierarchy_and_taken_out_again() {
     assert!(!header.voters.regions().contains_key(&region("d")) && header.regions.contains_key(&region("d")));
 }
 
-#[test]
-fn in_a_closed_cluster_the_first_region_leads_the_top_again_after_its_leader_is_killed() {
+/// A closed cluster with the first region `main`, and two sites `b` and `c` of one node that cannot dial each other.
+fn hub_and_two_sites() -> World {
     let mut world = World::closed(&THREE);
+    world.undialable = [("b1", "c1"), ("c1", "b1")].map(|(from, to)| (from.to_owned(), to.to_owned())).into();
     let voters = BTreeMap::from([(region("main"), THREE.map(name).to_vec())]);
     world.run_until(SECONDS(30), |w| THREE.iter().all(|node| w.committed(node) >= Some(Index(1))));
     world.insist("gw-1", &Command::Grow);
@@ -324,6 +325,45 @@ fn in_a_closed_cluster_the_first_region_leads_the_top_again_after_its_leader_is_
         world.insist("gw-1", &Command::AddRegion { region: home, voters: vec![node] });
     }
     world.run_until_named(&["main", "b", "c"]);
+    world
+}
+
+#[test]
+fn a_site_that_leads_the_top_and_cannot_reach_another_site_steps_down() {
+    let mut world = hub_and_two_sites();
+    world.tamper = Box::new(|from, _, message| {
+        let is_of_top = matches!(&message, Message::Relay(RelayMessage::Relay(_)));
+        (!is_of_top || !from.starts_with("gw-")).then_some(message)
+    });
+    world.kill(&world.top_leader().unwrap());
+    world.run_until(SECONDS(120), |w| w.top_leader().is_some_and(|leader| !leader.starts_with("gw-")));
+    world.tamper = Box::new(|_, _, message| Some(message));
+    world.run_until(SECONDS(90), |w| w.top_leader().is_some() && w.top_leader() == w.region_leader("main"));
+}
+
+#[test]
+fn a_suspect_of_another_region_objects_although_readings_stay_in_their_region() {
+    let voters: BTreeMap<_, _> = ["a", "b", "c"].map(|r| (region(r), names(r, 1))).into();
+    let mut world = World::new(&[]);
+    (1..).zip(["a", "b", "c"]).for_each(|(store, home)| world.start_in(&format!("{home}1"), home, &voters, store));
+    world.run_until_named(&["a", "b", "c"]);
+    world.undialable = [("b1", "c1"), ("c1", "b1")].map(|(from, to)| (from.to_owned(), to.to_owned())).into();
+    world.kill("b1");
+    world.restart_with("b1", "b", &voters, Scope::Region);
+    let life = |w: &World| w.nodes["b1"].life_of(&name("c1"));
+    let suspected = |(by, notice): &(String, Notice)| {
+        by == "b1" && matches!(notice, Notice::Suspected { node, .. } if *node == name("c1"))
+    };
+    world.notices.clear();
+    world.run_until(SECONDS(60), |w| w.notices.iter().any(suspected));
+    let later = world.now.mono + SECONDS(120);
+    world.run_until(SECONDS(121), |w| w.now.mono >= later || life(w) == Some(Liveness::Dead));
+    assert_ne!(life(&world), Some(Liveness::Dead));
+}
+
+#[test]
+fn in_a_closed_cluster_the_first_region_leads_the_top_again_after_its_leader_is_killed() {
+    let mut world = hub_and_two_sites();
     world.kill(&world.top_leader().unwrap());
     world.run_until(SECONDS(30), |w| w.top_leader().is_some());
     assert_eq!(world.top_leader(), world.region_leader("main"));

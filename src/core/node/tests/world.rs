@@ -33,6 +33,8 @@ pub(super) struct World {
     pub said: Vec<(String, Message)>,
     /// Who dialed whom.
     pub dialed: Vec<(String, String)>,
+    /// Pairs of nodes of which the first cannot dial the second.
+    pub undialable: BTreeSet<(String, String)>,
     /// Work that waits to be done; else it is done at once.
     pub waiting: Option<Vec<(String, Work)>>,
     /// What becomes of a message between two nodes; nothing if it is lost.
@@ -101,6 +103,7 @@ impl World {
             queried: Vec::new(),
             said: Vec::new(),
             dialed: Vec::new(),
+            undialable: BTreeSet::new(),
             waiting: None,
             tamper: Box::new(|_, _, message| Some(message)),
         }
@@ -191,6 +194,9 @@ impl World {
             self.dialed.push((node.to_owned(), addr.to_string()));
         }
         match effect {
+            Effect::Dial { addr } if self.undialable.contains(&(node.to_owned(), addr.to_string())) => {
+                self.queue.push_back((node.to_owned(), Event::DialFailed { addr, refused: false }));
+            }
             Effect::Dial { addr } if !self.nodes.contains_key(&*addr) => {
                 self.queue.push_back((node.to_owned(), Event::DialFailed { addr, refused: true }));
             }

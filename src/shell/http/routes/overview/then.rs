@@ -79,15 +79,17 @@ pub(super) fn saved(api: &Api, view: &View, at: Wall) -> Result<Option<Wall>, Fa
     };
     // Old documents are thinned out: one that is missing is older than those that are there.
     let (mut low, mut high) = (0, positions.len());
+    // One that is later than the newest was taken while the clocks were ahead, and tells nothing about the order.
+    let last = high.checked_sub(1).map(taken).transpose()?.flatten();
     while low < high {
         let middle = low.midpoint(high);
         match taken(middle)? {
-            Some(time) if time > at => high = middle,
+            Some(time) if time > at && Some(time) <= last => high = middle,
             _ => low = middle + 1,
         }
     }
     for place in (0..low).rev() {
-        if let Some(time) = taken(place)? {
+        if let Some(time) = taken(place)?.filter(|time| *time <= at) {
             return Ok(Some(time));
         }
     }
