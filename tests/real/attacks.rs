@@ -98,7 +98,7 @@ fn a_clock_an_hour_ahead_is_refused_by_the_others_and_visible() {
         reasons.contains("ahead of the neighbours' median and is not used").then_some(reasons)
     });
     assert!(said.contains("gw-3"), "{said}");
-    let offset = c.status_of("gw-1").unwrap()["nodes"][2]["clock_offset_ms"].as_i64().unwrap();
+    let offset = c.until("gw-1 has compared clocks", || c.status_of("gw-1")?["nodes"][2]["clock_offset_ms"].as_i64());
     assert!((3_500_000..3_700_000).contains(&offset), "{offset} ms");
     c.until("readings of gw-3 go on, under the median's time", || {
         let got = c.json(&["get", "gw-3:temp", "--from", "gw-1"]);
