@@ -34,6 +34,8 @@ pub const USES_MAX: u32 = 1000;
 #[derive(Debug)]
 pub struct Access {
     roster: Roster,
+    /// True if an outpost is on it.
+    has_outposts: bool,
     /// The key of this node.
     me: Option<Hash>,
     /// All links, with what their peers have proved.
@@ -77,8 +79,10 @@ impl Access {
     /// Begins with the roster that the driver has kept; an empty one is that of an open cluster. `me` is the key of this
     /// node.
     pub fn new(roster: Roster, me: Option<Hash>) -> Self {
+        let has_outposts = roster.outposts().next().is_some();
         Self {
             roster,
+            has_outposts,
             me,
             keys: VecMap::new(),
             old: BTreeSet::new(),
@@ -97,6 +101,21 @@ impl Access {
     /// Who belongs to the cluster.
     pub fn roster(&self) -> &Roster {
         &self.roster
+    }
+
+    /// True if the roster has an outpost.
+    pub(crate) fn has_outposts(&self) -> bool {
+        self.has_outposts
+    }
+
+    /// True if the peer on this link has proved the key of an outpost.
+    pub(crate) fn is_outpost_on(&self, link: LinkId) -> bool {
+        self.has_outposts && self.key_on(link).is_some_and(|key| self.roster.is_outpost(&key))
+    }
+
+    /// True if the roster says that this node's key was removed.
+    pub(crate) fn is_removed(&self) -> bool {
+        self.me.is_some_and(|me| self.roster.mentions(&me) && self.roster.line(&me).is_none())
     }
 
     /// A connection stands, and the peer has proved this key. True if it may say HELLO.
@@ -154,8 +173,7 @@ impl Access {
     pub fn on_message(&mut self, cx: &mut Cx<'_>, link: LinkId, message: RosterMessage) -> Vec<AccessMessage> {
         let was_closed = self.roster.is_closed();
         // Whoever has stolen an outpost lets nobody in, and removes nobody.
-        let is_outpost = self.key_on(link).is_some_and(|key| self.roster.is_outpost(&key));
-        let message = if is_outpost { RosterMessage { lines: Vec::new(), ..message } } else { message };
+        let message = if self.is_outpost_on(link) { RosterMessage { lines: Vec::new(), ..message } } else { message };
         let lines = if was_closed { message.lines } else { self.wanted(message.lines) };
         self.take_over(cx, lines, Some(link));
         if !was_closed && self.roster.is_closed() {
@@ -240,6 +258,9 @@ impl Access {
     fn take(&mut self, cx: &Cx<'_>, changes: Vec<Change>) -> Vec<Change> {
         let was_closed = self.roster.is_closed();
         let news = self.roster.merge(changes);
+        if news.iter().any(|(_, line)| matches!(line.grant, Grant::Outpost(_))) {
+            self.has_outposts = self.roster.outposts().next().is_some();
+        }
         match self.roster.is_closed() {
             true if !was_closed => {
                 self.old = self.keys.keys().copied().filter(|link| !self.is_proved(*link)).collect();

@@ -5,6 +5,8 @@
 // Floor 0: values.
 pub mod time;
 pub mod rng;
+#[doc(hidden)]
+pub mod signature;
 pub mod spelling;
 pub mod base64_bytes;
 pub mod id;

@@ -114,6 +114,7 @@ pub struct Sessions {
     breaks: Breaks,
     /// The reason that a peer gave when it last refused us.
     refused: Option<String>,
+    is_denied: bool,
     facts: Vec<Fact>,
 }
 
@@ -167,6 +168,7 @@ impl Sessions {
             refusals: Refusals::default(),
             breaks: Breaks::default(),
             refused: None,
+            is_denied: false,
             facts: Vec::new(),
         }
     }
@@ -184,6 +186,11 @@ impl Sessions {
     /// The reason that a peer gave when it last refused us; `None` once a peer accepts us.
     pub fn refused(&self) -> Option<&str> {
         self.refused.as_deref()
+    }
+
+    /// True if a peer has refused our key while no other link was in use, and none has accepted us since.
+    pub(crate) fn is_denied(&self) -> bool {
+        self.is_denied
     }
 
     /// Peers that were refused lately, and why.
@@ -497,7 +504,7 @@ impl Sessions {
             self.dismiss(cx, rival);
         }
         self.set_state(link, State::Ready);
-        self.refused = None;
+        (self.refused, self.is_denied) = (None, false);
         self.refusals.on_accepted(&hello.node);
         self.in_use.insert(hello.node.clone(), link);
         cx.notice(Notice::PeerUp { link, peer: hello.node.clone(), addr: hello.addr.clone() });
@@ -587,6 +594,7 @@ impl Sessions {
     pub fn on_error(&mut self, cx: &mut Cx<'_>, link: LinkId, error: &ErrorMessage) {
         let why: String = error.message.chars().take(500).collect();
         cx.notice(Notice::RefusedByPeer { link, why: why.clone() });
+        self.is_denied |= error.code == ErrorCode::Access && self.in_use.values().all(|other| *other == link);
         match error.code {
             ErrorCode::Duplicate => cx.fx.push(Effect::Stop { why: StopReason::Clone(why) }),
             ErrorCode::Cluster | ErrorCode::Version | ErrorCode::Access => self.refused = Some(why),

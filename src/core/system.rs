@@ -47,6 +47,9 @@ pub struct NodeInfo {
     /// True if it answers and passes on `QUERY`. An older version does not.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub queries: bool,
+    /// True if it signs its entries while the cluster has an outpost. An older version does not.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub signs: bool,
     /// True if its readings stay in its region. An older version does not say.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub regional: bool,

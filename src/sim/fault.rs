@@ -115,8 +115,8 @@ faults! {
     Expel = "expel",
     /// In a closed cluster, a stranger connects under a member's name (per second).
     Stranger = "stranger",
-    /// In a closed cluster, a stolen outpost tells all its neighbours that a stranger was let in and a gateway removed (per
-    /// second).
+    /// In a closed cluster, a stolen outpost tells all its neighbours that a stranger was let in and a gateway removed, and
+    /// sends them a reading in another's name (per second).
     Mutiny = "mutiny",
     /// An operator closes a cluster that began open, or opens it again (per second).
     Close = "close",

@@ -133,6 +133,7 @@ fn info(region: &str) -> NodeInfo {
         key: None,
         region_label: None,
         queries: false,
+        signs: false,
         regional: false,
         left: false,
     }

@@ -44,6 +44,7 @@ impl World {
             key: None,
             region_label: None,
             queries: false,
+            signs: false,
             regional: false,
             left: false,
         }

@@ -1,16 +1,19 @@
 //! Passes what concerns access to the cluster between links, clients and the roster.
 
+use std::sync::Arc;
+
 use crate::access;
 use crate::access::USES_MAX;
 use crate::cx::Cx;
 use crate::effect::Effect;
 use crate::event::{RefusedCommand, Reply};
 use crate::id::{Hash, LinkId, NodeId, RequestId};
-use crate::message::AccessMessage;
 use crate::message::session::Hello;
+use crate::message::{AccessMessage, GossipMessage};
 use crate::node::Node;
 use crate::node::clients::{refuse, reply};
 use crate::roster::{Assignment, Change, Closed, Grant, Line, Naming, Newcomer, TOKEN_NAME_MAX, Welcome};
+use crate::signature::Signer;
 use crate::system::NodeInfo;
 use crate::view::Liveness as Life;
 
@@ -38,8 +41,34 @@ impl Node {
         }
     }
 
+    /// Gives this node the means to sign its entries and to verify those of others. Call it before the first event.
+    #[doc(hidden)]
+    pub fn set_signer(&mut self, signer: Arc<dyn Signer>) {
+        self.sharing.set_signer(signer);
+    }
+
+    /// Takes out of an outpost's message what it has no signature for (G3).
+    #[inline(never)]
+    pub(super) fn verify_entries(&mut self, cx: &mut Cx<'_>, link: LinkId, message: &mut GossipMessage) {
+        let entries = match message {
+            GossipMessage::SensorUpdate(update) => &mut update.entries,
+            GossipMessage::StateUpdate(update) => &mut update.entries,
+            _ => return,
+        };
+        let sent = std::mem::take(entries);
+        if let Some(from) = self.sessions.name_on(link) {
+            *entries = self.sharing.verified(cx, self.access.roster(), (link, from), sent);
+        }
+    }
+
+    /// True if nobody else would get what this node takes: it was removed, or all whom it reaches refuse its key.
+    pub(super) fn is_shut_out(&self) -> bool {
+        self.access.roster().is_closed() && (self.sessions.is_denied() || self.access.is_removed())
+    }
+
     /// Passes on what has changed of the roster. Returns true if anything has.
     pub(super) fn route_access_facts(&mut self, cx: &mut Cx<'_>) -> bool {
+        self.sharing.set_signing(self.access.has_outposts());
         let facts = self.access.take_facts();
         let any = !facts.is_empty();
         for fact in facts {

@@ -9,6 +9,7 @@ use crate::id::{Channel, Index, LinkId, NodeId, RegionId, RequestId, Voter};
 use crate::node::Node;
 use crate::node::clients::{put, refuse, reply};
 use crate::reading::Reading;
+use crate::roster::NotAdmitted;
 use crate::state::entry::Key;
 use crate::view::Liveness as Life;
 
@@ -61,6 +62,9 @@ impl Node {
     }
 
     fn objection(&self, readings: &[(Channel, Reading)], ack: Ack) -> Option<RefusedCommand> {
+        if self.is_shut_out() {
+            return Some(RefusedCommand::NotAdmitted(NotAdmitted::Removed));
+        }
         for (channel, reading) in readings {
             if channel.is_system() {
                 return Some(RefusedCommand::SystemChannel(channel.clone()));

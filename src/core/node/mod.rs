@@ -345,7 +345,10 @@ impl Node {
                     self.archive.on_message(cx, &from, message, &self.sessions.peers());
                 }
             }
-            Message::Gossip(message) if self.is_heard(cx, link, is_in_use, kind) => {
+            Message::Gossip(mut message) if self.is_heard(cx, link, is_in_use, kind) => {
+                if self.access.is_outpost_on(link) {
+                    self.verify_entries(cx, link, &mut message);
+                }
                 self.sharing.on_message(cx, link, message);
             }
             Message::Agreement(message) if self.is_heard(cx, link, is_in_use, kind) => {

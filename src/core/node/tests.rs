@@ -11,6 +11,7 @@ mod own;
 mod queries;
 mod set_back;
 mod pace;
+mod signed;
 mod top;
 mod turns;
 mod upgrade;

@@ -155,9 +155,19 @@ impl Replica {
 
     /// Entries of one origin in channel order, except forgotten ones.
     pub fn of_origin(&self, origin: &NodeId) -> impl Iterator<Item = (KeyRef<'_>, &Entry)> {
+        self.held_of(origin).filter(|(key, entry)| !self.hides(*key, entry))
+    }
+
+    /// Entries of one origin in channel order, forgotten or not.
+    pub(crate) fn held_of(&self, origin: &NodeId) -> impl Iterator<Item = (KeyRef<'_>, &Entry)> {
         let shelf = self.shelves.get_key_value(origin);
-        let items = shelf.into_iter().flat_map(|(origin, shelf)| shelf.iter().map(move |item| parts(origin, item)));
-        items.filter(|(key, entry)| !self.hides(*key, entry))
+        shelf.into_iter().flat_map(|(origin, shelf)| shelf.iter().map(move |item| parts(origin, item)))
+    }
+
+    /// Entries of one origin whose channels begin with `prefix`.
+    pub(crate) fn of_prefix<'a>(&'a self, origin: &NodeId, prefix: &'a str) -> impl Iterator<Item = &'a Entry> {
+        let items = self.shelves.get(origin).into_iter().flat_map(move |shelf| shelf.from(prefix, false));
+        items.take_while(move |item| item.channel.as_str().starts_with(prefix)).map(|item| &item.entry)
     }
 
     /// The newest stamp of an origin, also of what is forgotten.

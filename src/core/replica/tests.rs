@@ -44,6 +44,7 @@ fn info(n: u8) -> system::NodeInfo {
         key: None,
         region_label: None,
         queries: false,
+        signs: false,
         regional: false,
         left: false,
     }

@@ -6,6 +6,7 @@
 pub mod seed;
 
 mod identity;
+mod signer;
 mod token;
 
 use std::sync::{Arc, RwLock};
@@ -14,6 +15,7 @@ use sensorctl_core::id::Hash;
 use sensorctl_core::roster::{Change, Roster};
 
 pub use identity::{Identity, IdentityError};
+pub(crate) use signer::KeySigner;
 pub use token::{Kind, Secret, Token, TokenError};
 
 /// A gateway's own key, and those that it knows.

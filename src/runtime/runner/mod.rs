@@ -27,7 +27,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::{Instrument, Span, info_span};
 
-use crate::access::Keyring;
+use crate::access::{KeySigner, Keyring};
 use crate::clock::Clock;
 use crate::history::History;
 use crate::storage::{Opened, WriteError};
@@ -212,7 +212,10 @@ pub fn start(start: Start) -> (NodeHandle, JoinHandle<Result<StopReason, StopErr
     let span = info_span!("node", id = %params.node);
     let storage = opened.storage.clone();
     let (keeper, kept) = Keeper::start(history.clone(), storage.clone(), inputs.clone());
-    let node = Node::recover(params.clone(), opened.identity, opened.recovered, seed, clock.now());
+    let mut node = Node::recover(params.clone(), opened.identity, opened.recovered, seed, clock.now());
+    if let Some(signer) = keyring.as_ref().and_then(|keyring| KeySigner::new(keyring.identity())) {
+        node.set_signer(Arc::new(signer));
+    }
     let shared = Arc::new(Shared {
         inputs,
         driver: OnceLock::new(),

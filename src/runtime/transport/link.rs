@@ -23,7 +23,7 @@ use crate::transport::{
 use crate::waiting::IdleTimer;
 use sensorctl_core::event::Event;
 use sensorctl_core::id::{Hash, LinkId};
-use sensorctl_core::message::session::ErrorMessage;
+use sensorctl_core::message::session::{ErrorCode, ErrorMessage};
 use sensorctl_core::message::{DecodeError, Message, SessionMessage};
 use sensorctl_core::system::Addr;
 
@@ -178,6 +178,11 @@ async fn read_frames<S: Sink>(
                     // Whom a peer does not know learns it only now: the handshake is over for us before it is for the peer.
                     if let Some(addr) = &dialed {
                         sink.dialed(addr, Err(why.to_owned()));
+                    }
+                    if tls::is_denied(&error) {
+                        let error = ErrorMessage { code: ErrorCode::Access, message: why.to_owned() };
+                        sink.event(Event::Received { link, message: Box::new(SessionMessage::Error(error).into()) })
+                            .await;
                     }
                 } else if error.kind() == io::ErrorKind::InvalidData {
                     if let Some(addr) = &dialed {

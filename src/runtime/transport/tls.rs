@@ -110,6 +110,11 @@ pub fn is_stranger(error: &io::Error) -> bool {
     matches!(of_tls(error), Some(Error::InvalidCertificate(_)))
 }
 
+/// Whether the other end, which has proved its key, does not want ours.
+pub fn is_denied(error: &io::Error) -> bool {
+    matches!(of_tls(error), Some(Error::AlertReceived(AlertDescription::AccessDenied)))
+}
+
 /// Why a call came to nothing, for people; `None` if it is not about who is there.
 pub fn why(error: &io::Error) -> Option<&'static str> {
     match of_tls(error)? {

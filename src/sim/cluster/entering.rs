@@ -193,7 +193,7 @@ impl Cluster {
         number.is_some_and(|number| number % 2 == 1)
     }
 
-    /// A stolen outpost tells its neighbours of a stranger, and of a gateway that was removed.
+    /// A stolen outpost tells its neighbours of a stranger, and of a gateway that was removed, and forges a reading.
     pub(super) fn mutiny(&mut self, m: usize, rng: &mut Rng) -> bool {
         let Some(node) = self.members[m].node.as_ref().filter(|_| self.is_outpost(m)) else { return false };
         let (by, now) = (&self.members[m].id, self.members[m].clock.now(self.queue.now()).wall);
@@ -204,6 +204,7 @@ impl Cluster {
         for link in self.net.links_of(m) {
             self.send(m, link, message.clone().into(), false);
         }
+        self.forge(m, rng);
         true
     }
 

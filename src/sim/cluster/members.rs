@@ -15,8 +15,10 @@ use sensorctl_core::id::{Channel, Hash, NodeId, RegionId, StoreId, Voter};
 use sensorctl_core::ledger::document::PROTOCOL_VERSION;
 use sensorctl_core::node::Node;
 use sensorctl_core::params::Params;
+use sensorctl_core::signature::SimulatedSigner;
 use sensorctl_core::state::entry::KeyedEntry;
 use sensorctl_core::system::Addr;
+use std::sync::Arc;
 
 /// In a cluster with more gateways than this, the merge oracle watches only some of them: all would take too long.
 const LARGE: usize = 256;
@@ -184,7 +186,10 @@ impl Cluster {
         let now = member.clock.now(at);
         let agreed: Vec<KeyedEntry> =
             recovered.bodies.iter().filter_map(|body| body.entries().ok()).flatten().collect();
-        member.node = Some(Node::recover(member.params.clone(), identity, recovered, seed, now));
+        let node = member.node.insert(Node::recover(member.params.clone(), identity, recovered, seed, now));
+        if let Some(key) = member.params.key {
+            node.set_signer(Arc::new(SimulatedSigner(key)));
+        }
         self.oracles.history.disturbed(at);
         self.oracles.merges.reborn(m);
         let restored = self.restored(m, agreed);

@@ -5,6 +5,7 @@
 //! (gateways start and die), [`inject`] (faults), [`load`] (sensors and clients), [`past`] (histories), [`alarms`], [`turns`], [`equal`] (what
 //! must hold in the end) and [`phases`] (the parts of a run).
 
+mod forging;
 mod state;
 mod links;
 mod counts;
@@ -345,6 +346,7 @@ impl Cluster {
             Effect::Tell { letter } => self.send_letter(m, letter),
             Effect::Reply { request, reply } => self.on_reply(m, request, reply),
             Effect::Changed { key, entry } => {
+                self.judge_origin(m, &key);
                 if key.origin == self.members[m].id {
                     self.oracles.spread.wrote(&key.origin, &key.channel);
                     self.note_written(&key, entry.stamp);

@@ -7,7 +7,9 @@ mod clock;
 mod own;
 mod fusing;
 mod health;
+mod signing;
 mod unwritten;
+mod verifying;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,6 +23,8 @@ use crate::id::{Channel, LinkId, NodeId, Voter};
 use crate::ledger::body::Body;
 use crate::liveness::Liveness;
 use crate::message::GossipMessage;
+use crate::node::sharing::signing::Signing;
+use crate::node::sharing::verifying::Unverified;
 use crate::notice::{Notice, SuspicionCause};
 use crate::params::Params;
 use crate::replica::Replica;
@@ -49,6 +53,8 @@ pub(super) struct Sharing {
     gossip: Gossip,
     liveness: Liveness,
     own: Own,
+    signing: Signing,
+    unverified: Unverified,
     /// Number of refused entries for each reason, with the origin of the last one.
     refusals: VecMap<&'static str, (u64, NodeId)>,
     /// True once a repair has ended since the start: then the replica has what the others have.
@@ -79,6 +85,8 @@ impl Sharing {
             gossip: Gossip::new(params, last_seen),
             liveness: Liveness::new(params),
             own: Own::default(),
+            signing: Signing::default(),
+            unverified: Unverified::default(),
             refusals: VecMap::new(),
             filled: false,
             age_due: Mono::ZERO,
@@ -256,7 +264,13 @@ impl Sharing {
 
     /// When something here is next due.
     pub fn deadline(&self) -> Mono {
-        self.gossip.deadline().min(self.liveness.deadline()).min(self.clock.deadline()).min(self.own.deadline())
+        let signatures = self.signing.deadline().min(self.unverified.deadline());
+        self.gossip
+            .deadline()
+            .min(self.liveness.deadline())
+            .min(self.clock.deadline())
+            .min(self.own.deadline())
+            .min(signatures)
     }
 
     /// Does everything that is due, except the clock's mark, which goes first (see [`Sharing::keep_time`]).
@@ -268,6 +282,10 @@ impl Sharing {
             self.age_due = cx.now.mono + (self.params.retain / 64).min(AGE_INTERVAL_MAX);
             self.let_age(cx, part);
         }
+        if self.signing.deadline() <= cx.now.mono {
+            self.put_own(cx, Vec::new(), false);
+        }
+        self.expire_unverified(cx);
         self.flush_own(cx);
     }
 
@@ -410,9 +428,13 @@ impl Sharing {
             EntryRefusal::Foreign => "foreign",
             EntryRefusal::Malformed => "malformed",
         };
-        let refusal = self.refusals.entry(word).or_insert((0, key.origin.clone()));
-        *refusal = (refusal.0 + 1, key.origin.clone());
+        self.count_refusal(word, &key.origin);
         cx.notice(Notice::EntryRefused { from, key, why });
+    }
+
+    fn count_refusal(&mut self, why: &'static str, origin: &NodeId) {
+        let refusal = self.refusals.entry(why).or_insert((0, origin.clone()));
+        *refusal = (refusal.0 + 1, origin.clone());
     }
 
     /// Entries refused so far, by reason, with the last refused origin.

@@ -14,6 +14,7 @@ use crate::node::sharing::unwritten::Unwritten;
 use crate::node::sharing::{Part, Sharing};
 use crate::reading::{Quality, Reading};
 use crate::replica::Share;
+use crate::signature::is_batch;
 use crate::state::entry::{Entry, Key, KeyedEntry, Scope, Value};
 use crate::system;
 use crate::system::{Forget, ForgetChannel, NodeInfo};
@@ -138,6 +139,9 @@ impl Sharing {
         }
         let bound = self.clock.bound(cx);
         let entries = self.replica.drop_after(&self.me.node, bound);
+        if entries.iter().any(|(key, _)| is_batch(&key.channel)) {
+            self.sign_all_again();
+        }
         let newest = self.replica.newest_of(&self.me.node);
         self.clock.restart(cx, newest);
         Some(TakenBack { bound, entries })
@@ -151,7 +155,8 @@ impl Sharing {
     }
 
     fn publish_anew(&mut self, cx: &mut Cx<'_>, dropped: Vec<(Key, Entry)>) {
-        for (key, entry) in dropped {
+        // A batch is valid under its own stamp alone.
+        for (key, entry) in dropped.into_iter().filter(|(key, _)| !is_batch(&key.channel)) {
             self.publish_scoped(cx, key.channel, entry.value, entry.scope);
         }
     }
@@ -234,6 +239,7 @@ impl Sharing {
             key: self.params.key,
             region_label: self.params.region_label.clone().map(Arc::new),
             queries: true,
+            signs: self.signing.signer.is_some(),
             regional: self.params.scope == Scope::Region,
             left,
         };
@@ -300,6 +306,10 @@ impl Sharing {
     pub fn on_own_origin(&mut self, cx: &mut Cx<'_>, key: Key, entry: Entry, part: Part) {
         let stamp = entry.stamp;
         self.note_own_kept(cx, &key.channel);
+        if is_batch(&key.channel) {
+            // It may have replaced a batch of this start.
+            self.sign_all_again();
+        }
         // Not if republishing another recovered entry has replaced this one already.
         if self.replica.get(&key).is_some_and(|held| held.stamp == stamp) {
             cx.fx.push(Effect::Changed { key, entry });
@@ -310,8 +320,9 @@ impl Sharing {
         }
     }
 
-    /// An entry of our own is new in the replica: it goes to disk soon, if its kind does.
+    /// An entry of our own is new in the replica: it is signed soon, and goes to disk if its kind does.
     fn note_own_kept(&mut self, cx: &Cx<'_>, channel: &Channel) {
+        self.signing.note(channel);
         if !channel.is_system() || system::is_forget(channel) {
             self.flush_soon(cx, channel.clone());
         }
@@ -319,6 +330,7 @@ impl Sharing {
 
     /// An own entry has expired or was forgotten. The next write deletes it on disk.
     pub(super) fn note_own_dropped(&mut self, cx: &Cx<'_>, channel: Channel) {
+        self.signing.note(&channel);
         self.flush_soon(cx, channel);
     }
 
@@ -328,8 +340,16 @@ impl Sharing {
     }
 
     /// Puts stamped entries of our own into the replica, and sends them to the neighbours.
-    fn put_own(&mut self, cx: &mut Cx<'_>, entries: Vec<(Channel, Entry)>, confirm: bool) {
+    pub(super) fn put_own(&mut self, cx: &mut Cx<'_>, entries: Vec<(Channel, Entry)>, confirm: bool) {
         let mut keys = Vec::with_capacity(entries.len());
+        self.insert_own(cx, entries, &mut keys);
+        // What an outpost confirms must be able to go on from there, also if this node is lost now.
+        let batches = self.sign(cx, confirm);
+        self.insert_own(cx, batches, &mut keys);
+        self.gossip.on_local(cx, &self.replica, &keys, confirm);
+    }
+
+    fn insert_own(&mut self, cx: &mut Cx<'_>, entries: Vec<(Channel, Entry)>, keys: &mut Vec<(Key, Scope)>) {
         for (channel, entry) in entries {
             self.note_own_kept(cx, &channel);
             let key = Key::new(self.me.node.clone(), channel);
@@ -337,7 +357,6 @@ impl Sharing {
             self.replica.insert_own(key.clone(), entry.clone());
             cx.fx.push(Effect::Changed { key, entry });
         }
-        self.gossip.on_local(cx, &self.replica, &keys, confirm);
     }
 
     /// Publishes readings of the local sensors. Those are left out that are invalid, or older than the newest.

@@ -109,6 +109,22 @@ fn whoever_was_off_learns_of_removals_from_the_first_that_it_meets() {
 }
 
 #[test]
+fn a_removed_gateway_acknowledges_no_write_and_one_that_is_alone_does() {
+    let mut world = World::closed(&THREE);
+    world.run_until(SECONDS(20), |w| THREE.iter().all(|node| w.committed(node) >= Some(Index(1))));
+    let is_taken = |world: &mut World, node: &str| {
+        let readings = vec![(Channel::new("temp").unwrap(), Reading::new(1.0, world.now.wall))];
+        let asked = world.ask(node, Command::Put { readings, ack: Ack::Memory });
+        matches!(world.reply(asked), Some(Reply::Put { .. }))
+    };
+    assert!(is_taken(&mut world, "gw-3"));
+    world.ask("gw-1", Command::Revoke { about: vec![key_of("gw-3")] });
+    assert!(!is_taken(&mut world, "gw-3"));
+    world.kill("gw-2");
+    assert!(is_taken(&mut world, "gw-1"));
+}
+
+#[test]
 fn an_open_cluster_takes_no_tokens_and_is_not_closed_by_whoever_reaches_it() {
     let mut world = World::new(&THREE);
     world.run_until(SECONDS(20), |w| linked(w, "gw-1", "gw-2"));

@@ -39,6 +39,7 @@ fn introduce(node: &mut Node, other: &str) {
         key: None,
         region_label: None,
         queries: false,
+        signs: false,
         regional: false,
         left: false,
     };

@@ -19,6 +19,8 @@ pub(super) struct World {
     pub roster: Roster,
     /// The key that a node proves, if it is not the one of its name.
     pub keys: BTreeMap<String, Hash>,
+    /// Nodes of a version that signs nothing.
+    pub unsigning: BTreeSet<String>,
     pub links: BTreeMap<LinkId, (String, String, LinkId)>,
     pub next_link: u64,
     pub queue: VecDeque<(String, Event)>,
@@ -82,7 +84,7 @@ impl World {
         }
     }
 
-    fn empty() -> Self {
+    pub fn empty() -> Self {
         let now = Now { mono: Mono::from_micros(1), wall: Wall::from_millis(1_700_000_000_000) };
         Self {
             now,
@@ -93,6 +95,7 @@ impl World {
             full: None,
             roster: Roster::default(),
             keys: BTreeMap::new(),
+            unsigning: BTreeSet::new(),
             links: BTreeMap::new(),
             next_link: 0,
             queue: VecDeque::new(),
@@ -117,6 +120,14 @@ impl World {
         world.roster = names.iter().map(|node| (key_of(node), line(node))).collect();
         world.start_all(names);
         world
+    }
+
+    fn with_signer(&self, mut node: Node) -> Node {
+        let name = node.params().node.to_string();
+        if self.roster.is_closed() && !self.unsigning.contains(&name) {
+            node.set_signer(std::sync::Arc::new(crate::signature::SimulatedSigner(self.key(&name))));
+        }
+        node
     }
 
     fn key(&self, node: &str) -> Hash {
@@ -172,6 +183,7 @@ impl World {
         let history = self.pasts.get(node).map(MemoryHistory::found);
         let recovered = Recovered { history, roster: self.roster.clone(), ..Recovered::default() };
         let started = Node::recover(params, identity, recovered, store as u64, self.now);
+        let started = self.with_signer(started);
         self.nodes.insert(node.to_owned(), started);
         self.queue.push_back((node.to_owned(), Event::Wake));
         self.drain();
@@ -345,6 +357,7 @@ impl World {
         let store = voters.values().flatten().position(|n| n.as_str() == node).unwrap() as u128 + 1;
         let identity = StoreIdentity { id: StoreId(store), fresh: false };
         let started = Node::recover(params, identity, recovered, store as u64, self.now);
+        let started = self.with_signer(started);
         self.nodes.insert(node.to_owned(), started);
         self.queue.push_back((node.to_owned(), Event::Wake));
         self.drain();

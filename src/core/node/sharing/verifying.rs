@@ -1,0 +1,165 @@
+//! Holds back what an outpost passes on in another's name, until a signature of that gateway covers it (G3, G4).
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::time::Duration;
+
+use crate::cx::Cx;
+use crate::hlc::Hlc;
+use crate::id::{LinkId, NodeId};
+use crate::node::sharing::Sharing;
+use crate::notice::Notice;
+use crate::replica::Share;
+use crate::roster::Roster;
+use crate::signature::{Batch, Digest, SIGNED, digest, is_batch};
+use crate::state::entry::{Key, KeyRef, KeyedEntry, Scope};
+use crate::time::Mono;
+
+/// How long an entry waits for its signature. If that comes later, a repair brings the entry again.
+const TIMEOUT: Duration = Duration::from_secs(5);
+/// Most bytes of the entries that wait. Beyond it the oldest is dropped.
+const BYTES_MAX: usize = 4 * 1024 * 1024;
+/// What an entry takes besides its value.
+const ENTRY_BYTES: usize = 256;
+
+/// Entries that wait for their signature, the oldest first.
+#[derive(Default)]
+pub(super) struct Unverified {
+    waiting: VecDeque<Waiting>,
+    bytes: usize,
+}
+
+struct Waiting {
+    keyed: KeyedEntry,
+    digest: Digest,
+    link: LinkId,
+    until: Mono,
+}
+
+impl Waiting {
+    fn bytes(&self) -> usize {
+        ENTRY_BYTES + self.keyed.value.as_str().len()
+    }
+}
+
+impl Unverified {
+    pub fn deadline(&self) -> Mono {
+        self.waiting.front().map_or(Mono::NEVER, |first| first.until)
+    }
+
+    fn push(&mut self, waiting: Waiting) {
+        self.bytes += waiting.bytes();
+        self.waiting.push_back(waiting);
+        while self.bytes > BYTES_MAX {
+            self.pop();
+        }
+    }
+
+    fn pop(&mut self) -> Option<Waiting> {
+        self.waiting.pop_front().inspect(|first| self.bytes -= first.bytes())
+    }
+
+    /// Takes the entries of `origin` that these digests cover.
+    fn take(&mut self, origin: &NodeId, digests: &BTreeSet<Digest>, taken: &mut Vec<KeyedEntry>) {
+        self.waiting.retain(|waiting| {
+            let is_covered = waiting.keyed.origin == *origin && digests.contains(&waiting.digest);
+            if is_covered {
+                self.bytes -= waiting.bytes();
+                taken.push(waiting.keyed.clone());
+            }
+            !is_covered
+        });
+    }
+}
+
+/// What one message has of one origin.
+#[derive(Default)]
+struct OfOrigin {
+    entries: Vec<KeyedEntry>,
+    signed: BTreeSet<Digest>,
+}
+
+impl Sharing {
+    /// Of the entries that the outpost `from` has sent on `link`, and of those that wait: the ones that may be merged now.
+    pub fn verified(
+        &mut self,
+        cx: &mut Cx<'_>,
+        roster: &Roster,
+        (link, from): (LinkId, &NodeId),
+        entries: Vec<KeyedEntry>,
+    ) -> Vec<KeyedEntry> {
+        let (mut verified, mut origins) = (Vec::new(), BTreeMap::<NodeId, OfOrigin>::new());
+        for keyed in entries {
+            if keyed.origin == *from || !self.is_news(&keyed) {
+                verified.push(keyed);
+            } else if !is_batch(&keyed.channel) {
+                origins.entry(keyed.origin.clone()).or_default().entries.push(keyed);
+            } else if let Some(batch) = self.valid_batch(roster, &keyed) {
+                origins.entry(keyed.origin.clone()).or_default().signed.extend(batch.digests());
+                verified.push(keyed);
+            } else {
+                self.refuse_unsigned(cx, link, &keyed);
+            }
+        }
+        for (origin, OfOrigin { entries, mut signed }) in origins {
+            if !signed.is_empty() {
+                self.unverified.take(&origin, &signed, &mut verified);
+            }
+            // An older version signs nothing. Only a signed `@node` can say that of a gateway that has signed before.
+            if origin != self.me.node && self.info_of(&origin).is_some_and(|info| !info.signs) {
+                verified.extend(entries);
+                continue;
+            }
+            if let Some(oldest) = entries.iter().map(|keyed| keyed.stamp).min() {
+                signed.extend(self.signed_after(&origin, oldest));
+            }
+            for keyed in entries {
+                let digest = digest(key_of(&keyed), keyed.stamp, keyed.scope, &keyed.value);
+                match signed.contains(&digest) {
+                    true => verified.push(keyed),
+                    false => self.unverified.push(Waiting { keyed, digest, link, until: cx.now.mono + TIMEOUT }),
+                }
+            }
+        }
+        verified
+    }
+
+    /// Refuses the entries whose signature has not come. One that was replaced before it was signed is no fault.
+    pub(super) fn expire_unverified(&mut self, cx: &mut Cx<'_>) {
+        while self.unverified.deadline() <= cx.now.mono {
+            if let Some(Waiting { keyed, link, .. }) = self.unverified.pop().filter(|first| self.is_news(&first.keyed))
+            {
+                self.refuse_unsigned(cx, link, &keyed);
+            }
+        }
+    }
+
+    /// True if merging this entry could change the replica.
+    fn is_news(&self, keyed: &KeyedEntry) -> bool {
+        let (key, entry) = keyed.clone().into_parts();
+        let mut held = self.replica.shared_entries(&key, Share::All);
+        // A global entry is also kept below one with the scope of the region (S5).
+        !held.any(|held| !entry.supersedes(held) && (held.scope == Scope::Global || entry.scope == Scope::Region))
+    }
+
+    fn valid_batch(&self, roster: &Roster, keyed: &KeyedEntry) -> Option<Batch> {
+        let batch: Batch = keyed.value.read().ok()?;
+        let key = batch.verify(self.signing.signer.as_deref()?, key_of(keyed), keyed.stamp, keyed.scope)?;
+        roster.gateway(&key).is_some_and(|place| place.node == keyed.origin).then_some(batch)
+    }
+
+    /// The digests in the held batches of `origin` that can cover an entry with this stamp or a later one.
+    fn signed_after(&self, origin: &NodeId, stamp: Hlc) -> Vec<Digest> {
+        let later = self.replica.of_prefix(origin, SIGNED).filter(|entry| entry.stamp > stamp);
+        later.filter_map(|entry| entry.value.read::<Batch>().ok()).flat_map(|batch| batch.digests().to_vec()).collect()
+    }
+
+    fn refuse_unsigned(&mut self, cx: &mut Cx<'_>, link: LinkId, keyed: &KeyedEntry) {
+        self.count_refusal("unsigned", &keyed.origin);
+        let key = Key::new(keyed.origin.clone(), keyed.channel.clone());
+        cx.notice(Notice::Rejected { link, why: format!("an outpost has sent {key} without a valid signature") });
+    }
+}
+
+fn key_of(keyed: &KeyedEntry) -> KeyRef<'_> {
+    KeyRef { origin: &keyed.origin, channel: &keyed.channel }
+}

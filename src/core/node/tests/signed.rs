@@ -1,0 +1,114 @@
+//! What outposts pass on in the names of others (G1 to G4).
+
+use super::*;
+use crate::message::gossip::SensorUpdate;
+use crate::signature::is_batch;
+
+/// The gateways `hub` and `far`, which reach each other only through the outpost `post`.
+fn through_an_outpost(unsigning: &[&str]) -> World {
+    let mut world = World::empty();
+    world.unsigning = unsigning.iter().map(|node| (*node).to_owned()).collect();
+    world.undialable = [("hub", "far"), ("far", "hub")].map(|(from, to)| (from.to_owned(), to.to_owned())).into();
+    let line = |node: &str| {
+        let place = Assignment { node: name(node), region: None };
+        let grant = if node == "post" { Grant::Outpost(place) } else { Grant::Gateway(place) };
+        (key_of(node), Line::new(grant, &name("hub"), Wall::default()))
+    };
+    world.roster = ["hub", "post", "far"].map(line).into_iter().collect();
+    let voters = BTreeMap::from([(RegionId::new("main").unwrap(), vec![name("hub")])]);
+    for (store, (node, first)) in (1..).zip([("hub", "hub"), ("post", "hub"), ("far", "post")]) {
+        world.start_at(node, "main", &voters, store, &[first.to_owned()]);
+        world.run_until(SECONDS(30), |w| w.committed(node).is_some());
+    }
+    world
+}
+
+fn put(world: &mut World, node: &str, channel: &str, value: f64) {
+    let readings = vec![(Channel::new(channel).unwrap(), Reading::new(value, world.now.wall))];
+    world.ask(node, Command::Put { readings, ack: Ack::Memory });
+}
+
+fn held(world: &World, at: &str, origin: &str, channel: &str) -> Option<f64> {
+    let key = Key::new(name(origin), Channel::new(channel).unwrap());
+    world.nodes[at].replica().get(&key)?.value.reading()?.value
+}
+
+fn pass(world: &mut World, time: Duration) {
+    let end = world.now.mono + time;
+    world.run_until(time + SECONDS(1), |w| w.now.mono >= end);
+}
+
+/// The outpost sends an entry to the hub.
+fn send(world: &mut World, entry: KeyedEntry) {
+    let link = world.nodes["hub"].sessions.link_of(&name("post")).unwrap();
+    let message = Box::new(GossipMessage::SensorUpdate(SensorUpdate { entries: vec![entry] }).into());
+    world.queue.push_back(("hub".to_owned(), Event::Received { link, message }));
+    world.drain();
+}
+
+fn forged(world: &World, origin: &str) -> KeyedEntry {
+    let (value, stamp) = (Value::of(&Reading::new(99.0, world.now.wall)), Hlc::new(world.now.wall + SECONDS(1), 0));
+    KeyedEntry::new(
+        &Key::new(name(origin), Channel::new("temp").unwrap()),
+        &Entry { value, stamp, scope: Scope::Global },
+    )
+}
+
+#[test]
+fn signed_readings_pass_an_outpost_in_few_batches_however_fast_they_change() {
+    let mut world = through_an_outpost(&[]);
+    put(&mut world, "far", "door", 1.0);
+    for value in 0..500 {
+        put(&mut world, "far", "temp", f64::from(value));
+        pass(&mut world, Duration::from_millis(10));
+    }
+    assert!(held(&world, "hub", "far", "temp") > Some(480.0), "while it still changes");
+    world.run_until(SECONDS(1), |w| held(w, "hub", "far", "temp") == Some(499.0));
+    assert_eq!(held(&world, "hub", "far", "door"), Some(1.0));
+    let batches = world.nodes["far"].replica().of_origin(&name("far")).filter(|(key, _)| is_batch(key.channel)).count();
+    assert!((1..8).contains(&batches), "{batches}");
+    pass(&mut world, SECONDS(6));
+    assert_eq!(world.nodes["hub"].view(world.now).condition.refused_entries, []);
+}
+
+#[test]
+fn an_outpost_writes_neither_in_the_name_of_another_nor_of_the_receiver_nor_of_nobody() {
+    let mut world = through_an_outpost(&[]);
+    for origin in ["far", "hub", "nobody", "post"] {
+        let entry = forged(&world, origin);
+        send(&mut world, entry);
+    }
+    pass(&mut world, SECONDS(6));
+    let taken = ["far", "hub", "nobody", "post"].map(|origin| held(&world, "hub", origin, "temp"));
+    assert_eq!(taken, [None, None, None, Some(99.0)]);
+    assert_eq!(world.nodes["hub"].view(world.now).condition.refused_entries, [("unsigned", 3, name("nobody"))]);
+}
+
+#[test]
+fn a_true_batch_is_not_taken_under_a_later_stamp() {
+    let mut world = through_an_outpost(&[]);
+    let replica = world.nodes["post"].replica();
+    let (key, entry) = replica.of_origin(&name("far")).find(|(key, _)| is_batch(key.channel)).unwrap();
+    let (key, stamp) = (key.to_key(), Hlc::new(world.now.wall + SECONDS(5), 0));
+    let again = KeyedEntry::new(&key, &Entry { stamp, ..entry.clone() });
+    send(&mut world, again);
+    assert!(world.nodes["hub"].replica().get(&key).is_none_or(|held| held.stamp != stamp));
+}
+
+#[test]
+fn a_restarted_gateway_gets_old_readings_through_an_outpost() {
+    let mut world = through_an_outpost(&[]);
+    put(&mut world, "far", "temp", 4.0);
+    pass(&mut world, SECONDS(1));
+    world.kill("far");
+    world.kill("hub");
+    world.restart_in("hub", "main", &BTreeMap::from([(RegionId::new("main").unwrap(), vec![name("hub")])]));
+    world.run_until(SECONDS(30), |w| held(w, "hub", "far", "temp") == Some(4.0));
+}
+
+#[test]
+fn readings_of_an_older_version_pass_an_outpost() {
+    let mut world = through_an_outpost(&["far"]);
+    put(&mut world, "far", "temp", 4.0);
+    world.run_until(SECONDS(30), |w| held(w, "hub", "far", "temp") == Some(4.0));
+}

@@ -1,0 +1,56 @@
+//! A stolen outpost that writes in the name of other gateways (G3).
+
+use crate::cluster::state::Cluster;
+use sensorctl_core::hlc::Hlc;
+use sensorctl_core::id::Channel;
+use sensorctl_core::message::GossipMessage;
+use sensorctl_core::message::gossip::{SensorUpdate, StateUpdate};
+use sensorctl_core::reading::Reading;
+use sensorctl_core::rng::Rng;
+use sensorctl_core::signature::{Batch, SimulatedSigner, digest};
+use sensorctl_core::state::entry::{Entry, Key, KeyedEntry, Scope, Value};
+
+/// No gateway writes these two channels.
+const READING: &str = "forged";
+const BATCH: &str = "@signed/forged";
+
+impl Cluster {
+    /// The outpost `m` sends all its neighbours a reading of another gateway, by push or as a repair. It has no signature, one
+    /// by the outpost's own key, or a true signature of something else.
+    pub(super) fn forge(&mut self, m: usize, rng: &mut Rng) {
+        let (forger, victim) = (&self.members[m], &self.members[rng.below(self.members.len())]);
+        if victim.id == forger.id {
+            return;
+        }
+        let (now, scope) = (forger.clock.now(self.queue.now()).wall, Scope::Global);
+        let key = |channel: &str| Key::new(victim.id.clone(), Channel::new(channel).expect("a valid name"));
+        let reading = Entry { value: Value::of(&Reading::new(99.0, now)), stamp: Hlc::new(now, 0), scope };
+        let digests = [digest(key(READING).borrowed(), reading.stamp, scope, &reading.value)];
+        let stamp = reading.stamp.next();
+        let signed = |by, stamp| Batch::sign(&SimulatedSigner(by), key(BATCH).borrowed(), stamp, scope, &digests);
+        let batch = match rng.below(3) {
+            0 => None,
+            1 => Some(signed(forger.key, stamp)),
+            _ => Some(signed(victim.key, reading.stamp)),
+        };
+        let batch = batch.map(|batch| KeyedEntry::new(&key(BATCH), &Entry { value: Value::of(&batch), stamp, scope }));
+        let entries = batch.into_iter().chain([KeyedEntry::new(&key(READING), &reading)]).collect();
+        let message = match rng.chance(0.5) {
+            true => GossipMessage::SensorUpdate(SensorUpdate { entries }),
+            false => GossipMessage::StateUpdate(StateUpdate { session: 0, entries, more: false }),
+        };
+        for link in self.net.links_of(m) {
+            self.send(m, link, message.clone().into(), false);
+        }
+    }
+
+    /// Checks that the entry which gateway `m` has merged is not forged.
+    pub(super) fn judge_origin(&mut self, m: usize, key: &Key) {
+        if [READING, BATCH].contains(&key.channel.as_str()) {
+            self.check(
+                "G3 signatures",
+                Err(format!("{} has merged {key}, which an outpost has forged", self.members[m].id)),
+            );
+        }
+    }
+}
