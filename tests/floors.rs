@@ -13,7 +13,7 @@ type Imports = BTreeMap<String, BTreeSet<String>>;
 
 const CORE: Floors = &[
     &["time", "rng", "spelling", "base64_bytes", "id", "hlc", "reading", "pattern", "lookup", "vec_map"],
-    &["voters", "roster", "state", "fusion", "alarm", "ledger", "system", "replica", "series"],
+    &["voters", "roster", "state", "fusion", "alarm", "ledger", "system", "replica", "series", "signature"],
     &["message", "hard_state", "keeping", "notice", "work", "event", "effect", "params", "cx", "view", "writes"],
     &["consensus", "archive", "access", "session", "gossip", "liveness", "history", "queries"],
     &["hierarchy"],
@@ -54,10 +54,11 @@ const SHELL: Floors = &[
 
 const HTTP: Floors = &[
     &["chart_cache", "compress", "error", "shutdown"],
-    &["auth", "body", "page", "signature"],
+    &["budget"],
+    &["auth", "body", "signature"],
     &["openapi", "stream_limit", "tls"],
     &["state"],
-    &["remote"],
+    &["page", "remote"],
     &["relay"],
     &["router"],
     &["routes"],

@@ -7,6 +7,8 @@
 //! Invariants: rosters that have heard the same changes are equal, in whatever order those came. What was removed stays
 //! removed.
 
+mod notes;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::OnceLock;
 
@@ -14,6 +16,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::id::{Hash, NodeId, RegionId};
 use crate::time::Wall;
+
+#[doc(hidden)]
+pub use notes::Action;
 
 /// Most lines of a roster. A thousand gateways with ten tokens each need a tenth of it.
 pub const LINES_MAX: usize = 100_000;

@@ -1,8 +1,8 @@
-//! Atomic replacement of files: after a crash or a power cut there is the old file or the whole new one.
+//! Files that are replaced atomically, so that a power cut leaves the old one or the whole new one, and who may read them.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
+use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
 /// Changes a temporary file before it gets its final name.
@@ -78,11 +78,51 @@ fn beside(path: &Path) -> PathBuf {
     temporary.into()
 }
 
+/// Makes a directory for its owner alone. An empty one that is there already is closed to other users, if that is allowed.
+///
+/// # Errors
+/// If it cannot be made.
+pub fn create_private_dir(dir: &Path) -> io::Result<()> {
+    if let Some(parent) = dir.parent() {
+        fs::create_dir_all(parent)?;
+    }
+    match fs::DirBuilder::new().mode(0o700).create(dir) {
+        Err(_) if dir.as_os_str().is_empty() || dir.is_dir() => {
+            if let (Ok(true), Ok(found)) = (fs::read_dir(dir).map(|mut all| all.next().is_none()), fs::metadata(dir)) {
+                let _ = fs::set_permissions(dir, fs::Permissions::from_mode(found.permissions().mode() & !0o007));
+            }
+            Ok(())
+        }
+        made => made,
+    }
+}
+
+/// True if every user of the machine can read this file, or the files in this directory.
+pub fn is_public(path: &Path) -> bool {
+    let allows = |path: &Path, bits: u32| fs::metadata(path).is_ok_and(|found| found.permissions().mode() & bits != 0);
+    let Ok(path) = path.canonicalize() else { return false };
+    allows(&path, if path.is_dir() { 0o001 } else { 0o004 }) && path.ancestors().skip(1).all(|dir| allows(dir, 0o001))
+}
+
 #[cfg(test)]
 mod tests {
-    use std::os::unix::fs::PermissionsExt as _;
-
     use super::*;
+
+    #[test]
+    fn a_new_or_empty_directory_is_closed_to_others_and_a_used_one_stays_as_it_is() {
+        let root = tempfile::tempdir().unwrap();
+        let [new, empty, used] = ["a/new", "empty", "used"].map(|name| root.path().join(name));
+        for dir in [&empty, &used] {
+            fs::create_dir(dir).unwrap();
+            fs::set_permissions(dir, fs::Permissions::from_mode(0o755)).unwrap();
+        }
+        fs::write(used.join("file"), "").unwrap();
+        let mode = |dir: PathBuf| {
+            create_private_dir(&dir).and_then(|()| fs::metadata(dir)).unwrap().permissions().mode() & 0o777
+        };
+        assert_eq!([new, empty, used].map(mode), [0o700, 0o750, 0o755]);
+        assert!(create_private_dir(&root.path().join("used/file")).is_err());
+    }
 
     #[test]
     fn a_failed_replacement_leaves_the_old_file_and_nothing_else() {

@@ -1,5 +1,6 @@
 //! Real processes over loopback, as a user runs them.
 
+mod access;
 mod alarms;
 mod alone;
 mod attacks;

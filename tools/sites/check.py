@@ -19,6 +19,7 @@ UNHEALTHY, UNREACHABLE = 3, 4
 OTHER_COMMANDS = [
     "regions", "leader", "events", "checkpoint ls", "checkpoint latest --linearizable", "checkpoint verify", "history verify",
 ]
+GROUP = '\n[[fusion.group]]\nname = "doors"\nchannels = ["door/temp"]\n'
 ALARM = '\n[[alarm]]\nname = "freezer warm"\nsensor = "**/freezer/temp"\nabove = -15.0\n'
 
 
@@ -50,8 +51,8 @@ def set_up(hub, shop, barn):
     # Scripts that add regions by hand still work, also at a site.
     shop[0].sensorctl("cluster", "grow")
     barn[0].sensorctl("cluster", "add-region", "shop")
-    for machine in barn:
-        machine.configure('\n[state]\nscope = "region"\n')
+    for machine in hub + shop + barn:
+        machine.configure(GROUP + ('\n[state]\nscope = "region"\n' if machine in barn else ""))
 
 
 def complete_answers(machine, everyone):
@@ -74,8 +75,8 @@ def complete_answers(machine, everyone):
         same(machine, f"plot {since}", {line["node"] for line in lines}, set(values))
         estimates = ask(machine, "fuse", "door/temp", *since)["estimates"]
         same(machine, f"fuse {since}", {row["region"] for row in estimates if row.get("region")}, regions)
-    hour = ask(machine, "fuse", "door/temp", "--since", "1h", "--every", "7d")["estimates"]
-    same(machine, "fuse --since across regions", sum(row["n"] for row in hour if not row.get("region")), len(values))
+    week = ask(machine, "fuse", "--group", "doors", "--since", "1h", "--every", "7d")["estimates"]
+    same(machine, "fuse --since across regions", sum(row["n"] for row in week if not row.get("region")), len(values))
     same(machine, "sensors --all", {of["node"] for of in ask(machine, "sensors", "--all")["gateways"]}, set(values))
     ringing = [(alarm["region"], alarm["state"]) for alarm in ask(machine, "alarms", code=UNHEALTHY)["alarms"]]
     assert ("barn", "ringing") in ringing, f"{machine.name}: alarms gives {ringing}"

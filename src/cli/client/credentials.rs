@@ -12,12 +12,22 @@ use crate::client::home::{Home, SavedToken};
 use crate::client::{Client, Target};
 use crate::error::{CliError, Kind};
 use sensorctl_core::id::Hash;
-use sensorctl_runtime::access::{Kind as TokenKind, Token};
+use sensorctl_runtime::access::{Kind as TokenKind, Token, owner};
+use sensorctl_shell::api::OWNER_DIR;
 use sensorctl_shell::api::model::GatewayKeys;
 use sensorctl_shell::tls::by_key;
+use std::ffi::OsStr;
+use std::fs::File;
+use std::io::{self, Read as _};
+use std::os::unix::ffi::OsStrExt as _;
+use std::path::Path;
 
 /// Where scripts put a token.
 const VARIABLE: &str = "SENSORCTL_TOKEN";
+/// Or the path of a file that holds it.
+const FILE_VARIABLE: &str = "SENSORCTL_TOKEN_FILE";
+/// How much of such a file is read.
+const TOKEN_FILE_BYTES_MAX: u64 = 64 * 1024;
 /// How long a gateway may take to tell the others' keys.
 const TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -44,10 +54,14 @@ impl Credentials {
 
     /// The token of the environment, if there is one.
     pub fn stated() -> Result<Option<Self>, CliError> {
-        let Some(token) = std::env::var(VARIABLE).ok().filter(|text| !text.trim().is_empty()) else { return Ok(None) };
-        Self::new(&SavedToken { token, keys: Vec::new() })
-            .map(Some)
-            .map_err(|error| CliError { message: format!("{VARIABLE}: {}", error.message), ..error })
+        let text = std::env::var(VARIABLE).ok().filter(|text| !text.trim().is_empty());
+        let (variable, token) = match (text, std::env::var_os(FILE_VARIABLE).filter(|path| !path.is_empty())) {
+            (Some(token), _) => (VARIABLE, Ok(token)),
+            (None, Some(path)) => (FILE_VARIABLE, read_token(Path::new(&path))),
+            (None, None) => return Ok(None),
+        };
+        let credentials = token.and_then(|token| Self::new(&SavedToken { token, keys: Vec::new() }));
+        credentials.map(Some).map_err(|error| CliError { message: format!("{variable}: {}", error.message), ..error })
     }
 
     /// The token that is kept for whom `node` and `context` mean. One that is kept for the default context is not for an
@@ -143,6 +157,33 @@ pub async fn keep(text: &str, mut addrs: Vec<String>) -> Result<(SavedToken, Vec
     Ok((kept, addrs))
 }
 
+/// The proof that this process runs as root or as the user of the gateway that has sent this refusal, if it does.
+pub(super) fn owner_proof(refusal: &reqwest::Response) -> Option<String> {
+    let dir = OsStr::from_bytes(refusal.headers().get(OWNER_DIR)?.as_bytes());
+    owner::prove(Path::new(dir), refusal.remote_addr()?)
+}
+
+/// The token in a file, or in standard input if the path is `-`. It may stand in the line that `sensorctl token` has printed.
+///
+/// # Errors
+/// If the file cannot be read, or has no token.
+pub fn read_token(path: &Path) -> Result<String, CliError> {
+    let (mut bytes, is_stdin) = (Vec::new(), path == Path::new("-"));
+    let name = if is_stdin { "standard input".to_owned() } else { path.display().to_string() };
+    let read = match is_stdin {
+        true => io::stdin().take(TOKEN_FILE_BYTES_MAX).read_to_end(&mut bytes),
+        false => File::open(path).and_then(|file| file.take(TOKEN_FILE_BYTES_MAX).read_to_end(&mut bytes)),
+    };
+    read.map_err(|error| CliError::usage(format!("cannot read a token from {name}: {error}")))?;
+    // A token is ASCII, so this reads it with a byte order mark and in UTF-16 too.
+    let text: String = bytes.iter().filter(|byte| (1..0x80).contains(*byte)).map(|byte| char::from(*byte)).collect();
+    let token = text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_').find(|word| is_token(word));
+    let none = || {
+        CliError::usage(format!("{name} has no token")).hint("a token begins with sctl_; `sensorctl token` makes one")
+    };
+    token.map(str::to_owned).ok_or_else(none)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -170,6 +211,23 @@ mod tests {
         assert!(stranger.message.contains("it was told nothing"), "{}", stranger.message);
         maker.admit(other.keyring.key(), "gw-2");
         client(&other.addr).get::<NodeStatus>("/v1/node", SECONDS).await.unwrap();
+    }
+
+    #[test]
+    fn a_token_is_read_however_its_file_was_saved() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let read = |bytes: &[u8]| std::fs::write(file.path(), bytes).map(|()| read_token(file.path())).unwrap();
+        let utf16: Vec<u8> = "\u{feff}sctl_abc7\r\n".encode_utf16().flat_map(u16::to_le_bytes).collect();
+        for saved in [
+            b"sctl_abc7",
+            "\u{feff}sctl_abc7\r\n".as_bytes(),
+            b"sensorctl join sctl_abc7\n",
+            b"T=\"sctl_abc7\"",
+            &utf16,
+        ] {
+            assert_eq!(read(saved).unwrap(), "sctl_abc7");
+        }
+        assert!(read(b"password").unwrap_err().message.ends_with("has no token"));
     }
 
     #[tokio::test]

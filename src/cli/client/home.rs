@@ -138,7 +138,8 @@ impl Home {
     /// # Errors
     /// If its directory cannot be written.
     pub fn save_cluster(&self, cluster: &LocalCluster) -> Result<(), CliError> {
-        write_json(&self.cluster_dir(&cluster.name).join("cluster.json"), cluster)
+        // The configuration in it may have secrets.
+        write_json_as(&self.cluster_dir(&cluster.name).join("cluster.json"), cluster, 0o600)
     }
 
     /// The contexts.

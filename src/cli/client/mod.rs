@@ -19,10 +19,11 @@ use serde::de::DeserializeOwned;
 use tokio::sync::OnceCell;
 use tokio_rustls::TlsConnector;
 
-use crate::client::credentials::Credentials;
+use crate::client::credentials::{Credentials, owner_proof};
 use crate::client::home::{Home, SavedToken};
 use crate::client::refusal::{RequestError, checked};
 use crate::error::{CliError, chain};
+use sensorctl_shell::api::OWNER_PROOF;
 use sensorctl_shell::api::model::ApiError;
 use sensorctl_shell::config::address;
 use sensorctl_shell::text::cause;
@@ -169,12 +170,17 @@ impl Client {
         }
     }
 
-    /// Sends a request. If a gateway is not known that others may know, they are asked for its key first.
+    /// Sends a request. If a gateway is not known that others may know, they are asked for its key first. If it
+    /// refuses a program of its own machine, the request is sent again with the owner's proof.
     async fn try_at(&self, addr: &str, build: impl Fn(&str) -> RequestBuilder) -> reqwest::Result<Response> {
         match (build(addr).send().await, &self.credentials) {
             (Err(error), Some(credentials)) if UnknownKey::is_why(&error) && credentials.learn(&self.http).await => {
                 build(addr).send().await
             }
+            (Ok(refusal), None) if refusal.status() == StatusCode::UNAUTHORIZED => match owner_proof(&refusal) {
+                Some(proof) => build(addr).header(OWNER_PROOF, proof).send().await,
+                None => Ok(refusal),
+            },
             (answer, _) => answer,
         }
     }

@@ -1,11 +1,11 @@
-//! Requests that make tokens.
+//! Requests that make and list tokens.
 
 use reqwest::Method;
 
 use crate::client::Client;
 use crate::error::CliError;
 use sensorctl_core::id::NodeId;
-use sensorctl_shell::api::model::{MadeToken, Tokens, WantedToken};
+use sensorctl_shell::api::model::{MadeToken, TokenRow, Tokens, WantedToken};
 use std::time::Duration;
 
 const TIMEOUT: Duration = Duration::from_secs(15);
@@ -28,4 +28,10 @@ pub fn wanted(may: &str, name: Option<String>) -> WantedToken {
 
 pub async fn make(client: &Client, wanted: &WantedToken) -> Result<MadeToken, CliError> {
     client.command(Method::POST, "/v1/tokens", Some(wanted), TIMEOUT).await
+}
+
+/// The tokens that this gateway has made, and that still count.
+pub async fn made_by(client: &Client, gateway: &str) -> Result<Vec<TokenRow>, CliError> {
+    let listed: Option<Tokens> = client.get_if_known("/v1/tokens", TIMEOUT).await?;
+    Ok(listed.into_iter().flat_map(|listed| listed.tokens).filter(|row| row.by == gateway).collect())
 }

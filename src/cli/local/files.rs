@@ -2,6 +2,7 @@
 
 use crate::client::home::{LocalCluster, LocalNode};
 use crate::error::{CliError, Kind};
+use sensorctl_runtime::file::create_private_dir;
 use sensorctl_shell::config::ClusterConfig;
 use std::path::Path;
 
@@ -28,6 +29,6 @@ pub fn local_node(config: &ClusterConfig, i: usize, root: &Path) -> LocalNode {
 /// Writes the configuration of a gateway into its folder.
 pub fn write_node(config: &ClusterConfig, i: usize, node: &LocalNode) -> Result<(), CliError> {
     let failed = |error: std::io::Error| CliError::because(format!("cannot write {}", node.dir.display()), &error);
-    std::fs::create_dir_all(&node.dir).map_err(failed)?;
+    create_private_dir(&node.dir).map_err(failed)?;
     std::fs::write(node.config_file(), config.node_toml(i, &node.dir.join("data"))).map_err(failed)
 }

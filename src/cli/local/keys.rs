@@ -7,7 +7,8 @@ use crate::client::{Client, Target, tokens};
 use crate::error::CliError;
 use crate::local::process;
 use sensorctl_core::id::NodeId;
-use sensorctl_core::roster::{Assignment, Grant, Line, Roster};
+use sensorctl_core::roster::{Assignment, Change, Grant, Line, Roster};
+use sensorctl_core::time::Wall;
 use sensorctl_runtime::access::{Identity, Token, seed};
 use sensorctl_runtime::clock::Clock;
 use sensorctl_runtime::transport;
@@ -25,6 +26,9 @@ pub fn enroll(nodes: &[LocalNode], is_new: bool) -> Result<(), CliError> {
     if !roster.is_closed() && !is_new {
         return Ok(());
     }
+    if let Some(first) = nodes.first().filter(|_| !roster.is_closed()) {
+        roster.merge([admin_for_owner(&name_of(first)?, now)]);
+    }
     for node in nodes.iter().filter(|node| !has_key(node)) {
         let identity = identity(node)?;
         let name = name_of(node)?;
@@ -34,6 +38,12 @@ pub fn enroll(nodes: &[LocalNode], is_new: bool) -> Result<(), CliError> {
         roster.merge(before.into_iter().chain([(identity.key(), Line::new(grant, &name, now))]));
     }
     nodes.iter().try_for_each(|node| write(&node.dir.join("data"), &roster))
+}
+
+/// The line with which a new cluster begins: only root and a gateway's own user administer without a token.
+pub fn admin_for_owner(first: &NodeId, now: Wall) -> Change {
+    let (id, grant) = Roster::default().admin_note(true);
+    (id, Line::new(grant, first, now))
 }
 
 /// Brings back a gateway that has lost its disk, if its cluster is closed.
@@ -71,8 +81,6 @@ pub async fn let_in(client: &Client, node: &LocalNode) -> Result<(), CliError> {
 
 fn identity(node: &LocalNode) -> Result<Identity, CliError> {
     let data = node.dir.join("data");
-    let failed = |error| CliError::because(format!("cannot write {}", data.display()), &error);
-    std::fs::create_dir_all(&data).map_err(failed)?;
     Identity::open(&data).map_err(|error| CliError::failed(error.to_string()))
 }
 

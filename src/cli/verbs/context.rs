@@ -11,6 +11,7 @@ use crate::error::CliError;
 use crate::print::output;
 use crate::print::output::{Column, text};
 use sensorctl_shell::config::address;
+use std::path::{Path, PathBuf};
 
 #[derive(Args)]
 pub struct ContextArgs {
@@ -34,8 +35,11 @@ enum ContextVerb {
         name: String,
         /// API addresses of its gateways, of which commands ask the first one that answers; or a token of a closed cluster,
         /// as `sensorctl token` prints it
-        #[arg(required = true, value_name = "HOST:PORT|TOKEN")]
+        #[arg(required_unless_present = "token_file", value_name = "HOST:PORT|TOKEN")]
         addrs: Vec<String>,
+        /// Read the token from this file, or from standard input with -, so that the shell's history does not keep it
+        #[arg(long, value_name = "FILE")]
+        token_file: Option<PathBuf>,
     },
     /// Remove the name of a cluster on other machines
     Rm {
@@ -72,13 +76,18 @@ pub async fn run(cx: &Context, args: ContextArgs) -> Result<(), CliError> {
             }
             contexts.current = Some(name);
         }
-        ContextVerb::Add { name, addrs } => {
+        ContextVerb::Add { name, addrs, token_file } => {
             if local.contains(&name) {
                 return Err(CliError::usage(format!("a local cluster has the name {name}: choose another")));
             }
             // A token may have been pasted with spaces in it.
             let (addrs, token): (Vec<_>, Vec<_>) = addrs.into_iter().partition(|word| word.contains(':'));
-            let token = token.concat();
+            let token = match (token_file, token.concat()) {
+                (None, token) if token == "-" => credentials::read_token(Path::new("-"))?,
+                (None, token) => token,
+                (Some(path), token) if token.is_empty() => credentials::read_token(&path)?,
+                (Some(_), _) => return Err(CliError::usage("with --token-file, give only addresses as HOST:PORT")),
+            };
             let addrs = addrs.iter().map(|addr| address::plain(addr).map_err(CliError::usage));
             let addrs = addrs.collect::<Result<Vec<_>, _>>()?;
             let (kept, addrs) = match &*token {

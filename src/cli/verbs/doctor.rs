@@ -6,13 +6,14 @@ use std::time::Duration;
 use clap::Args;
 use serde::Serialize;
 
+use crate::client::Client;
 use crate::context::Context;
 use crate::error::{CliError, Kind};
 use crate::open_files;
 use crate::print::output::{Column, size, text, until_full};
 use crate::print::{output, time};
 use crate::verbs::status;
-use sensorctl_shell::api::model::{DiskUse, Estimates, HistoryUse, Status};
+use sensorctl_shell::api::model::{AccessState, DiskUse, Estimates, HistoryUse, Status, Tokens};
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 const HOUR_MS: u64 = 3_600_000;
@@ -31,25 +32,35 @@ struct Report {
 struct Finding {
     check: &'static str,
     ok: bool,
+    /// It works, and should be changed. That does not change the exit code.
+    warning: bool,
     what: String,
 }
 
 const COLUMNS: &[Column<Finding>] = &[
     text("check", |finding| finding.check.to_owned()),
-    text("verdict", |finding| if finding.ok { "ok" } else { "wrong" }.to_owned()),
+    text("verdict", |finding| {
+        match (finding.ok, finding.warning) {
+            (false, _) => "wrong",
+            (true, true) => "warning",
+            (true, false) => "ok",
+        }
+        .to_owned()
+    }),
     text("finding", |finding| finding.what.clone()),
 ];
 
 pub async fn run(cx: &Context, _: DoctorArgs) -> Result<(), CliError> {
     let mut findings = vec![open_files(), home(cx)];
     match cx.client() {
-        Err(error) => findings.push(Finding { check: "cluster", ok: false, what: error.message }),
+        Err(error) => findings.push(Finding { warning: false, check: "cluster", ok: false, what: error.message }),
         Ok(client) => match status::ask(&client).await {
-            Err(error) => findings.push(Finding { check: "cluster", ok: false, what: error.message }),
+            Err(error) => findings.push(Finding { warning: false, check: "cluster", ok: false, what: error.message }),
             Ok(status) => {
                 let clocks =
                     status.nodes.iter().filter_map(|node| node.clock_offset_ms).map(i64::abs).max().unwrap_or(0);
                 findings.push(Finding {
+                    warning: false,
                     check: "clocks",
                     ok: clocks < 1000,
                     what: format!("the clocks of two gateways differ by at most {clocks} ms"),
@@ -57,20 +68,56 @@ pub async fn run(cx: &Context, _: DoctorArgs) -> Result<(), CliError> {
                 let versions: std::collections::BTreeSet<&str> =
                     status.nodes.iter().map(|node| node.version.as_str()).collect();
                 let what = format!("versions in use: {}", versions.iter().copied().collect::<Vec<_>>().join(", "));
-                findings.push(Finding { check: "versions", ok: versions.len() <= 1, what });
+                findings.push(Finding { warning: false, check: "versions", ok: versions.len() <= 1, what });
                 let what = if status.healthy { "healthy".to_owned() } else { status.reasons.join("; ") };
-                findings.push(Finding { check: "cluster", ok: status.healthy, what });
+                findings.push(Finding { warning: false, check: "cluster", ok: status.healthy, what });
                 findings.extend(client.get("/v1/fuse", TIMEOUT).await.ok().map(|found| sensors(&status, &found)));
                 // A gateway of an older version does not say.
                 if let Ok(found) = client.get::<DiskUse>("/v1/disk", TIMEOUT).await {
                     findings.extend([Some(disk(&found)), found.history.as_ref().map(history)].into_iter().flatten());
                 }
+                findings.extend(access(&client, &status).await);
             }
         },
     }
     let report = Report { schema: "sensorctl/doctor/v1", ok: findings.iter().all(|finding| finding.ok), findings };
     output::print(cx.format, &report, &report.findings, COLUMNS)?;
     if report.ok { Ok(()) } else { Err(CliError::silent(Kind::Unhealthy)) }
+}
+
+/// Warnings about who may administer, files that all users can read, and tokens of removed gateways.
+async fn access(client: &Client, status: &Status) -> Vec<Finding> {
+    let alive: Vec<_> = status.nodes.iter().filter(|node| node.liveness == "alive").collect();
+    let answers = client.ask_each::<AccessState>(status, &alive, "/v1/access", TIMEOUT).await;
+    let states = || alive.iter().zip(&answers).filter_map(|(node, state)| Some((&node.id, state.as_ref().ok()?)));
+    let open = states().filter(|(_, state)| state.local_admin).map(|(id, _)| id.clone());
+    let files = states().flat_map(|(id, state)| state.public_files.iter().map(move |path| format!("{id}: {path}")));
+    let tokens = client.get::<Tokens>("/v1/tokens", TIMEOUT).await.into_iter().flat_map(|listed| listed.tokens);
+    let tokens = tokens.filter(|row| row.by_removed).map(|row| format!("{} of {}", row.name, row.by));
+    let warning = |check, mut names: Vec<String>, what: &str, remedy: &str| {
+        if names.len() > NAMED_MAX {
+            let more = names.split_off(NAMED_MAX).len();
+            names.push(format!("{more} more"));
+        }
+        let what = format!("{what} {}; {remedy}", names.join(", "));
+        (!names.is_empty()).then_some(Finding { check, ok: true, warning: true, what })
+    };
+    let warnings = [
+        warning(
+            "admin",
+            open.collect(),
+            "every user, proxy and port forward may administer on",
+            "run `sensorctl secure admin`",
+        ),
+        warning("files", files.collect(), "every user can read", "run `chmod o-rwx` on each"),
+        warning(
+            "tokens",
+            tokens.collect(),
+            "tokens of removed gateways still count:",
+            "`sensorctl token rm NAME` ends one",
+        ),
+    ];
+    warnings.into_iter().flatten().collect()
 }
 
 /// Sensors that are named; `sensors` and `fuse --explain` name all.
@@ -91,7 +138,7 @@ fn sensors(status: &Status, fused: &Estimates) -> Finding {
     if doubted.len() > NAMED_MAX {
         what += &format!(" and {} more", doubted.len() - NAMED_MAX);
     }
-    Finding { check: "sensors", ok: doubted.is_empty(), what }
+    Finding { warning: false, check: "sensors", ok: doubted.is_empty(), what }
 }
 
 /// What wears a flash card out, and what fills it.
@@ -108,7 +155,12 @@ fn disk(found: &DiskUse) -> Finding {
     if let Some(free) = free_bytes {
         what += &format!("; {} are free", size(*free));
     }
-    Finding { check: "disk", ok: free_bytes.is_none_or(|free| free > ledger_bytes + 10 * ledger_bytes_a_year), what }
+    Finding {
+        warning: false,
+        check: "disk",
+        ok: free_bytes.is_none_or(|free| free > ledger_bytes + 10 * ledger_bytes_a_year),
+        what,
+    }
 }
 
 /// How far the history reaches, and how full it is.
@@ -129,22 +181,24 @@ fn history(found: &HistoryUse) -> Finding {
     let what = format!(
         "{reach}{sums}; {bytes} of {size_max}, and the oldest go when it is full{full}; {written} written in the last day"
     );
-    Finding { check: "history", ok: true, what }
+    Finding { warning: false, check: "history", ok: true, what }
 }
 
 /// Links and clients need a descriptor each.
 fn open_files() -> Finding {
     let (now, _) = open_files::limits();
     let what = format!("{now} files may be open; a gateway with clients may need 2000 (`ulimit -n`)");
-    Finding { check: "open files", ok: now >= 1024, what }
+    Finding { warning: false, check: "open files", ok: now >= 1024, what }
 }
 
 fn home(cx: &Context) -> Finding {
     let dir = cx.home.cluster_dir("probe");
     let probe = dir.parent().map(std::fs::create_dir_all);
     match probe {
-        Some(Err(error)) => Finding { check: "home", ok: false, what: format!("{}: {error}", dir.display()) },
-        _ => Finding { check: "home", ok: true, what: "local clusters can be written".to_owned() },
+        Some(Err(error)) => {
+            Finding { warning: false, check: "home", ok: false, what: format!("{}: {error}", dir.display()) }
+        }
+        _ => Finding { warning: false, check: "home", ok: true, what: "local clusters can be written".to_owned() },
     }
 }
 

@@ -13,7 +13,7 @@ use crate::error::CliError;
 use crate::print::output;
 use crate::print::output::{Column, say, text};
 use crate::verbs::status;
-use sensorctl_shell::api::model::{AccessState, KeyRow, Status, WantedAccess};
+use sensorctl_shell::api::model::{AccessState, KeyRow, Status, WantedAccess, WantedAdmin};
 
 const TIMEOUT: Duration = Duration::from_secs(15);
 /// How long all gateways may take to follow.
@@ -44,6 +44,12 @@ enum SecureVerb {
         #[arg(long)]
         yes: bool,
     },
+    /// Let only root, a gateway's own user and admin tokens administer; other programs on a gateway read and write
+    Admin {
+        /// Let every program on a gateway administer again
+        #[arg(long)]
+        undo: bool,
+    },
 }
 
 #[derive(Serialize)]
@@ -68,6 +74,7 @@ pub async fn run(cx: &Context, args: SecureArgs) -> Result<(), CliError> {
         return Err(too_old(&BTreeSet::from([status.answered_by])));
     };
     let wanted = match args.verb {
+        SecureVerb::Admin { undo } => return admin(&client, &status, &now, !undo).await,
         SecureVerb::Links { undo: false } => {
             let (gateways, keyless) = gateways(&client, &status, &now).await?;
             if !keyless.is_empty() {
@@ -162,14 +169,39 @@ fn used_by(callers: &BTreeMap<String, u64>) -> CliError {
 /// Says what is to be closed, and waits until all gateways that are alive have heard it.
 async fn set(client: &Client, status: &Status, wanted: WantedAccess) -> Result<(), CliError> {
     client.command::<serde_json::Value>(Method::PUT, "/v1/access", Some(&wanted), TIMEOUT).await?;
+    everywhere(client, status, |now| (now.links_closed, now.api_closed) == (wanted.links_closed, wanted.api_closed))
+        .await;
+    Ok(())
+}
+
+/// Limits administration without a token to each gateway's owner, or ends that limit.
+async fn admin(client: &Client, status: &Status, now: &AccessState, admin_closed: bool) -> Result<(), CliError> {
+    if !now.api_closed {
+        return Err(CliError::failed("the API is open: whoever reaches it can administer")
+            .hint("close it first: sensorctl secure links, then sensorctl secure api"));
+    }
+    if now.admin_closed != admin_closed {
+        let wanted = WantedAdmin { admin_closed };
+        client.command::<serde_json::Value>(Method::PUT, "/v1/access/admin", Some(&wanted), TIMEOUT).await?;
+    }
+    everywhere(client, status, |now| now.admin_closed == admin_closed).await;
+    say(match admin_closed {
+        true => "administration needs root, the gateway's own user, or an admin token",
+        false => "every program on a gateway's machine may administer, as `access.local` says",
+    });
+    Ok(())
+}
+
+/// Waits until all gateways that are alive are in this state, and names those that are not.
+async fn everywhere(client: &Client, status: &Status, is_so: impl Fn(&AccessState) -> bool + Sync) {
+    let is_so = &is_so;
     let alive = status.nodes.iter().filter(|node| node.liveness == "alive");
     let mut missing: BTreeMap<&str, Client> = alive.map(|node| (&*node.id, client.of_gateway(status, node))).collect();
     let deadline = tokio::time::Instant::now() + EVERYWHERE_WITHIN;
     while !missing.is_empty() && tokio::time::Instant::now() < deadline {
         let asked = missing.iter().map(|(id, gateway)| async move {
             let state = gateway.get::<AccessState>("/v1/access", TIMEOUT).await;
-            let is = state.is_ok_and(|s| (s.links_closed, s.api_closed) == (wanted.links_closed, wanted.api_closed));
-            is.then_some(*id)
+            state.is_ok_and(|state| is_so(&state)).then_some(*id)
         });
         for id in futures_util::future::join_all(asked).await.into_iter().flatten() {
             missing.remove(id);
@@ -180,7 +212,6 @@ async fn set(client: &Client, status: &Status, wanted: WantedAccess) -> Result<(
     }
     if !missing.is_empty() {
         let names: Vec<&str> = missing.into_keys().collect();
-        say(&format!("not heard from yet, they follow when they are reached: {}", names.join(", ")));
+        say(&format!("not heard from yet, they follow when they are reached or upgraded: {}", names.join(", ")));
     }
-    Ok(())
 }

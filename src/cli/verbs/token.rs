@@ -6,17 +6,21 @@ use clap::{Args, Subcommand};
 use reqwest::Method;
 
 use crate::client::Client;
-use crate::client::tokens::{make, wanted};
+use crate::client::tokens::{made_by, make, wanted};
 use crate::context::Context;
 use crate::error::CliError;
-use crate::print::output::{Column, say, text};
+use crate::print::output::{Column, or_dash, say, text};
 use crate::print::{output, time};
+use crate::verbs::status;
 use sensorctl_core::id::{NodeId, RegionId};
 use sensorctl_core::spelling::encode;
 use sensorctl_shell::api::model::{TokenRow, Tokens, WantedToken};
 use sensorctl_shell::config::Span;
+use std::collections::{BTreeMap, BTreeSet};
 
 const TIMEOUT: Duration = Duration::from_secs(15);
+/// How long each other gateway may take to tell when tokens were used.
+const USES_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Args)]
 pub struct TokenArgs {
@@ -34,12 +38,16 @@ enum TokenVerb {
     Write(ClientArgs),
     /// Print a token with which a client may do everything
     Admin(ClientArgs),
-    /// List the tokens of clients
+    /// List all tokens, with who made them and when they were last used
     Ls,
-    /// Remove a client's token: it counts no more
+    /// Remove a token, which ends its open watches and streams too
     Rm {
-        /// Name of the token
-        name: String,
+        /// Name of the token, as `sensorctl token ls` shows it
+        #[arg(required_unless_present = "made_by")]
+        name: Option<String>,
+        /// Remove all tokens that this gateway made
+        #[arg(long, value_name = "NODE", conflicts_with = "name")]
+        made_by: Option<NodeId>,
     },
 }
 
@@ -67,13 +75,20 @@ pub struct ClientArgs {
     /// What to call it, for instance after the program that uses it
     #[arg(long)]
     name: Option<String>,
+    /// How long it counts [default: until it is removed]
+    #[arg(long = "for", value_name = "DURATION")]
+    valid: Option<Span>,
 }
 
 const COLUMNS: &[Column<TokenRow>] = &[
     text("name", |row| row.name.clone()),
     text("may", |row| row.may.clone()),
-    text("made by", |row| row.by.clone()),
+    text("made by", |row| if row.by_removed { format!("{} (removed)", row.by) } else { row.by.clone() }),
     text("at", |row| time::date_time(&row.at)),
+    text("asked by", |row| or_dash(row.actor.clone())),
+    text("expires", |row| or_dash(row.until.as_deref().map(time::date_time))),
+    text("last used", |row| or_dash(row.last_used.as_deref().map(time::date_time))),
+    text("uses left", |row| or_dash(row.uses_left.map(|uses| uses.to_string()))),
 ];
 
 pub async fn run(cx: &Context, args: TokenArgs) -> Result<(), CliError> {
@@ -83,17 +98,55 @@ pub async fn run(cx: &Context, args: TokenArgs) -> Result<(), CliError> {
         TokenVerb::Read(args) => for_client(&client, "read", args).await,
         TokenVerb::Write(args) => for_client(&client, "write", args).await,
         TokenVerb::Admin(args) => for_client(&client, "admin", args).await,
-        TokenVerb::Ls => {
-            let tokens: Tokens = client.get("/v1/tokens", TIMEOUT).await?;
-            output::print(cx.format, &tokens, &tokens.tokens, COLUMNS)
-        }
-        TokenVerb::Rm { name } => {
-            let path = format!("/v1/tokens/{}", encode(&name));
-            client.command::<serde_json::Value>(Method::DELETE, &path, None::<&()>, TIMEOUT).await?;
-            say(&format!("{name} counts no more"));
+        TokenVerb::Ls => list(cx, &client).await,
+        TokenVerb::Rm { made_by: Some(gateway), .. } => {
+            let names: BTreeSet<String> =
+                made_by(&client, gateway.as_str()).await?.into_iter().map(|row| row.name).collect();
+            if names.is_empty() {
+                say(&format!("{gateway} has made no token that still counts"));
+            }
+            for name in names {
+                remove(&client, &name).await?;
+            }
             Ok(())
         }
+        TokenVerb::Rm { name, .. } => remove(&client, &name.unwrap_or_default()).await,
     }
+}
+
+/// Lists the tokens. Each gateway knows when they were last used there.
+async fn list(cx: &Context, client: &Client) -> Result<(), CliError> {
+    let mut listed: Tokens = client.get("/v1/tokens", TIMEOUT).await?;
+    if listed.tokens.iter().any(|row| row.uses_left.is_none()) {
+        let status = status::ask(client).await?;
+        let others = status.nodes.iter().filter(|node| node.id != status.answered_by && node.liveness != "left");
+        let (alive, mut silent): (Vec<_>, Vec<_>) = others.partition(|node| node.liveness == "alive");
+        let mut last = BTreeMap::new();
+        for (node, answer) in
+            alive.iter().zip(client.ask_each::<Tokens>(&status, &alive, "/v1/tokens", USES_TIMEOUT).await)
+        {
+            let Ok(theirs) = answer.inspect_err(|_| silent.push(node)) else { continue };
+            for row in theirs.tokens {
+                let known: &mut Option<String> = last.entry((row.name, row.at)).or_default();
+                *known = known.take().max(row.last_used);
+            }
+        }
+        for row in &mut listed.tokens {
+            row.last_used = row.last_used.take().max(last.remove(&(row.name.clone(), row.at.clone())).flatten());
+        }
+        listed.silent = silent.iter().map(|node| node.id.clone()).collect();
+    }
+    if !listed.silent.is_empty() {
+        eprintln!("tokens may have been used later at gateways that do not answer: {}", listed.silent.join(", "));
+    }
+    output::print(cx.format, &listed, &listed.tokens, COLUMNS)
+}
+
+async fn remove(client: &Client, name: &str) -> Result<(), CliError> {
+    let path = format!("/v1/tokens/{}", encode(name));
+    client.command::<serde_json::Value>(Method::DELETE, &path, None::<&()>, TIMEOUT).await?;
+    say(&format!("{name} counts no more"));
+    Ok(())
 }
 
 /// Prints the command that brings in another gateway.
@@ -119,10 +172,15 @@ pub async fn for_gateway(client: &Client, args: &GatewayArgs) -> Result<(), CliE
 }
 
 async fn for_client(client: &Client, may: &str, args: ClientArgs) -> Result<(), CliError> {
-    let wanted = wanted(may, args.name);
+    let wanted = WantedToken { valid_ms: args.valid.map(|valid| valid.0.as_millis() as u64), ..wanted(may, args.name) };
     let made = make(client, &wanted).await?;
-    println!("{}", made.token);
     let name = made.name.unwrap_or_default();
+    if wanted.valid_ms.is_some() && made.until_ms.is_none() {
+        remove(client, &name).await?;
+        return Err(CliError::failed("this gateway's version makes no tokens that expire")
+            .hint("upgrade it, or leave out --for"));
+    }
+    println!("{}", made.token);
     say(&format!("it is called {name}, and shown only now; `sensorctl token rm {name}` ends it"));
     Ok(())
 }

@@ -185,7 +185,7 @@ fn read(path: &Path) -> io::Result<Vec<u8>> {
 
 /// Writes the whole file or none, for this user alone.
 fn write(dir: &Path, path: &Path, text: &[u8]) -> io::Result<()> {
-    fs::create_dir_all(dir)?;
+    file::create_private_dir(dir)?;
     file::replace_with(path, text, &file::Options { mode: 0o600, ..Default::default() })
 }
 

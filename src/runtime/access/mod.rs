@@ -3,6 +3,8 @@
 //! The core says who is on the roster. This keeps the gateway's own secret, and the roster as it is now, for those who
 //! have to judge a key at once: links, and the API.
 
+#[doc(hidden)]
+pub mod owner;
 pub mod seed;
 
 mod identity;

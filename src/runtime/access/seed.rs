@@ -27,7 +27,7 @@ pub fn write(dir: &Path, roster: &Roster) -> io::Result<()> {
 /// # Errors
 /// If the directory cannot be written.
 pub fn replace(dir: &Path, name: &str, bytes: &[u8]) -> io::Result<()> {
-    fs::create_dir_all(dir)?;
+    file::create_private_dir(dir)?;
     file::replace(&dir.join(name), bytes)
 }
 

@@ -5,9 +5,16 @@ use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::task::{Context, Poll, Waker};
 
 use sensorctl_core::state::entry::{Entry, Key};
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// Changes that a slow watcher may fall behind before it is told that it missed some.
 const CHANGES_KEPT: usize = 16 * 1024;
+/// Bytes that the queues of all watchers may take together. Beyond it the longest queues lose their older half.
+const BYTES_MAX: usize = 32 * 1024 * 1024;
+/// They are counted each time that they may have grown by this much.
+const COUNT_AFTER_BYTES: usize = 16 * 1024 * 1024;
+/// What a change takes besides its value.
+const CHANGE_BYTES: usize = 128;
 /// An empty queue keeps room for this many.
 const ROOM_KEPT: usize = 64;
 
@@ -20,7 +27,11 @@ pub struct Missed(pub u64);
 
 /// All watchers of a node.
 #[derive(Default)]
-pub(super) struct Watchers(Mutex<Vec<Weak<Mutex<Queue>>>>);
+pub(super) struct Watchers {
+    queues: Mutex<Vec<Weak<Mutex<Queue>>>>,
+    /// By how many bytes the queues have grown at most since they were counted.
+    added: AtomicUsize,
+}
 
 /// The changes for one watcher.
 pub struct Changes(Arc<Mutex<Queue>>);
@@ -36,18 +47,47 @@ impl Watchers {
     /// Adds a watcher, until what is returned is dropped.
     pub fn add(&self, wants: Box<dyn Fn(&Key) -> bool + Send>) -> Changes {
         let queue = Arc::new(Mutex::new(Queue { wants, waiting: VecDeque::new(), missed: 0, task: None }));
-        let mut all = lock(&self.0);
+        let mut all = lock(&self.queues);
         all.retain(|queue| queue.strong_count() > 0);
         all.push(Arc::downgrade(&queue));
         Changes(queue)
     }
 
     pub fn is_empty(&self) -> bool {
-        lock(&self.0).is_empty()
+        lock(&self.queues).is_empty()
     }
 
     pub fn publish(&self, changes: &[Change]) {
-        lock(&self.0).retain(|queue| queue.upgrade().inspect(|queue| lock(queue).add(changes)).is_some());
+        let mut queues = lock(&self.queues);
+        queues.retain(|queue| queue.upgrade().inspect(|queue| lock(queue).add(changes)).is_some());
+        let added: usize = changes.iter().map(|change| bytes_of(change) + queues.len() * size_of::<Change>()).sum();
+        if self.added.fetch_add(added, Ordering::Relaxed) + added >= COUNT_AFTER_BYTES {
+            self.added.store(0, Ordering::Relaxed);
+            trim(&queues.iter().filter_map(Weak::upgrade).collect::<Vec<_>>());
+        }
+    }
+}
+
+fn bytes_of(change: &Change) -> usize {
+    CHANGE_BYTES + change.1.value.as_str().len()
+}
+
+/// What these queues take. A change that several of them hold counts once.
+fn bytes_in(queues: &[Arc<Mutex<Queue>>]) -> usize {
+    let share = |change: &Change| size_of::<Change>() + bytes_of(change) / Arc::strong_count(change);
+    queues.iter().map(|queue| lock(queue).waiting.iter().map(share).sum::<usize>()).sum()
+}
+
+/// Shortens the longest queues until all fit [`BYTES_MAX`].
+fn trim(queues: &[Arc<Mutex<Queue>>]) {
+    while bytes_in(queues) > BYTES_MAX {
+        let kept = queues.iter().map(|queue| lock(queue).waiting.len()).max().unwrap_or(0) / 2;
+        for mut queue in queues.iter().map(|queue| lock(queue)) {
+            let dropped = queue.waiting.len().saturating_sub(kept);
+            queue.missed += dropped as u64;
+            queue.waiting.drain(..dropped);
+            queue.waiting.shrink_to(kept);
+        }
     }
 }
 
@@ -106,6 +146,25 @@ mod tests {
     fn change(channel: &str, value: usize) -> Change {
         let key = Key::new("gw-1".parse().unwrap(), channel.parse().unwrap());
         Arc::new((key, Entry { value: Value::of(&value), stamp: Hlc::ZERO, scope: Scope::Global }))
+    }
+
+    #[test]
+    fn watchers_that_stand_still_share_one_budget_and_are_told_what_they_missed() {
+        let watchers = Watchers::default();
+        let watch = |name: String| watchers.add(Box::new(move |key| key.channel.as_str() == name));
+        let (mut door, mut stuck): (_, Vec<_>) =
+            (watch("door".into()), (0..40).map(|n| watch(format!("c{n}"))).collect());
+        watchers.publish(&[change("door", 1)]);
+        let (value, each) = (Value::of(&"x".repeat(4000)), 1000);
+        for n in (0..40).cycle().take(40 * each) {
+            let (key, entry) = &*change(&format!("c{n}"), 0);
+            watchers.publish(&[Arc::new((key.clone(), Entry { value: value.clone(), ..entry.clone() }))]);
+        }
+        let queues: Vec<_> = stuck.iter().map(|changes| changes.0.clone()).collect();
+        assert!(bytes_in(&queues) <= BYTES_MAX + COUNT_AFTER_BYTES);
+        let Some(Err(Missed(missed))) = stuck[0].take() else { panic!("nothing was dropped") };
+        assert_eq!(missed as usize + std::iter::from_fn(|| stuck[0].take()).count(), each);
+        assert_eq!(door.take(), Some(Ok(change("door", 1))));
     }
 
     #[test]

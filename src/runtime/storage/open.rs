@@ -92,7 +92,7 @@ impl Storage {
     /// # Errors
     /// See [`Storage::open`].
     pub fn open_to(dir: &Path, depth: Depth) -> Result<Opened, OpenError> {
-        fs::create_dir_all(dir).map_err(|error| io_error(dir, error))?;
+        crate::file::create_private_dir(dir).map_err(|error| io_error(dir, error))?;
         let lock = Arc::new(lock(dir)?);
         let path = dir.join(STORE_FILE);
         let taken = guarded(|| take_up(dir, &path, depth, &lock));

@@ -5,6 +5,7 @@
 use std::io;
 
 use tokio::io::{AsyncRead, AsyncReadExt};
+use tokio::sync::{Semaphore, SemaphorePermit};
 
 /// Bytes before a frame, which give its length.
 const HEAD: usize = 4;
@@ -12,6 +13,10 @@ const HEAD: usize = 4;
 const ROOM_MIN: usize = 1024;
 /// Most bytes read at once, unless a frame is longer.
 const ROOM_MAX: usize = 64 * 1024;
+/// Bytes that longer frames may take on all links of this process together. Beyond it a link waits before it reads on.
+const LONG_BYTES_MAX: usize = 64 * 1024 * 1024;
+
+static LONG_BYTES: Semaphore = Semaphore::const_new(LONG_BYTES_MAX);
 
 /// The frames of a connection.
 pub(super) struct Frames<R> {
@@ -19,11 +24,14 @@ pub(super) struct Frames<R> {
     buffer: Vec<u8>,
     /// Bytes at the start of the buffer that were handed out.
     taken: usize,
+    budget: &'static Semaphore,
+    /// The part of the budget that the buffer takes.
+    permit: Option<SemaphorePermit<'static>>,
 }
 
 impl<R: AsyncRead + Unpin> Frames<R> {
     pub fn new(read: R) -> Self {
-        Self { read, buffer: Vec::new(), taken: 0 }
+        Self { read, buffer: Vec::new(), taken: 0, budget: &LONG_BYTES, permit: None }
     }
 
     /// The content of the next frame; `None` at the end of the connection.
@@ -42,6 +50,10 @@ impl<R: AsyncRead + Unpin> Frames<R> {
                 self.taken += HEAD + len;
                 return Ok(Some(&self.buffer[self.taken - len..self.taken]));
             }
+            if HEAD + len > self.buffer.capacity().max(ROOM_MAX) {
+                self.permit = None;
+                self.permit = self.budget.acquire_many((HEAD + len).min(LONG_BYTES_MAX) as u32).await.ok();
+            }
             self.make_room(HEAD + len);
             if self.read.read_buf(&mut self.buffer).await? == 0 {
                 return Ok(None);
@@ -55,7 +67,7 @@ impl<R: AsyncRead + Unpin> Frames<R> {
         self.buffer.drain(..std::mem::take(&mut self.taken));
         if self.buffer.is_empty() {
             if capacity != ROOM_MIN {
-                self.buffer = Vec::with_capacity(ROOM_MIN);
+                (self.buffer, self.permit) = (Vec::with_capacity(ROOM_MIN), None);
             }
             return;
         }
@@ -67,6 +79,7 @@ impl<R: AsyncRead + Unpin> Frames<R> {
 
 #[cfg(test)]
 mod tests {
+    use futures_util::FutureExt as _;
     use tokio::io::AsyncWriteExt;
 
     use super::*;
@@ -90,6 +103,21 @@ mod tests {
             assert_eq!(frames.next(1).await.unwrap(), None);
             assert_eq!(frames.buffer.capacity(), ROOM_MIN);
         }
+    }
+
+    #[tokio::test]
+    async fn a_long_frame_waits_until_another_link_has_freed_the_budget_and_a_short_one_does_not() {
+        static BUDGET: Semaphore = Semaphore::const_new(3 * ROOM_MAX);
+        let frame = |size: usize| [&(size as u32).to_be_bytes()[..], &vec![7; size]].concat();
+        let (long, short) = (frame(2 * ROOM_MAX), frame(ROOM_MAX - HEAD));
+        let [mut first, mut second, mut third] =
+            [&long, &long, &short].map(|bytes| Frames { budget: &BUDGET, ..Frames::new(&bytes[..]) });
+        assert!(first.next(usize::MAX).await.unwrap().is_some());
+        assert!(second.next(usize::MAX).now_or_never().is_none());
+        assert!(second.buffer.capacity() <= ROOM_MAX);
+        assert!(third.next(usize::MAX).await.unwrap().is_some());
+        assert_eq!(first.next(usize::MAX).await.unwrap(), None);
+        assert_eq!(second.next(usize::MAX).await.unwrap().map(<[u8]>::len), Some(2 * ROOM_MAX));
     }
 
     #[tokio::test]

@@ -5,6 +5,7 @@ pub mod events;
 pub mod model;
 pub mod overview;
 
+use axum::http::HeaderName;
 use jiff::Timestamp;
 use jiff::fmt::temporal::DateTimePrinter;
 use sensorctl_core::id::{Hash, Index};
@@ -29,3 +30,10 @@ pub fn hash_or_index(text: &str) -> Result<Result<Hash, Index>, String> {
     }
     text.parse().map(Ok).map_err(|_| format!("{text:?} is neither an index nor a hash of 64 hexadecimal digits"))
 }
+
+/// In a refusal for a program on the gateway's machine: the data directory, where the owner's secret is.
+#[doc(hidden)]
+pub const OWNER_DIR: HeaderName = HeaderName::from_static("sensorctl-owner-dir");
+/// In a request: the proof that its sender can read that secret.
+#[doc(hidden)]
+pub const OWNER_PROOF: HeaderName = HeaderName::from_static("sensorctl-owner-proof");

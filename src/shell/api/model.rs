@@ -709,7 +709,7 @@ pub struct WantedToken {
     /// With `join`, how many gateways may use it: one, if nothing is said.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub uses: Option<u32>,
-    /// With `join`, for how long it counts: an hour, if nothing is said.
+    /// For how long it counts. If nothing is said, that is an hour with `join`, and for good otherwise.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub valid_ms: Option<u64>,
     /// With `join`, whether the gateway comes in as an outpost.
@@ -755,11 +755,14 @@ pub struct Tokens {
     /// False if the cluster is open: tokens mean nothing there.
     #[serde(default)]
     pub closed: bool,
-    /// The tokens of clients.
+    /// The tokens that still count, the oldest first.
     pub tokens: Vec<TokenRow>,
+    /// From `sensorctl token ls`: the gateways that did not tell when tokens were last used there.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub silent: Vec<String>,
 }
 
-/// A client's token, without its secret.
+/// A token, without its secret.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct TokenRow {
     /// Its name.
@@ -770,6 +773,21 @@ pub struct TokenRow {
     pub by: String,
     /// When the token was made.
     pub at: String,
+    /// Who asked that gateway for it: `the owner`, `token NAME`, … Older versions did not note that.
+    #[serde(default)]
+    pub actor: Option<String>,
+    /// True if the gateway that made it has been removed.
+    #[serde(default)]
+    pub by_removed: bool,
+    /// When it expires, if it does.
+    #[serde(default)]
+    pub until: Option<String>,
+    /// When it was last used. For a client's token the API tells the last use at the gateway that answers.
+    #[serde(default)]
+    pub last_used: Option<String>,
+    /// With `join`, how many gateways may still use it.
+    #[serde(default)]
+    pub uses_left: Option<u32>,
 }
 
 /// `GET /v1/access`.
@@ -785,6 +803,15 @@ pub struct AccessState {
     pub gateways: Vec<KeyRow>,
     /// Machines that used the API of the answering gateway within a day, and would need a token if it were closed.
     pub callers: Vec<CallerRow>,
+    /// True if of the programs on a gateway's machine only those of root and of the gateway's user may administer.
+    #[serde(default)]
+    pub admin_closed: bool,
+    /// True if every program on the machine of the answering gateway may administer the closed cluster.
+    #[serde(default)]
+    pub local_admin: bool,
+    /// The data directory of the answering gateway, and its configuration with secrets, if every user there can read them.
+    #[serde(default)]
+    pub public_files: Vec<String>,
 }
 
 /// A gateway and its key.
@@ -821,4 +848,13 @@ pub struct WantedAccess {
     pub links_closed: bool,
     /// Whether the API is to be closed.
     pub api_closed: bool,
+}
+
+/// Body of `PUT /v1/access/admin`.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct WantedAdmin {
+    /// Whether administration without a token is to be limited to root and the gateway's user.
+    pub admin_closed: bool,
 }

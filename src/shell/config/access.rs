@@ -15,6 +15,7 @@ pub struct RawAccess {
     pub local: Vec<Role>,
     pub anyone: Vec<Role>,
     pub certificate: String,
+    pub embed_in: Vec<String>,
 }
 
 impl Default for RawAccess {
@@ -24,6 +25,7 @@ impl Default for RawAccess {
             local: vec![Role::Read, Role::Write, Role::Admin],
             anyone: Vec::new(),
             certificate: String::new(),
+            embed_in: Vec::new(),
         }
     }
 }
@@ -39,4 +41,42 @@ pub struct AccessConfig {
     pub anyone: Vec<Role>,
     /// A file with a certificate and its key, instead of what the gateway makes itself.
     pub certificate: Option<PathBuf>,
+    /// Origins of other sites that may show the page in a frame.
+    #[doc(hidden)]
+    pub embed_in: Vec<String>,
+    /// The configuration file, if it holds a token or the address of a webhook.
+    #[doc(hidden)]
+    pub file_with_secrets: Option<PathBuf>,
+}
+
+/// Whether a text is an origin, such as `https://home.example.org:8123`, and nothing that could add to a header.
+pub(super) fn is_origin(text: &str) -> bool {
+    let authority = text.strip_prefix("https://").or_else(|| text.strip_prefix("http://")).unwrap_or_default();
+    !authority.is_empty() && authority.chars().all(|c| c.is_ascii_alphanumeric() || ".-:".contains(c))
+}
+
+/// Whether the text of a configuration holds a token or the address of a webhook.
+pub(super) fn has_secrets(text: &str) -> bool {
+    let mut settings = text.lines().filter(|line| !line.trim_start().starts_with('#'));
+    settings.any(|line| line.contains("sctl_") || (line.contains("webhook") && line.contains("://")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_origin_has_a_scheme_and_a_host_and_nothing_else() {
+        assert!(is_origin("http://homeassistant.local:8123"));
+        for wrong in ["*", "https://", "grafana:3000", "https://a/b", "https://a; script-src *", "https://a https://b"]
+        {
+            assert!(!is_origin(wrong), "{wrong}");
+        }
+    }
+
+    #[test]
+    fn comments_and_empty_settings_are_no_secrets() {
+        assert!(!has_secrets("# webhook = \"https://example.org/x\"\nwebhook = \"\"\ntoken = \"/run/token\""));
+        assert!(has_secrets("webhook = \"https://example.org/x\"") && has_secrets("token = \"sctl_abc\""));
+    }
 }

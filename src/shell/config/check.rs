@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use glob::Pattern;
 
+use crate::config::access::is_origin;
 use crate::config::duration::Span;
 use crate::config::joined::ExplicitSettings;
 use crate::config::locator::Locator;
@@ -335,7 +336,15 @@ fn access(raw: &RawNode, folder: Option<&Path>, f: &mut Findings<'_, '_>) -> Acc
         let why = "needs a data directory: without one the gateway would use it up, and need another at each start";
         f.add("access", "token", why);
     }
-    AccessConfig { token, local: a.local.clone(), anyone: a.anyone.clone(), certificate }
+    for wrong in a.embed_in.iter().filter(|origin| !is_origin(origin)) {
+        f.add(
+            "access",
+            "embed_in",
+            format!("has {wrong:?}, which is no origin; write it as \"https://HOST:PORT\", without a path"),
+        );
+    }
+    let (local, anyone, embed_in) = (a.local.clone(), a.anyone.clone(), a.embed_in.clone());
+    AccessConfig { token, local, anyone, certificate, embed_in, file_with_secrets: None }
 }
 
 fn gossip(raw: &RawNode, f: &mut Findings<'_, '_>) -> GossipParams {

@@ -121,7 +121,9 @@ impl NodeConfig {
         if let Some(dir) = paths::resolve(&raw.node.data_dir, data_dir).ok().filter(|_| !in_memory) {
             joined::fill(&mut raw, &said, &dir)?;
         }
-        Ok(Self { said, ..check::node(raw, &at, folders)? })
+        let mut config = Self { said, ..check::node(raw, &at, folders)? };
+        config.access.file_with_secrets = access::has_secrets(&text).then(|| path.to_owned());
+        Ok(config)
     }
 
     /// Checks a node's configuration; `file` names it in errors.

@@ -15,7 +15,7 @@ use sensorctl_runtime::file;
 
 const FILE: &str = "events.jsonl";
 /// Events that are kept.
-const EVENTS_MAX: usize = 5000;
+pub(super) const EVENTS_MAX: usize = 5000;
 /// The file is written anew once it has so many lines more.
 const SPARE_LINES: usize = 1000;
 

@@ -3,6 +3,7 @@
 //! [`watch()`] looks at the node and notes what begins and ends; other parts of the program note their own events with
 //! [`Events::note`].
 
+mod audit;
 mod judge;
 mod log;
 mod rings;
@@ -17,6 +18,7 @@ use sensorctl_core::time::Wall;
 
 use log::Log;
 
+pub(crate) use audit::{Audit, token_name, token_role};
 pub use judge::standing;
 pub use watch::watch;
 

@@ -3,12 +3,14 @@
 use std::pin::pin;
 use std::time::Duration;
 
-use axum::body::{Body, Bytes};
+use axum::body::{Body, BodyDataStream, Bytes};
 use axum::http::{HeaderMap, StatusCode, header};
 use futures_util::{FutureExt, StreamExt};
 use hyper::body::Body as _;
 
+use crate::http::budget::{Budget, SHORT_BYTES_MAX};
 use crate::http::error::Failure;
+use sensorctl_core::roster::Role;
 use sensorctl_runtime::task;
 
 /// Largest body of a request, in bytes.
@@ -18,61 +20,59 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 /// How long the rest of a refused body is thrown away.
 const DISCARD_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// All bytes of a request's body.
+/// All bytes of the body of a request for a route that needs `role`.
 ///
 /// # Errors
-/// If it is too long or too slow, or breaks off.
-pub(super) async fn bytes_of(headers: &HeaderMap, body: Body) -> Result<Bytes, Failure> {
-    let too_long = |rest| {
-        discard(headers.contains_key(header::EXPECT), rest);
-        let why = format!("a request body has at most {BYTES_MAX} bytes; send several");
+/// If it is too long or too slow, breaks off, or does not fit the budget.
+pub(super) async fn bytes_of(
+    budget: &Budget,
+    role: Option<Role>,
+    headers: &HeaderMap,
+    body: Body,
+) -> Result<Bytes, Failure> {
+    // Whoever may not write takes nothing of the budget.
+    let bytes_max = if role >= Some(Role::Write) { BYTES_MAX } else { SHORT_BYTES_MAX };
+    let (announced, mut parts) = (body.size_hint().lower(), body.into_data_stream());
+    let outcome = {
+        let mut reading = pin!(read(budget, bytes_max, announced, &mut parts));
+        // A short body has come with its head, and needs no timer.
+        match reading.as_mut().now_or_never() {
+            Some(outcome) => Ok(outcome),
+            None => tokio::time::timeout(TIMEOUT, reading).await,
+        }
+    };
+    let Ok(outcome) = outcome else {
+        let why = format!("the request body did not arrive within {} s", TIMEOUT.as_secs());
+        return Err(Failure::new(StatusCode::REQUEST_TIMEOUT, "timeout", why));
+    };
+    outcome.inspect_err(|_| discard(headers.contains_key(header::EXPECT), Body::from_stream(parts)))
+}
+
+async fn read(budget: &Budget, bytes_max: usize, announced: u64, parts: &mut BodyDataStream) -> Result<Bytes, Failure> {
+    let too_long = || {
+        let why = format!("a request body has at most {bytes_max} bytes; send several");
         Failure::new(StatusCode::PAYLOAD_TOO_LARGE, "too_large", why)
     };
-    if body.size_hint().lower() > BYTES_MAX as u64 {
-        return Err(too_long(body));
+    let announced = usize::try_from(announced).ok().filter(|length| *length <= bytes_max).ok_or_else(too_long)?;
+    let mut all = budget.buffer();
+    if announced > SHORT_BYTES_MAX {
+        all.reserve(announced)?;
     }
-    let mut reading = pin!(read(body));
-    // A short body has come with its head, and needs no timer.
-    let outcome = match reading.as_mut().now_or_never() {
-        Some(outcome) => Ok(outcome),
-        None => tokio::time::timeout(TIMEOUT, reading).await,
-    };
-    match outcome {
-        Ok(Ok(bytes)) => Ok(bytes),
-        Ok(Err(Unread::TooLong(rest))) => Err(too_long(rest)),
-        Ok(Err(Unread::Broken(error))) => Err(Failure::bad_request(format!("the request body broke off: {error}"))),
-        Err(_) => {
-            let why = format!("the request body did not arrive within {} s", TIMEOUT.as_secs());
-            Err(Failure::new(StatusCode::REQUEST_TIMEOUT, "timeout", why))
-        }
-    }
-}
-
-enum Unread {
-    /// With the rest.
-    TooLong(Body),
-    Broken(axum::Error),
-}
-
-async fn read(body: Body) -> Result<Bytes, Unread> {
-    let mut parts = body.into_data_stream();
     // A short body comes in one part, which needs no copy.
-    let (mut first, mut all) = (Bytes::new(), Vec::new());
+    let mut first = Bytes::new();
     while let Some(part) = parts.next().await {
-        let part = part.map_err(Unread::Broken)?;
-        if first.is_empty() {
+        let part = part.map_err(|error| Failure::bad_request(format!("the request body broke off: {error}")))?;
+        if first.len() + all.len() + part.len() > bytes_max {
+            return Err(too_long());
+        }
+        if first.len() + all.len() == 0 {
             first = part;
         } else {
-            if all.is_empty() {
-                all.extend_from_slice(&first);
-            }
-            all.extend_from_slice(&part);
-        }
-        if first.len().max(all.len()) > BYTES_MAX {
-            return Err(Unread::TooLong(Body::from_stream(parts)));
+            all.push(&std::mem::take(&mut first))?;
+            all.push(&part)?;
         }
     }
-    Ok(if all.is_empty() { first } else { all.into() })
+    Ok(if all.len() == 0 { first } else { all.into() })
 }
 
 /// Throws away the rest of a refused body while the answer goes out. A connection that is closed before its sender has sent

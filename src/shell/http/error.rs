@@ -5,12 +5,16 @@ use axum::http::{HeaderName, HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 
 use crate::api::model::{ApiError, ApiErrorBody};
+use axum::http::header::RETRY_AFTER;
 use sensorctl_core::event::RefusedCommand;
+use sensorctl_core::roster::NotAdmitted;
 use sensorctl_runtime::runner::AskError;
 use sensorctl_runtime::storage::ReadError;
 
 /// The header of a redirect that names the leader.
 pub(super) const LEADER: HeaderName = HeaderName::from_static("sensorctl-leader");
+
+const BUSY: &str = "busy";
 
 /// An answer that is not 2xx.
 #[derive(Debug)]
@@ -42,6 +46,11 @@ impl Failure {
         Self::new(StatusCode::GONE, "gone", message)
     }
 
+    /// A limit is reached, and the same request may work a moment later.
+    pub fn busy(message: impl Into<String>) -> Self {
+        Self::new(StatusCode::SERVICE_UNAVAILABLE, BUSY, message)
+    }
+
     /// Adds to what it says.
     pub fn adding(mut self, more: &str) -> Self {
         self.error.message.push_str(more);
@@ -66,7 +75,8 @@ impl Failure {
 impl IntoResponse for Failure {
     fn into_response(self) -> Response {
         let leader = self.leader.map(|leader| [(LEADER, *leader)]);
-        (self.status, leader, Json(ApiErrorBody { error: self.error })).into_response()
+        let retry = (self.error.kind == BUSY).then_some([(RETRY_AFTER, "1")]);
+        (self.status, leader, retry, Json(ApiErrorBody { error: self.error })).into_response()
     }
 }
 
@@ -135,6 +145,9 @@ fn remedy(why: &RefusedCommand) -> Option<String> {
         RefusedCommand::IsFlat => Some("`sensorctl cluster grow` adds a top level".to_owned()),
         RefusedCommand::NoKey(_) => {
             Some("restart them with this version, one after the other, and say it again".to_owned())
+        }
+        RefusedCommand::NotAdmitted(NotAdmitted::Removed) => {
+            Some("write to another gateway; `sensorctl token gateway` there lets this machine join again".to_owned())
         }
         RefusedCommand::Unheard(_) => Some("start them, and say it again".to_owned()),
         RefusedCommand::LinksOpen => Some("`sensorctl secure links` closes those, and comes first".to_owned()),

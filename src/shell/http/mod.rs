@@ -11,6 +11,7 @@ pub mod shutdown;
 pub mod state;
 
 mod body;
+mod budget;
 mod chart_cache;
 mod compress;
 mod error;

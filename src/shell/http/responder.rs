@@ -63,6 +63,7 @@ pub(super) async fn run(node: NodeHandle, service: Arc<ApiService>) {
 async fn respond(node: NodeHandle, service: Arc<ApiService>, mut query: Query, mut asked: mpsc::Receiver<Query>) {
     let Ask::Start { method, path, body } = std::mem::replace(&mut query.ask, Ask::Part(0)) else { return };
     let request = Request::builder().method(method.as_str()).uri(path).header(CONTENT_TYPE, "application/json");
+    let request = query.route.first().into_iter().fold(request, |request, asker| request.extension(asker.clone()));
     let request = match request.body(Body::from(body)) {
         Ok(request) => request,
         Err(error) => return node.answer_query(&query, Outcome::Failed(error.to_string())).await,

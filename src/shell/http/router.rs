@@ -4,13 +4,14 @@ use axum::Router;
 use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::handler::Handler;
-use axum::http::Method;
+use axum::http::{HeaderValue, Method};
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodFilter, MethodRouter, on};
 use futures_util::FutureExt as _;
 
 use crate::http::auth::access::Connection;
+use crate::http::auth::revocation::Admitted;
 use crate::http::openapi::Route;
 use crate::http::relay::{self, Via};
 use crate::http::signature::Signature;
@@ -61,7 +62,7 @@ impl Routes {
         self.add(Method::GET, path, Some(Role::Read), Streaming::Response, handler)
     }
 
-    /// A `POST` of readings, for the role `write`.
+    /// A `POST` for the role `write`.
     pub fn write<H: Handler<T, Api> + Signature<T>, T: 'static>(self, path: &'static str, handler: H) -> Self {
         self.add(Method::POST, path, Some(Role::Write), Streaming::Neither, handler)
     }
@@ -124,16 +125,29 @@ async fn guard(State(Guard { api, role, streaming, streams }): State<Guard>, req
     let via = head.extensions.remove::<Via>();
     // Only clients that may read get anything passed on.
     let role = if via.is_some() { role.or(Some(Role::Read)) } else { role };
-    let (caller, body) = match api.authorize(connection, &head, role, body) {
+    let (mut caller, body) = match api.authorize(connection, &head, role, body) {
         Ok(admitted) => admitted,
         Err(refusal) => return *refusal,
     };
+    caller.asker = head.extensions.remove();
+    let admitted = role.filter(|_| streaming != Streaming::Neither).map(|role| Admitted {
+        caller: caller.clone(),
+        headers: head.headers.clone(),
+        role,
+        clock: api.node.clock(),
+    });
+    let guarded = |body| match admitted {
+        Some(admitted) => admitted.guard(body),
+        None => body,
+    };
     head.extensions.insert(caller);
     if streaming == Streaming::Request && via.is_none() {
-        return stream_limit::hold(&streams, Request::from_parts(head, body), |request| next.run(request).boxed())
-            .await;
+        let body = guarded(body);
+        return unbuffered(
+            stream_limit::hold(&streams, Request::from_parts(head, body), |request| next.run(request).boxed()).await,
+        );
     }
-    let body = match body::bytes_of(&head.headers, body).await {
+    let body = match body::bytes_of(&api.budget, role, &head.headers, body).await {
         Ok(bytes) => bytes,
         Err(failure) => return failure.into_response(),
     };
@@ -156,6 +170,14 @@ async fn guard(State(Guard { api, role, streaming, streams }): State<Guard>, req
     };
     match streaming {
         Streaming::Neither => answer(request).await,
-        Streaming::Response | Streaming::Request => stream_limit::hold(&streams, request, answer).await,
+        Streaming::Response | Streaming::Request => {
+            unbuffered(stream_limit::hold(&streams, request, answer).await.map(guarded))
+        }
     }
+}
+
+/// Tells nginx to pass each part of a response on at once.
+fn unbuffered(mut response: Response) -> Response {
+    response.headers_mut().insert("x-accel-buffering", HeaderValue::from_static("no"));
+    response
 }

@@ -48,6 +48,7 @@ const HEAD_BYTES_MAX: usize = 16 * 1024;
 pub async fn serve(listener: TcpListener, api: Api, stop: CancellationToken) {
     let room = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     let shutdown = api.door.clone();
+    task::spawn(stop.clone().run_until_cancelled_owned(api.clone().keep_records()).map(drop));
     let (tls, node, api_service) = (api.tls.clone(), api.node.clone(), Arc::new(ApiService::new(api)));
     // It outlasts this function: the answer to a restart that another gateway has passed on goes out after the shutdown.
     task::spawn(stop.clone().run_until_cancelled_owned(responder::run(node, api_service.clone())).map(drop));
@@ -97,7 +98,7 @@ async fn serve_connection(
     places: Arc<Semaphore>,
     shutdown: &Shutdown,
 ) {
-    let own = stream.local_addr().ok().map(|own| own.ip());
+    let own = stream.local_addr().ok();
     let (stream, secured) = match tokio::time::timeout(HEAD_TIMEOUT, tls.open(stream)).await {
         Ok(Ok(opened)) => opened,
         Ok(Err(error)) => return debug!(%peer, err = %error, "a connection to the API did not open"),

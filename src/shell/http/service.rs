@@ -76,7 +76,9 @@ impl ApiService {
     async fn take(&self, connection: Connection, request: Request<Body>) -> Result<Response, Box<Response>> {
         let (head, body) = request.into_parts();
         let (_, body) = self.api.authorize(connection, &head, self.post_role, body)?;
-        let bytes = body::bytes_of(&head.headers, body).await.map_err(IntoResponse::into_response)?;
+        let bytes = body::bytes_of(&self.api.budget, self.post_role, &head.headers, body)
+            .await
+            .map_err(IntoResponse::into_response)?;
         let query = head.uri.query().map_or_else(|| Ok(Query::default()), |_| Query::try_from_uri(&head.uri));
         let is_long = bytes.len() > AT_ONCE_BYTES_MAX;
         let push = readings::push(State(self.api.clone()), query, JsonBytes::from(bytes));

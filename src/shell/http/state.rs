@@ -10,22 +10,28 @@ use axum::http::request;
 use axum::response::Response;
 
 use crate::config::AccessConfig;
-use crate::events::Events;
+use crate::events::{Audit, Events};
 use crate::fusion::Fuser;
 use crate::http::auth::access::{Access, Caller, Connection};
 use crate::http::auth::origin::OriginCheck;
 use crate::http::auth::session::Links;
 use crate::http::body::discard;
+use crate::http::budget::Budget;
 use crate::http::chart_cache::ChartCache;
 use crate::http::shutdown::Shutdown;
 use crate::http::tls::Tls;
 use crate::intake::Intake;
+use crate::offload::offload;
 use crate::status::health::{Health, SourcesStatus};
 use crate::tls::by_key;
 use crate::tls::certificate::CertificateFile;
 use sensorctl_core::roster::Role;
 use sensorctl_runtime::access::Keyring;
 use sensorctl_runtime::runner::NodeHandle;
+use std::path::PathBuf;
+
+/// Time between two looks for something to record.
+const RECORDS_INTERVAL: Duration = Duration::from_secs(3);
 
 /// What the handlers share. Each request clones it many times over, so that is cheap.
 #[derive(Clone)]
@@ -41,6 +47,12 @@ pub struct Parts {
     pub(super) gate: Arc<OriginCheck>,
     pub(super) keyring: Arc<Keyring>,
     pub(super) access: Arc<Access>,
+    pub(super) budget: Budget,
+    pub(super) audit: Audit,
+    /// Who may show the page in a frame.
+    pub(super) embed_in: Vec<String>,
+    /// The configuration file, if it has secrets.
+    pub(super) file_with_secrets: Option<PathBuf>,
     pub(super) links: Arc<Links>,
     pub(super) tls: Arc<Tls>,
     pub(super) past: ChartCache,
@@ -81,7 +93,9 @@ impl Api {
         let name = node.params().node.clone();
         let certificate = access.certificate.clone().map(CertificateFile::new);
         let tls = Arc::new(Tls::new(keyring.clone(), name.as_str(), gate.own(), certificate));
-        let access = Arc::new(Access::new(name, &node.params().cluster, keyring.clone(), &access));
+        let (embed_in, file_with_secrets) = (access.embed_in.clone(), access.file_with_secrets.clone());
+        let access =
+            Arc::new(Access::new(name, &node.params().cluster, keyring.clone(), &access, node.storage().dir()));
         Self(Arc::new(Parts {
             node,
             sources,
@@ -91,6 +105,10 @@ impl Api {
             gate: Arc::new(gate),
             keyring,
             access,
+            budget: Budget::default(),
+            audit: Audit::new(events.clone()),
+            embed_in,
+            file_with_secrets,
             links: Arc::default(),
             tls,
             past: ChartCache::default(),
@@ -113,7 +131,7 @@ impl Api {
         body: Body,
     ) -> Result<(Caller, Body), Box<Response>> {
         let checked = self.gate.check(head, connection.peer).and_then(|()| {
-            let caller = Caller::new(&self.access, self.node.clock().now(), connection, &head.headers);
+            let mut caller = Caller::new(&self.access, self.node.clock().now(), connection, &head.headers);
             role.map_or(Ok(()), |role| caller.require(&head.headers, role)).map(|()| caller)
         });
         match checked {
@@ -122,6 +140,23 @@ impl Api {
                 discard(head.headers.contains_key(EXPECT), body);
                 Err(refusal)
             }
+        }
+    }
+
+    /// Writes changes of the roster into the events, and the use of tokens into their file, as long as it runs.
+    pub(super) async fn keep_records(self) {
+        loop {
+            tokio::time::sleep(RECORDS_INTERVAL).await;
+            if !self.keyring.is_closed() {
+                continue;
+            }
+            let api = self.clone();
+            offload(async move {
+                let roster = api.keyring.roster();
+                api.audit.catch_up(&roster, api.node.clock().now().wall);
+                api.access.uses.save_if_due(|token| roster.line(token).is_some());
+            })
+            .await;
         }
     }
 

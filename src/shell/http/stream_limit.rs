@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use axum::body::Body;
 use axum::extract::Request;
-use axum::http::{HeaderValue, StatusCode, header};
+use axum::http::{HeaderValue, header};
 use axum::response::{IntoResponse, Response};
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
@@ -46,7 +46,7 @@ pub(super) async fn hold(
         let waits = request.headers().contains_key(header::EXPECT);
         discard(waits, request.into_body());
         let why = format!("{LASTING_MAX} watches and streams of readings are open, which is the most; close some");
-        let mut refusal = Failure::new(StatusCode::SERVICE_UNAVAILABLE, "busy", why).into_response();
+        let mut refusal = Failure::busy(why).into_response();
         // A connection that is kept would take a place from others.
         refusal.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
         return refusal;

@@ -194,8 +194,10 @@ impl Cluster {
     }
 
     /// A stolen outpost tells its neighbours of a stranger, and of a gateway that was removed, and forges a reading.
-    pub(super) fn mutiny(&mut self, m: usize, rng: &mut Rng) -> bool {
-        let Some(node) = self.members[m].node.as_ref().filter(|_| self.is_outpost(m)) else { return false };
+    pub(super) fn mutiny(&mut self, rng: &mut Rng) -> bool {
+        let outposts = self.members.iter().enumerate().filter(|(m, _)| self.is_outpost(*m));
+        let outposts: Vec<_> = outposts.filter_map(|(m, member)| Some((m, member.node.as_ref()?))).collect();
+        let Some((m, node)) = rng.pick(&outposts).copied() else { return false };
         let (by, now) = (&self.members[m].id, self.members[m].clock.now(self.queue.now()).wall);
         let victim = self.members[rng.below(self.members.len())].key;
         let mut lines = node.roster().removing([victim], by, now);

@@ -158,7 +158,6 @@ impl Cluster {
                 true
             }
             Fault::ClockMad => {
-                self.oracles.ledger.skew_max = Some(self.members[m].params.clock_skew_max);
                 let by = (30_000.0 + rng.unit() * 3_600_000.0) as i64 * if rng.chance(0.5) { 1 } else { -1 };
                 self.members[m].clock.jump(by);
                 let span = seconds(rng, 0.5, 5.0);
@@ -180,7 +179,7 @@ impl Cluster {
             Fault::Restart => self.want_restart(m),
             Fault::RemoveVoter => self.remove_one(m),
             Fault::Expel => self.expel_one(m, rng),
-            Fault::Mutiny => self.mutiny(m, rng),
+            Fault::Mutiny => self.mutiny(rng),
             Fault::Close => self.close_or_open(m),
             Fault::Stranger => self.send_stranger(m, rng),
             Fault::Forget => self.forget_one(m, rng),

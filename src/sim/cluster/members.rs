@@ -177,6 +177,9 @@ impl Cluster {
         if self.plan.scenario.upgrade && member.life > 1 {
             member.params.versions.1 = PROTOCOL_VERSION + 1;
         }
+        if [Fault::Skew, Fault::ClockJump, Fault::ClockMad].iter().any(|fault| self.plan.rates[*fault] > 0.0) {
+            self.oracles.ledger.skew_max = Some(member.params.clock_skew_max);
+        }
         member.params.key = self.plan.scenario.closed.then_some(member.key);
         member.wake_at = u64::MAX;
         member.paused_until = 0;

@@ -14,6 +14,7 @@ use crate::context::Context;
 use crate::error::CliError;
 use crate::local::files::config_of;
 use crate::local::process;
+use crate::print::output::printable;
 use crate::verbs::cluster::ClusterName;
 use crate::verbs::cluster::nodes::must_run_as_processes;
 use crate::verbs::status;
@@ -106,7 +107,17 @@ async fn keep_out(client: &Client, id: &str) -> Result<(), CliError> {
         return Ok(());
     }
     let path = format!("/v1/gateways/{id}");
-    client.command::<serde_json::Value>(Method::DELETE, &path, None::<&()>, VOTERS_TIMEOUT).await.map(|_| ())
+    // First, since the gateway that answers may be the one that is removed.
+    let made = tokens::made_by(client, id).await?;
+    client.command::<serde_json::Value>(Method::DELETE, &path, None::<&()>, VOTERS_TIMEOUT).await?;
+    // Its tokens for gateways end with it. Programs may depend on the others.
+    let kept: Vec<String> =
+        made.iter().filter(|row| row.may != "join").map(|row| format!("{} ({})", row.name, row.may)).collect();
+    if !kept.is_empty() {
+        eprintln!("these tokens that {id} made still count: {}", printable(&kept.join(", ")));
+        eprintln!("if {id} may be in the wrong hands, end them: sensorctl token rm --made-by {id}");
+    }
+    Ok(())
 }
 
 /// Deletes the readings of a gateway that has stopped, once the others have noticed that it is gone.

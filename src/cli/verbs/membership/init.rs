@@ -10,6 +10,7 @@ use sysinfo::Networks;
 use crate::client::{Client, Target};
 use crate::context::Context;
 use crate::error::CliError;
+use crate::local::keys::admin_for_owner;
 use crate::print::output::say;
 use crate::values;
 use crate::verbs::membership::host::Host;
@@ -62,7 +63,7 @@ pub async fn run(cx: &Context, args: InitArgs) -> Result<(), CliError> {
         region: args.region.clone(),
         peers: Vec::new(),
         voters: BTreeMap::from([(args.region, vec![args.name.clone()])]),
-        roster: vec![(identity.key(), line)],
+        roster: vec![admin_for_owner(&args.name, line.at), (identity.key(), line)],
     };
     let node = Gateway { welcome, host, port: args.port, data }.start(cx).await?;
     let client = Client::new(Target { addrs: vec![node.api.clone()], cluster: Some(args.cluster.clone()) });

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use clap::Args;
 
+use crate::client::credentials::read_token;
 use crate::client::{Client, Target};
 use crate::context::Context;
 use crate::error::CliError;
@@ -17,6 +18,7 @@ use sensorctl_runtime::access::{Identity, Kind, Token};
 use sensorctl_runtime::transport;
 use sensorctl_runtime::transport::JoinError;
 use sensorctl_shell::api::model::Status;
+use std::path::{Path, PathBuf};
 
 /// How long the new gateway may take to meet the others.
 const MEETS_WITHIN: Duration = Duration::from_secs(30);
@@ -26,8 +28,11 @@ const LOOK: Duration = Duration::from_millis(50);
 #[derive(Args)]
 pub struct JoinArgs {
     /// What `sensorctl token gateway` has printed on a gateway of the cluster
-    #[arg(value_name = "TOKEN")]
-    token: String,
+    #[arg(value_name = "TOKEN", required_unless_present = "token_file")]
+    token: Option<String>,
+    /// Read the token from this file instead, or from standard input with -, so that the shell's history does not keep it
+    #[arg(long, value_name = "FILE", conflicts_with = "token")]
+    token_file: Option<PathBuf>,
     /// Name of this gateway [default: gw- and a number, or digits of its key]
     #[arg(long, value_name = "NODE")]
     name: Option<NodeId>,
@@ -43,7 +48,12 @@ pub struct JoinArgs {
 }
 
 pub async fn run(cx: &Context, args: JoinArgs) -> Result<(), CliError> {
-    let token: Token = args.token.trim().parse().map_err(|error| CliError::usage(format!("{error}")))?;
+    let token = match (&args.token_file, args.token.unwrap_or_default()) {
+        (Some(path), _) => read_token(path)?,
+        (None, token) if token == "-" => read_token(Path::new("-"))?,
+        (None, token) => token,
+    };
+    let token: Token = token.trim().parse().map_err(|error| CliError::usage(format!("{error}")))?;
     if token.kind != Kind::Gateway {
         return Err(CliError::usage("this token is for clients of the API")
             .hint("for a gateway: sensorctl token gateway; to use this one: sensorctl context add NAME TOKEN"));

@@ -10,6 +10,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use crate::error::{CliError, chain};
+use crate::local::keys::admin_for_owner;
 use crate::verbs::membership::join::refused;
 use crate::verbs::setup::account::Account;
 use crate::verbs::setup::machine::{DATA_DIR, Machine};
@@ -78,7 +79,7 @@ impl DataDir {
                 region: region.clone(),
                 peers: Vec::new(),
                 voters: BTreeMap::from([(region, vec![node])]),
-                roster: vec![(identity.key(), line)],
+                roster: vec![admin_for_owner(&line.by, line.at), (identity.key(), line)],
             };
             write_down(&self.path, welcome).map_err(|error| failed(&self.path, &error))
         })

@@ -10,11 +10,12 @@ mod machine;
 mod service;
 
 use std::io::Write as _;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::Args;
 
 use crate::client::DEFAULT_API;
+use crate::client::credentials::read_token;
 use crate::error::CliError;
 use crate::values;
 use sensorctl_runtime::access;
@@ -33,7 +34,7 @@ pub struct SetupArgs {
     /// Address under which other gateways reach this machine, without a port [default: they do not]
     #[arg(long, value_name = "ADDRESS", value_parser = file::host)]
     address: Option<String>,
-    /// Make it one of an existing cluster, with what `sensorctl token gateway` has printed there
+    /// Make it one of an existing cluster, with what `sensorctl token gateway` has printed there, or - to read that from standard input
     #[arg(long, value_name = "TOKEN")]
     join: Option<String>,
     /// Write everything below this folder, and start nothing: for images
@@ -98,6 +99,7 @@ pub async fn run(args: SetupArgs) -> Result<(), CliError> {
 
 /// Reads the token, also out of the whole line that was printed with it.
 fn gateway_token(text: &str) -> Result<Token, CliError> {
+    let text = if text == "-" { &read_token(Path::new("-"))? } else { text };
     let word = text.split_whitespace().last().unwrap_or_default();
     let token: Token = word.parse().map_err(|error| CliError::usage(format!("--join: {error}")))?;
     match token.kind {
@@ -137,7 +139,7 @@ fn print_next_steps(config: &NodeConfig, runs: bool) -> std::io::Result<()> {
     }
     match alone {
         true => line("sudo sensorctl setup --address ADDRESS", "let other gateways reach it")?,
-        false => line(&format!("sensorctl token gateway{node}"), "let another gateway in")?,
+        false => line(&format!("sudo sensorctl token gateway{node}"), "let another gateway in")?,
     }
     line("sudo sensorctl setup --join TOKEN", "make it one of an existing cluster")
 }

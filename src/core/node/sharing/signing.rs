@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use crate::cx::Cx;
 use crate::id::Channel;
+use crate::lookup::Lookup;
 use crate::node::sharing::Sharing;
 use crate::replica::Share;
 use crate::signature::{BATCH_MAX, Batch, Digest, SIGNED, Signer, digest, is_batch};
@@ -18,8 +19,6 @@ use crate::time::Mono;
 /// Least time between two signatures, unless a client waits for peers.
 const INTERVAL: Duration = Duration::from_millis(100);
 
-type Map<K, V> = hashbrown::HashMap<K, V, foldhash::fast::FixedState>;
-
 /// What is signed, and what is still to be.
 #[derive(Default)]
 pub(super) struct Signing {
@@ -28,7 +27,7 @@ pub(super) struct Signing {
     is_all_unsigned: bool,
     /// Channels that have changed since the last signature, each once, in the order of their first change.
     unsigned: Vec<Channel>,
-    channels: Map<Channel, Coverage>,
+    channels: Lookup<Channel, Coverage>,
     /// The batches of global entries, and of those with the scope of the region.
     slots: [Slots; 2],
     /// No signature is made before then.
@@ -71,11 +70,17 @@ impl Signing {
     /// An own entry has changed or is gone.
     pub fn note(&mut self, channel: &Channel) {
         if self.is_on && !is_batch(channel) {
-            let coverage = self.channels.entry(channel.clone()).or_default();
-            if !std::mem::replace(&mut coverage.is_unsigned, true) {
-                self.unsigned.push(channel.clone());
-            }
+            let was_unsigned = std::mem::replace(&mut self.coverage(channel).is_unsigned, true);
+            self.unsigned.extend((!was_unsigned).then(|| channel.clone()));
         }
+    }
+
+    fn coverage(&mut self, channel: &Channel) -> &mut Coverage {
+        let at = self.channels.position(channel).unwrap_or_else(|| {
+            self.channels.insert(channel.clone(), Coverage::default());
+            self.channels.count() - 1
+        });
+        self.channels.value_at(at)
     }
 
     pub fn deadline(&self) -> Mono {
@@ -113,12 +118,16 @@ impl Sharing {
         }
         let mut digests: [Vec<(Channel, Digest)>; 2] = Default::default();
         for channel in std::mem::take(&mut self.signing.unsigned) {
-            let batches = self.signing.channels.remove(&channel).map(|coverage| coverage.batches).unwrap_or_default();
+            let batches = std::mem::take(self.signing.coverage(&channel)).batches;
             for (slots, number) in self.signing.slots.iter_mut().zip(batches) {
                 number.into_iter().for_each(|number| slots.release(number));
             }
             let key = Key::new(self.me.node.clone(), channel);
-            for entry in self.replica.shared_entries(&key, Share::All) {
+            let mut entries = self.replica.shared_entries(&key, Share::All).peekable();
+            if entries.peek().is_none() {
+                self.signing.channels.remove(&key.channel);
+            }
+            for entry in entries {
                 let digest = digest(key.borrowed(), entry.stamp, entry.scope, &entry.value);
                 digests[entry.scope as usize].push((key.channel.clone(), digest));
             }
@@ -132,7 +141,7 @@ impl Sharing {
                 };
                 let number = self.signing.slots[scope as usize].take(part.len());
                 for (channel, _) in part {
-                    self.signing.channels.entry(channel.clone()).or_default().batches[scope as usize] = Some(number);
+                    self.signing.coverage(channel).batches[scope as usize] = Some(number);
                 }
                 let key = Key::new(self.me.node.clone(), system::channel(&format!("{SIGNED}{letter}{number}")));
                 let digests: Vec<Digest> = part.iter().map(|(_, digest)| *digest).collect();

@@ -87,6 +87,10 @@ impl Sharing {
         (link, from): (LinkId, &NodeId),
         entries: Vec<KeyedEntry>,
     ) -> Vec<KeyedEntry> {
+        // Without a key a node is on no roster, except in tests of older versions.
+        if self.signing.signer.is_none() {
+            return entries;
+        }
         let (mut verified, mut origins) = (Vec::new(), BTreeMap::<NodeId, OfOrigin>::new());
         for keyed in entries {
             if keyed.origin == *from || !self.is_news(&keyed) {

@@ -8,7 +8,9 @@ use crate::signature::is_batch;
 fn through_an_outpost(unsigning: &[&str]) -> World {
     let mut world = World::empty();
     world.unsigning = unsigning.iter().map(|node| (*node).to_owned()).collect();
-    world.undialable = [("hub", "far"), ("far", "hub")].map(|(from, to)| (from.to_owned(), to.to_owned())).into();
+    let apart = [("hub", "far"), ("far", "hub")].map(|(from, to)| (from.to_owned(), to.to_owned()));
+    // A gateway that signs nothing must have been heard of in another way first.
+    world.undialable.extend(apart.iter().filter(|_| unsigning.is_empty()).cloned());
     let line = |node: &str| {
         let place = Assignment { node: name(node), region: None };
         let grant = if node == "post" { Grant::Outpost(place) } else { Grant::Gateway(place) };
@@ -20,6 +22,9 @@ fn through_an_outpost(unsigning: &[&str]) -> World {
         world.start_at(node, "main", &voters, store, &[first.to_owned()]);
         world.run_until(SECONDS(30), |w| w.committed(node).is_some());
     }
+    world.run_until(SECONDS(30), |w| w.nodes["hub"].life_of(&name("far")).is_some());
+    world.undialable.extend(apart);
+    world.nodes["hub"].sessions.link_of(&name("far")).into_iter().for_each(|link| world.cut(link));
     world
 }
 

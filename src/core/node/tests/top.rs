@@ -331,9 +331,9 @@ fn hub_and_two_sites() -> World {
 #[test]
 fn a_site_that_leads_the_top_and_cannot_reach_another_site_steps_down() {
     let mut world = hub_and_two_sites();
-    world.tamper = Box::new(|from, _, message| {
+    world.tamper = Box::new(|from, to, message| {
         let is_of_top = matches!(&message, Message::Relay(RelayMessage::Relay(_)));
-        (!is_of_top || !from.starts_with("gw-")).then_some(message)
+        (!is_of_top || !from.starts_with("gw-") || to.starts_with("gw-")).then_some(message)
     });
     world.kill(&world.top_leader().unwrap());
     world.run_until(SECONDS(120), |w| w.top_leader().is_some_and(|leader| !leader.starts_with("gw-")));

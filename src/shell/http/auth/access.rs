@@ -1,26 +1,32 @@
 //! Judges who asks, in a closed cluster. An open one answers everybody.
 //!
-//! A client proves who it is by a token, a browser by the one in its cookie, and a gateway by its key. Without either it counts where a request comes from:
-//! programs on this machine and those elsewhere each have the roles that the configuration gives them.
+//! A client proves who it is by a token, a browser by the one in its cookie, a gateway by its key, and the gateway's owner by a
+//! secret in the data directory. Without any of these it counts where a request comes from: programs on this machine and those
+//! elsewhere each have the roles that the configuration gives them.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use axum::http::header::{AUTHORIZATION, RETRY_AFTER, WWW_AUTHENTICATE};
-use axum::http::{HeaderMap, HeaderValue, StatusCode};
-use axum::response::{IntoResponse, Response};
+use axum::http::header::AUTHORIZATION;
+use axum::http::{HeaderMap, HeaderValue};
+use axum::response::Response;
 
+use crate::api::{OWNER_DIR, OWNER_PROOF};
 use crate::config::AccessConfig;
-use crate::http::auth::auth_failures::{AuthFailures, WINDOW};
+use crate::http::auth::auth_failures::AuthFailures;
 use crate::http::auth::callers::Callers;
 use crate::http::auth::origin::is_proxied;
+use crate::http::auth::refusal::Refusal;
 use crate::http::auth::session::{cookie_of, session_of};
-use crate::http::error::Failure;
+use crate::http::auth::token_uses::TokenUses;
 use sensorctl_core::id::{Hash, NodeId};
-use sensorctl_core::roster::{Role, Roster};
-use sensorctl_core::time::{Mono, Now};
-use sensorctl_runtime::access::{Keyring, Kind, Token, TokenError};
+use sensorctl_core::roster::{Grant, Role, Roster};
+use sensorctl_core::time::{Mono, Now, Wall};
+use sensorctl_runtime::access::{Keyring, Kind, Token, owner};
+use std::os::unix::ffi::OsStrExt as _;
+use std::path::{Path, PathBuf};
+use tracing::warn;
 
 /// What this gateway lets whom do.
 #[derive(Debug)]
@@ -37,6 +43,22 @@ pub(crate) struct Access {
     tries: Mutex<AuthFailures>,
     /// Who needs a token once the API is closed.
     callers: Mutex<Callers>,
+    /// The data directory, as an absolute path. A gateway without one knows no owner.
+    dir: Option<PathBuf>,
+    pub uses: TokenUses,
+}
+
+/// Why a request was let in.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Proof {
+    /// It has the token with this id, or that token's cookie.
+    Token(Hash),
+    /// It can read the owner's secret.
+    Owner,
+    /// It comes from this machine.
+    Local,
+    /// It comes from a gateway, or the API is open to it.
+    None,
 }
 
 /// A connection over TLS, and the key that its client has proved, if any.
@@ -51,7 +73,7 @@ pub(crate) struct Connection {
     /// The client's address.
     pub peer: Option<IpAddr>,
     /// The address of this machine that the client has called.
-    pub own: Option<IpAddr>,
+    pub own: Option<SocketAddr>,
     pub secured: Option<Secured>,
     /// For a request that came over the gateway links: the role that the first gateway has checked its client for.
     pub forwarded: Option<Role>,
@@ -64,34 +86,21 @@ pub(crate) struct Caller {
     at: Now,
     peer: Option<IpAddr>,
     /// The address that was called. Only this machine can call it from there.
-    own: Option<IpAddr>,
+    own: Option<SocketAddr>,
     is_proxied: bool,
     secured: Option<Secured>,
     forwarded: Option<Role>,
-}
-
-/// Why a request is refused.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Refusal {
-    /// It has no token, and needs one for this role.
-    NoToken(Role),
-    /// Others on its way could read the token.
-    InTheClear,
-    /// This is no whole token.
-    Unreadable(TokenError),
-    /// The token is for new gateways.
-    ForGateways,
-    /// No such token, or it was removed.
-    Unknown,
-    /// Too many wrong tokens came from this address.
-    TooMany,
-    /// The token has a smaller role than the request needs.
-    TooSmall { has: Role, needs: Role },
+    proof: Proof,
+    /// The gateway whose client has sent a request that came over the links.
+    pub asker: Option<NodeId>,
 }
 
 impl Access {
-    pub fn new(node: NodeId, cluster: &str, keyring: Arc<Keyring>, config: &AccessConfig) -> Self {
+    pub fn new(node: NodeId, cluster: &str, keyring: Arc<Keyring>, config: &AccessConfig, dir: Option<&Path>) -> Self {
         let AccessConfig { local, anyone, .. } = config.clone();
+        let dir = dir.and_then(|dir| dir.canonicalize().ok());
+        // Now, since the disk may be full when the owner needs it.
+        dir.iter().filter(|_| keyring.is_closed()).for_each(|dir| prepare_owner(dir));
         Self {
             node,
             keyring,
@@ -100,7 +109,14 @@ impl Access {
             cookie: cookie_of(cluster),
             tries: Mutex::default(),
             callers: Mutex::default(),
+            uses: TokenUses::open(dir.as_deref()),
+            dir,
         }
+    }
+
+    /// Whether every program on this machine may administer.
+    pub fn is_admin_for_all_local(&self, roster: &Roster) -> bool {
+        self.local.contains(&Role::Admin) && !(self.dir.is_some() && roster.is_admin_for_owner())
     }
 
     /// Who used the open API within a day, and would be refused if it were closed.
@@ -113,60 +129,122 @@ impl Caller {
     /// Who sent the request with these headers, which has passed the origin check.
     pub fn new(access: &Arc<Access>, at: Now, connection: Connection, headers: &HeaderMap) -> Self {
         let Connection { peer, own, secured, forwarded } = connection;
-        let (peer, own) = (peer.map(|peer| peer.to_canonical()), own.map(|own| own.to_canonical()));
-        Self { access: access.clone(), at, peer, own, is_proxied: is_proxied(headers), secured, forwarded }
+        let (access, peer, is_proxied) = (access.clone(), peer.map(|peer| peer.to_canonical()), is_proxied(headers));
+        Self { access, at, peer, own, is_proxied, secured, forwarded, proof: Proof::None, asker: None }
     }
 
     /// Checks that the caller has this role.
     ///
     /// # Errors
     /// The answer for a caller who has not.
-    pub fn require(&self, headers: &HeaderMap, needs: Role) -> Result<(), Box<Response>> {
-        self.judge(headers, needs).map_err(|refusal| refusal.answer(&self.access.node).into())
-    }
-
-    fn judge(&self, headers: &HeaderMap, needs: Role) -> Result<(), Refusal> {
-        if let Some(has) = self.forwarded {
-            return if has >= needs { Ok(()) } else { Err(Refusal::TooSmall { has, needs }) };
-        }
+    pub fn require(&mut self, headers: &HeaderMap, needs: Role) -> Result<(), Box<Response>> {
         let roster = self.access.keyring.roster();
-        if roster.closed().api {
-            return self.judge_stranger(&roster, headers, needs);
+        match self.judge(&roster, headers, needs, self.at.wall) {
+            Ok(proof) => {
+                if let Proof::Token(id) = proof {
+                    self.access.uses.note(id, self.at.wall);
+                }
+                self.proof = proof;
+                Ok(())
+            }
+            Err(_) if !roster.closed().api && self.forwarded.is_none() => {
+                let mut callers = self.access.callers.lock().unwrap_or_else(PoisonError::into_inner);
+                self.peer
+                    .filter(|_| !self.is_local() || needs < Role::Admin)
+                    .inspect(|peer| callers.note(*peer, self.at.mono));
+                Ok(())
+            }
+            Err(refusal) => Err(self.answer(refusal).into()),
         }
-        if let Some(peer) = self.peer.filter(|_| self.judge_stranger(&roster, headers, needs).is_err()) {
-            self.access.callers.lock().unwrap_or_else(PoisonError::into_inner).note(peer, self.at.mono);
-        }
-        Ok(())
     }
 
-    fn judge_stranger(&self, roster: &Roster, headers: &HeaderMap, needs: Role) -> Result<(), Refusal> {
+    /// Whether a request that was let in would be let in again at this time.
+    pub fn is_still_allowed(&self, headers: &HeaderMap, needs: Role, now: Wall) -> bool {
+        let roster = self.access.keyring.roster();
+        let proof = self.judge(&roster, headers, needs, now);
+        if let Ok(Proof::Token(id)) = proof {
+            self.access.uses.note(id, now);
+        }
+        proof.is_ok() || !roster.closed().api
+    }
+
+    /// Who it is, for the audit trail.
+    pub fn actor(&self) -> String {
+        let roster = self.access.keyring.roster();
+        match (self.proof, &self.asker, self.peer) {
+            (Proof::Token(id), ..) => match roster.line(&id).map(|line| &line.grant) {
+                Some(Grant::Client { name, .. }) => format!("token {name}"),
+                _ => "a removed token".to_owned(),
+            },
+            (Proof::Owner, ..) => "the owner".to_owned(),
+            (Proof::Local, ..) => "a local program".to_owned(),
+            (Proof::None, Some(gateway), _) => format!("a client of {gateway}"),
+            (Proof::None, None, Some(peer)) => format!("a client at {peer}"),
+            (Proof::None, None, None) => "a client".to_owned(),
+        }
+    }
+
+    fn judge(&self, roster: &Roster, headers: &HeaderMap, needs: Role, now: Wall) -> Result<Proof, Refusal> {
+        if let Some(has) = self.forwarded {
+            return if has >= needs { Ok(Proof::None) } else { Err(Refusal::TooSmall { has, needs }) };
+        }
         if let Some(text) = token_of(headers) {
             // From this machine's own proxy a request comes in the clear, however it came there.
             if self.secured.is_none() && !self.is_from_here() {
                 return Err(Refusal::InTheClear);
             }
-            let token: Token = text.parse().map_err(|error| self.wrong(Refusal::Unreadable(error)))?;
-            return match roster.role(&token.id(), self.at.wall) {
-                Some(has) if has >= needs => Ok(()),
+            let token: Token = text.parse().map_err(Refusal::Unreadable)?;
+            let id = token.id();
+            return match roster.role(&id, now) {
+                Some(has) if has >= needs => Ok(Proof::Token(id)),
                 Some(has) => Err(Refusal::TooSmall { has, needs }),
-                None if token.kind == Kind::Gateway => Err(self.wrong(Refusal::ForGateways)),
-                None => Err(self.wrong(Refusal::Unknown)),
+                None if token.kind == Kind::Gateway => Err(Refusal::ForGateways),
+                None => Err(Refusal::Unknown),
             };
         }
         // Without TLS a cookie may come from anybody on its way. One that has ended is no attempt to guess.
-        let session = self.secured.and_then(|_| session_of(headers, &self.access.cookie));
-        if session.and_then(|token| roster.role(&token.id(), self.at.wall)).is_some_and(|has| has >= needs) {
-            return Ok(());
+        let session = self.secured.and_then(|_| session_of(headers, &self.access.cookie)).map(|token| token.id());
+        if let Some(id) = session.filter(|id| roster.role(id, now) >= Some(needs)) {
+            return Ok(Proof::Token(id));
         }
         let key = self.secured.and_then(|secured| secured.key);
         if needs == Role::Read && key.is_some_and(|key| roster.gateway(&key).is_some()) {
-            return Ok(());
+            return Ok(Proof::None);
         }
-        let is_local = self.is_from_here() && !self.is_proxied;
-        let given = if is_local { &self.access.local } else { &self.access.anyone };
         // Whoever has stolen an outpost is on its machine.
-        let is_too_much = needs == Role::Admin && roster.is_outpost(&self.access.keyring.key());
-        if given.contains(&needs) && !is_too_much { Ok(()) } else { Err(Refusal::NoToken(needs)) }
+        if needs == Role::Admin && roster.is_outpost(&self.access.keyring.key()) {
+            return Err(Refusal::NoToken(needs));
+        }
+        match self.is_local() {
+            false if self.access.anyone.contains(&needs) => Ok(Proof::None),
+            false => Err(Refusal::NoToken(needs)),
+            true if self.is_owner(headers) => Ok(Proof::Owner),
+            true if !self.access.local.contains(&needs) => Err(Refusal::NoToken(needs)),
+            true if needs == Role::Admin && !self.access.is_admin_for_all_local(roster) => Err(Refusal::NotOwner),
+            true => Ok(Proof::Local),
+        }
+    }
+
+    fn is_owner(&self, headers: &HeaderMap) -> bool {
+        let all = headers.get(OWNER_PROOF).zip(self.access.dir.as_ref()).zip(self.own);
+        all.is_some_and(|((proof, dir), own)| owner::verify(dir, own, proof.as_bytes()))
+    }
+
+    /// The answer to a refused request. A program on this machine learns where the owner's secret is.
+    fn answer(&self, refusal: Refusal) -> Response {
+        // A right token is never refused for too many wrong ones: another program behind the same address may go on asking with
+        // a token that was removed.
+        let is_wrong = matches!(refusal, Refusal::Unreadable(_) | Refusal::ForGateways | Refusal::Unknown);
+        let refusal = if is_wrong && !self.may_try_again() { Refusal::TooMany } else { refusal };
+        let mut answer = refusal.answer(&self.access.node);
+        let may_be_owner = self.is_local() && matches!(refusal, Refusal::NoToken(_) | Refusal::NotOwner);
+        if let Some(dir) = self.access.dir.as_ref().filter(|_| may_be_owner) {
+            prepare_owner(dir);
+            answer
+                .headers_mut()
+                .extend(HeaderValue::from_bytes(dir.as_os_str().as_bytes()).map(|dir| (OWNER_DIR, dir)));
+        }
+        answer
     }
 
     /// Whether it came over TLS.
@@ -175,19 +253,23 @@ impl Caller {
     }
 
     fn is_from_here(&self) -> bool {
-        self.peer.is_some_and(|peer| peer.is_loopback() || Some(peer) == self.own)
+        self.peer.is_some_and(|peer| peer.is_loopback() || Some(peer) == self.own.map(|own| own.ip().to_canonical()))
     }
 
-    /// Counts a wrong token, and says so if there were too many. A right one is never refused for that: another program
-    /// behind the same address may go on asking with a token that was removed.
-    fn wrong(&self, refusal: Refusal) -> Refusal {
-        if self.may_try_again() { refusal } else { Refusal::TooMany }
+    fn is_local(&self) -> bool {
+        self.is_from_here() && !self.is_proxied
     }
 
     /// Counts a wrong token or link.
     pub fn may_try_again(&self) -> bool {
         let Some(peer) = self.peer else { return true };
         self.access.tries.lock().unwrap_or_else(PoisonError::into_inner).may_go_on(peer, self.at.mono)
+    }
+}
+
+fn prepare_owner(dir: &Path) {
+    if let Err(error) = owner::prepare(dir) {
+        warn!(dir = %dir.display(), err = %error, "the owner's secret cannot be written, so administration here needs a token");
     }
 }
 
@@ -199,64 +281,4 @@ fn token_of(headers: &HeaderMap) -> Option<&str> {
         let is_ours = text.get(..5).is_some_and(|start| start.eq_ignore_ascii_case("sctl_"));
         (scheme.eq_ignore_ascii_case("bearer") && is_ours).then_some(text)
     })
-}
-
-impl Refusal {
-    fn answer(self, node: &NodeId) -> Response {
-        let (unauthorized, forbidden) = (StatusCode::UNAUTHORIZED, StatusCode::FORBIDDEN);
-        let another = "on any gateway, `sensorctl token` makes another";
-        let (status, message, hint) = match self {
-            Self::NoToken(needs) => (
-                unauthorized,
-                format!("{node} wants a token. On any gateway: sensorctl token {}", name(needs)),
-                "send it over HTTPS, as `Authorization: Bearer sctl_...`",
-            ),
-            Self::InTheClear => (
-                forbidden,
-                "this token came without encryption, so others may have read it".to_owned(),
-                "remove it, make another with `sensorctl token`, and send that to https:// at the same address",
-            ),
-            Self::Unreadable(error) => (unauthorized, error.to_string(), another),
-            Self::ForGateways => (unauthorized, "this token lets in gateways, not clients".to_owned(), another),
-            Self::Unknown => (unauthorized, "this token is not valid here: it was removed".to_owned(), another),
-            Self::TooMany => (
-                StatusCode::TOO_MANY_REQUESTS,
-                "too many wrong tokens came from this address".to_owned(),
-                "wait a minute, and send a token that is valid",
-            ),
-            Self::TooSmall { has, needs } => {
-                let what = if needs == Role::Write { "put" } else { "this" };
-                (forbidden, format!("this token may {}; {what} needs {}", may(has), name(needs)), another)
-            }
-        };
-        let kind = match status {
-            StatusCode::UNAUTHORIZED => "unauthorized",
-            StatusCode::FORBIDDEN => "forbidden",
-            _ => "too_many",
-        };
-        let mut answer = Failure::new(status, kind, message).hint(hint).into_response();
-        if status == StatusCode::UNAUTHORIZED {
-            answer.headers_mut().insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer realm=\"sensorctl\""));
-        }
-        if status == StatusCode::TOO_MANY_REQUESTS {
-            answer.headers_mut().insert(RETRY_AFTER, HeaderValue::from(WINDOW.as_secs()));
-        }
-        answer
-    }
-}
-
-fn name(role: Role) -> &'static str {
-    match role {
-        Role::Read => "read",
-        Role::Write => "write",
-        Role::Admin => "admin",
-    }
-}
-
-fn may(role: Role) -> &'static str {
-    match role {
-        Role::Read => "read",
-        Role::Write => "read and write",
-        Role::Admin => "do everything",
-    }
 }

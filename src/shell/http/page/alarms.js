@@ -19,7 +19,7 @@ export async function askAlarms(patience) {
 async function fetchAlarms() {
   isAsked = true;
   try {
-    known = await ask('/v1/alarms');
+    known = await ask('v1/alarms');
   } catch {
     // Gateways of earlier versions know no alarms, and one that is silent is told of by the page.
   } finally {
@@ -49,7 +49,7 @@ function what(alarm) {
 
 /** Tells the gateway that somebody has seen the alarm. Returns why not, if that was refused. */
 export async function see(id) {
-  const answer = await fetch(`/v1/alarms/${encodeURIComponent(id)}/seen`, { method: 'POST' });
+  const answer = await fetch(`v1/alarms/${encodeURIComponent(id)}/seen`, { method: 'POST' });
   if (!answer.ok) return (await refusal(answer)).message;
   await fetchAlarms();
   return null;

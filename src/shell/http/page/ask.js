@@ -26,5 +26,5 @@ export async function refusal(answer) {
 
 /** What all screens need, as of now or of another time. */
 export function askOverview({ at, span }) {
-  return ask(`/v1/overview?${new URLSearchParams({ span, ...(at && { at: new Date(at).toISOString() }) })}`);
+  return ask(`v1/overview?${new URLSearchParams({ span, ...(at && { at: new Date(at).toISOString() }) })}`);
 }

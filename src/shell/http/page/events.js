@@ -18,7 +18,7 @@ const EVENTS_MAX = 1000;
 export async function askEvents({ at, span }) {
   const until = at ?? Date.now();
   const times = new URLSearchParams({ from: new Date(until - spanMs(span)).toISOString(), to: new Date(until + 1).toISOString() });
-  return ask(`/v1/events?${times}`);
+  return ask(`v1/events?${times}`);
 }
 
 export function events({ answer, place }) {

@@ -21,6 +21,8 @@ use flate2::Compression;
 
 use crate::http::compress::{gzip, takes_gzip};
 use crate::http::error::{Failure, no_such_path};
+use crate::http::state::Api;
+use axum::extract::State;
 use sensorctl_core::id::Hash;
 
 /// What the page may do. Its style is known by its hash.
@@ -45,7 +47,7 @@ struct File {
 const INDEX: &str = include_str!("index.html");
 const STYLE: &str = include_str!("page.css");
 /// Where the style stands in [`INDEX`]. It is sent inside of the page, which saves the browser a question.
-const STYLE_LINK: &str = "<link rel=\"stylesheet\" href=\"/page/page.css\">";
+const STYLE_LINK: &str = "<link rel=\"stylesheet\" href=\"page/page.css\">";
 
 macro_rules! modules {
     ($($name:literal)*) => { &[$(($name, include_str!(concat!("", $name)))),*] };
@@ -74,11 +76,18 @@ static PACKED: LazyLock<BTreeMap<&str, Bytes>> = LazyLock::new(|| {
 });
 
 /// Answers what no route does: with a file of the page, or that there is nothing.
-pub(super) async fn or_no_such_path(method: Method, uri: Uri, headers: HeaderMap) -> Result<Response, Failure> {
-    match file(&method, uri.path(), &headers) {
-        Some(file) => Ok(file),
-        None => Err(no_such_path().await),
+pub(super) async fn or_no_such_path(
+    State(api): State<Api>,
+    method: Method,
+    uri: Uri,
+    headers: HeaderMap,
+) -> Result<Response, Failure> {
+    let Some(mut file) = file(&method, uri.path(), &headers) else { return Err(no_such_path().await) };
+    if !api.embed_in.is_empty() {
+        let policy = POLICY.replace("frame-ancestors 'none'", &format!("frame-ancestors {}", api.embed_in.join(" ")));
+        file.headers_mut().insert(CONTENT_SECURITY_POLICY, policy.parse().expect("origins were checked"));
     }
+    Ok(file)
 }
 
 /// The file of the page that a browser asks for. Programs that do not ask for HTML get none where a browser gets HTML.
@@ -164,13 +173,20 @@ mod tests {
 
     #[test]
     fn each_file_that_the_page_names_is_there_and_each_module_is_part_of_it() {
-        let named: Vec<&str> = FILES[0].text.split('"').filter(|text| text.starts_with("/page/")).collect();
-        assert_eq!(named, ["/page/page.js"]);
-        assert!(ask(Method::GET, named[0], &[]).is_some() && FILES[0].text.contains(STYLE));
+        let named: Vec<&str> = FILES[0].text.split('"').filter(|text| text.starts_with("page/")).collect();
+        assert_eq!(named, ["page/page.js"]);
+        assert!(ask(Method::GET, "/page/page.js", &[]).is_some() && FILES[0].text.contains(STYLE));
         let script = &FILES[2].text;
         let is_in = |name: &str| script.contains(&format!("const ${} = ", name.trim_end_matches(".js")));
         let unused: Vec<&str> = MODULES.iter().map(|(name, _)| *name).filter(|name| !is_in(name)).collect();
         assert!(unused.is_empty(), "nobody imports {unused:?}");
+    }
+
+    #[test]
+    fn the_page_works_below_a_prefix_since_it_names_no_absolute_path() {
+        for absolute in ["'/v1/", "`/v1/", "href=\"/", "src=\"/", "replace('/')"] {
+            assert!(FILES.iter().all(|file| !file.text.contains(absolute)), "{absolute}");
+        }
     }
 
     #[test]

@@ -145,7 +145,7 @@ async function goOn() {
   }
 }
 
-if (location.pathname === '/login') {
+if (location.pathname.endsWith('/login')) {
   login().catch(error => show(at('main'), unopened(error)));
 } else {
   document.addEventListener('visibilitychange', () => document.hidden || look());

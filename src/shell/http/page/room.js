@@ -20,7 +20,7 @@ export async function askPast(row, { at, span }) {
   const until = at ?? Date.now();
   const times = { since: new Date(until - spanMs(span)).toISOString(), until: new Date(until).toISOString() };
   const of = { quantity: row.quantity, group: row.group, ...(row.region && { region: row.region }) };
-  const fused = await ask(`/v1/fuse/history?${new URLSearchParams({ ...of, ...times })}`);
+  const fused = await ask(`v1/fuse/history?${new URLSearchParams({ ...of, ...times })}`);
   const [from, to, step] = [Date.parse(fused.since), Date.parse(fused.until), fused.every_ms];
   const first = Math.floor(from / step) * step;
   const grid = (rows, read) => {
@@ -33,7 +33,7 @@ export async function askPast(row, { at, span }) {
   const sensors = [...row.rejected.map(sensor => ({ ...sensor, isWrong: true })), ...row.sensors].slice(0, DRAWN);
   const drawn = await Promise.all(sensors.map(async sensor => {
     const pattern = `${sensor.node}:${escaped(sensor.channel)}`;
-    const { rows } = await ask(`/v1/history?${new URLSearchParams({ pattern, every: `${step}ms`, ...times })}`);
+    const { rows } = await ask(`v1/history?${new URLSearchParams({ pattern, every: `${step}ms`, ...times })}`);
     return { name: spotOf(row)(sensor), isWrong: sensor.isWrong, values: grid(rows.filter(one => (one.unit ?? '') === (row.unit ?? '')), one => one.value) };
   }));
   return { from: first, to, step, values: grid(own, one => one.value), low: grid(own, edge(-1)), high: grid(own, edge(1)), sensors: drawn };

@@ -15,10 +15,10 @@ const ROWS_MAX = 100000;
 
 /** What all sensors said last, now or at another time. */
 export async function askSensors({ at }) {
-  if (at == null) return (await ask('/v1/readings')).readings;
+  if (at == null) return (await ask('v1/readings')).readings;
   const until = new Date(at).toISOString();
   for (const [every, ms] of LATELY) {
-    const { rows } = await ask(`/v1/history?${new URLSearchParams({ since: new Date(at - ms).toISOString(), until, every, limit: ROWS_MAX })}`);
+    const { rows } = await ask(`v1/history?${new URLSearchParams({ since: new Date(at - ms).toISOString(), until, every, limit: ROWS_MAX })}`);
     // Later rows come later.
     const newest = new Map(rows.map(row => [`${row.node}:${row.channel}`, { ...row, value: row.last ?? row.value }]));
     if (newest.size) return [...newest.values()];

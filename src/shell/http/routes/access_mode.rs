@@ -2,25 +2,31 @@
 
 use std::time::Duration;
 
-use axum::Json;
 use axum::extract::State;
 use axum::extract::rejection::JsonRejection;
+use axum::{Extension, Json};
 use serde_json::Value;
 
-use crate::api::model::{AccessState, CallerRow, KeyRow, WantedAccess};
+use crate::api::model::{AccessState, CallerRow, KeyRow, WantedAccess, WantedAdmin};
+use crate::http::auth::access::Caller;
 use crate::http::error::Failure;
 use crate::http::routes::commands::run;
+use crate::http::routes::tokens::note;
 use crate::http::state::Api;
 use sensorctl_core::event::Command;
-use sensorctl_core::roster::Closed;
+use sensorctl_core::roster::{Action, Closed};
 use sensorctl_core::view::Liveness;
+use sensorctl_runtime::file;
 
 /// How long the disk may take.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) async fn show(State(api): State<Api>) -> Result<Json<AccessState>, Failure> {
     let (view, now) = api.node.inspect(|node, now| (node.view(now), now)).await?;
-    let Closed { links, api: is_api_closed } = api.keyring.roster().closed();
+    let roster = api.keyring.roster();
+    let Closed { links, api: is_api_closed } = roster.closed();
+    let files = api.node.storage().dir().into_iter().chain(api.file_with_secrets.as_deref());
+    let public = files.filter(|path| file::is_public(path)).filter_map(|path| path.canonicalize().ok());
     let there = view.members.iter().filter(|member| member.liveness != Liveness::Left);
     let gateways = there.map(|member| KeyRow {
         id: member.node.to_string(),
@@ -39,14 +45,39 @@ pub(super) async fn show(State(api): State<Api>) -> Result<Json<AccessState>, Fa
         api_closed: is_api_closed,
         gateways: gateways.collect(),
         callers: api.access.callers(now.mono).into_iter().map(caller).collect(),
+        admin_closed: roster.is_admin_for_owner(),
+        local_admin: is_api_closed && api.access.is_admin_for_all_local(&roster),
+        public_files: public.map(|path| path.display().to_string()).collect(),
     }))
 }
 
 pub(super) async fn set(
     State(api): State<Api>,
+    Extension(caller): Extension<Caller>,
     wanted: Result<Json<WantedAccess>, JsonRejection>,
 ) -> Result<Json<Value>, Failure> {
     let Json(WantedAccess { links_closed, api_closed }) =
         wanted.map_err(|error| Failure::bad_request(error.body_text()))?;
-    run(&api, Command::Close { closed: Closed { links: links_closed, api: api_closed } }, TIMEOUT).await
+    // Notes are written only while links are closed.
+    let action = Action::Closing(api.keyring.roster().closings().len());
+    if !links_closed && !api_closed && api.keyring.is_closed() {
+        note(&api, &caller, action).await?;
+    }
+    let done = run(&api, Command::Close { closed: Closed { links: links_closed, api: api_closed } }, TIMEOUT).await?;
+    if links_closed {
+        note(&api, &caller, action).await?;
+    }
+    Ok(done)
+}
+
+/// Limits administration without a token to each gateway's owner, or allows it to all local programs.
+pub(super) async fn set_admin(
+    State(api): State<Api>,
+    Extension(caller): Extension<Caller>,
+    wanted: Result<Json<WantedAdmin>, JsonRejection>,
+) -> Result<Json<Value>, Failure> {
+    let Json(wanted) = wanted.map_err(|error| Failure::bad_request(error.body_text()))?;
+    let (token, grant) = api.keyring.roster().admin_note(wanted.admin_closed);
+    note(&api, &caller, Action::Added(token)).await?;
+    run(&api, Command::Grant { token, grant }, TIMEOUT).await
 }

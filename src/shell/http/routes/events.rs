@@ -32,6 +32,7 @@ pub(super) async fn events(
 ) -> Result<Json<EventList>, Failure> {
     let Query(query) = query.map_err(|error| Failure::bad_request(error.body_text()))?;
     let now = api.node.clock().now().wall;
+    api.audit.catch_up(&api.keyring.roster(), now);
     let time = |name: &str, text: Option<String>| -> Result<Option<Wall>, Failure> {
         let Some(text) = text else { return Ok(None) };
         let wrong = || format!("{name}={text:?} is no time; write 1h, 7d or 2026-01-31T12:00:00Z");

@@ -95,7 +95,7 @@ pub(super) fn of_region(wanted: &EstimateFilter, region: &RegionId) -> String {
 }
 
 /// The estimates of groups that span regions, from the newest global checkpoint.
-pub(super) async fn across_regions(api: &Api, wanted: &EstimateFilter, now: Wall) -> Result<Vec<EstimateRow>, Failure> {
+async fn across_regions(api: &Api, wanted: &EstimateFilter, now: Wall) -> Result<Vec<EstimateRow>, Failure> {
     let newest = api.node.inspect(|node, _| node.top()?.committed().cloned()).await?;
     let all = newest.iter().filter_map(|document| document.header().fused.as_ref()).flat_map(|fused| &fused.estimates);
     let spanning = all.filter(|estimate| estimate.subject.region.is_none() && wanted.takes(&estimate.subject));

@@ -17,7 +17,7 @@ use crate::api::rfc3339;
 use crate::fusion::{EstimateFilter, fuse};
 use crate::http::error::Failure;
 use crate::http::remote::regions;
-use crate::http::routes::fuse::{across_regions, is_wanted, of_region, row};
+use crate::http::routes::fuse::{is_wanted, of_region, row};
 use crate::http::routes::history::{LIMIT_MAX, every, moment, page, times};
 use crate::http::routes::local_history::HistoryRequest;
 use crate::http::routes::readings::parse_pattern;
@@ -69,7 +69,7 @@ pub(super) async fn band(
     others.retain(|region| region.keeps_readings && is_wanted(&wanted, &region.id));
     let times = format!("since={}&until={}&every={every}ms", rfc3339(since), rfc3339(until));
     let path = |region: &RegionId| format!("/v1/fuse/history?{}&{times}", of_region(&wanted, region));
-    let (abroad, mut silent) = sensors_abroad(&api, &wanted, others.clone()).await?;
+    let (abroad, mut silent) = sensors_abroad(&api, &wanted, others.clone()).await;
     let theirs = regions::ask::<PastEstimates>(&api, others, REGION_TIMEOUT, path).await;
     let mut sensors = api.fuser.sensors(&wanted).await?;
     sensors.extend(abroad.keys().cloned());
@@ -138,10 +138,11 @@ async fn sensors_abroad(
     api: &Api,
     wanted: &EstimateFilter,
     others: Vec<regions::Region>,
-) -> Result<(BTreeMap<Sensor, RegionId>, BTreeSet<String>), Failure> {
+) -> (BTreeMap<Sensor, RegionId>, BTreeSet<String>) {
     let (mut sensors, mut silent) = (BTreeMap::new(), BTreeSet::new());
-    if others.is_empty() || across_regions(api, wanted, Wall::default()).await?.is_empty() {
-        return Ok((sensors, silent));
+    // Only groups that a rule makes span regions.
+    if wanted.region.is_some() || api.node.params().fusion.params().groups.is_empty() {
+        return (sensors, silent);
     }
     let of_any_group = EstimateFilter { group: None, ..wanted.clone() };
     let path = |region: &RegionId| format!("/v1/fuse?{}&explain=true", of_region(&of_any_group, region));
@@ -157,7 +158,7 @@ async fn sensors_abroad(
             }
         }
     }
-    Ok((sensors, silent))
+    (sensors, silent)
 }
 
 /// The next longer time that people think in, in milliseconds.

@@ -23,6 +23,7 @@ use serde_json::{Value, json};
 use crate::api::model::ApiErrorBody;
 use crate::formats::json::BATCH_MAX;
 use crate::formats::line_protocol::{Lines, Precision};
+use crate::http::budget::Budget;
 use crate::http::error::Failure;
 use crate::http::state::Api;
 use sensorctl_core::event::{Ack, Reply};
@@ -57,7 +58,7 @@ pub(crate) async fn write(
     let database = query.db.or(query.bucket).filter(|name| !name.is_empty());
     let database = database.ok_or_else(|| Failure::bad_request("database is required: name it by db= or bucket="))?;
     let precision = Precision::read(&query.precision).map_err(Failure::bad_request)?;
-    let body = unpacked(&headers, body)?;
+    let body = unpacked(&api.budget, &headers, body)?;
     let text = std::str::from_utf8(&body).map_err(|error| Failure::bad_request(format!("not UTF-8 text: {error}")))?;
     let mut lines = Lines::new(text, &database, precision);
     let mut is_any_taken = false;
@@ -83,7 +84,7 @@ pub(crate) async fn write(
 }
 
 /// The text of a body, which may be packed.
-fn unpacked(headers: &HeaderMap, body: Bytes) -> Result<Bytes, Failure> {
+fn unpacked(budget: &Budget, headers: &HeaderMap, body: Bytes) -> Result<Bytes, Failure> {
     match headers.get(CONTENT_ENCODING).map_or(&b"identity"[..], HeaderValue::as_bytes) {
         b"identity" | b"" => return Ok(body),
         b"gzip" => {}
@@ -92,15 +93,17 @@ fn unpacked(headers: &HeaderMap, body: Bytes) -> Result<Bytes, Failure> {
             return Err(Failure::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, "bad_request", why));
         }
     }
-    let mut text = Vec::new();
-    let read = MultiGzDecoder::new(&*body).take(UNPACKED_MAX + 1).read_to_end(&mut text);
-    match read {
-        Ok(length) if length as u64 > UNPACKED_MAX => {
-            let why = format!("an unpacked body has at most {UNPACKED_MAX} bytes; send several");
-            Err(Failure::new(StatusCode::PAYLOAD_TOO_LARGE, "too_large", why))
+    let (mut decoder, mut text, mut part) = (MultiGzDecoder::new(&*body), budget.buffer(), [0; 8192]);
+    loop {
+        match decoder.read(&mut part) {
+            Ok(0) => return Ok(text.into()),
+            Ok(length) if (text.len() + length) as u64 > UNPACKED_MAX => {
+                let why = format!("an unpacked body has at most {UNPACKED_MAX} bytes; send several");
+                return Err(Failure::new(StatusCode::PAYLOAD_TOO_LARGE, "too_large", why));
+            }
+            Ok(length) => text.push(&part[..length])?,
+            Err(error) => return Err(Failure::bad_request(format!("the body is no whole gzip: {error}"))),
         }
-        Ok(_) => Ok(text.into()),
-        Err(error) => Err(Failure::bad_request(format!("the body is no whole gzip: {error}"))),
     }
 }
 

@@ -72,12 +72,13 @@ pub(super) fn all() -> Routes {
         .write("/api/v2/write", influx::write)
         .write_stream("/v1/readings/stream", stream::push)
         .admin(Method::PUT, "/v1/access", access_mode::set)
+        .admin(Method::PUT, "/v1/access/admin", access_mode::set_admin)
         .enter("/v1/sessions", login::enter)
         .admin(Method::POST, "/v1/invitations", login::make)
         .admin(Method::POST, "/v1/tokens", tokens::make)
         .admin(Method::DELETE, "/v1/tokens/{*name}", tokens::remove)
         .admin(Method::DELETE, "/v1/gateways/{node}", tokens::keep_out)
-        .admin(Method::POST, "/v1/alarms/{id}/seen", alarms::seen)
+        .write("/v1/alarms/{id}/seen", alarms::seen)
         .admin(Method::POST, "/v1/forget/{*what}", commands::forget)
         .admin(Method::DELETE, "/v1/voters/{node}", commands::remove_voter)
         .admin(Method::PUT, "/v1/voters/{node}", commands::allow_voter)
@@ -102,7 +103,7 @@ mod tests {
     use sensorctl_core::roster::Role;
 
     #[test]
-    fn who_may_read_changes_nothing_and_who_may_write_writes_readings_alone() {
+    fn who_may_read_changes_nothing_and_who_may_write_writes_readings_and_acknowledges_alarms() {
         let routes = all().into_listed();
         let open: Vec<&str> = routes.iter().filter(|route| route.role.is_none()).map(|route| route.path).collect();
         assert_eq!(open, ["/livez", "/readyz", "/ping", "/health", "/v1/sessions"]);
@@ -110,9 +111,15 @@ mod tests {
             let expected = match (method.as_str(), path) {
                 (_, "/livez" | "/readyz" | "/ping" | "/health" | "/v1/sessions") => None,
                 ("GET", _) => Some(Role::Read),
-                ("POST", "/v1/readings" | "/v1/readings/stream" | "/write" | "/api/v2/write" | "/query") => {
-                    Some(Role::Write)
-                }
+                (
+                    "POST",
+                    "/v1/readings"
+                    | "/v1/readings/stream"
+                    | "/write"
+                    | "/api/v2/write"
+                    | "/query"
+                    | "/v1/alarms/{id}/seen",
+                ) => Some(Role::Write),
                 _ => Some(Role::Admin),
             };
             assert_eq!(role, expected, "{method} {path}");

@@ -17,6 +17,7 @@ use crate::api::model::{RefusedLines, StreamReply};
 use crate::formats::Readings;
 use crate::formats::json::{BATCH_MAX, read_line};
 use crate::formats::lines::{Line, Lines};
+use crate::http::auth::revocation::Revoked;
 use crate::http::body::discard;
 use crate::http::error::Failure;
 use crate::http::routes::readings::{Acknowledged, PushQuery, acknowledged};
@@ -109,6 +110,7 @@ impl Taker {
                 heard = self.body.next(), if hears => match heard {
                     Some(Ok(bytes)) => self.on_bytes(&bytes).await,
                     // The last line may have arrived in part: it is not taken.
+                    Some(Err(error)) if is_revoked(&error) => self.ended = Some(Revoked.to_string()),
                     Some(Err(error)) => self.ended = Some(format!("the connection broke: {error}")),
                     None => self.on_end().await,
                 },
@@ -197,6 +199,10 @@ impl Taker {
         let (schema, ack) = ("sensorctl/put-stream/v1".to_owned(), self.ack_text.clone());
         json_line(&StreamReply { schema, node, ack, taken: self.taken, refused: self.refused, ended })
     }
+}
+
+fn is_revoked(error: &(dyn std::error::Error + 'static)) -> bool {
+    std::iter::successors(Some(error), |error| error.source()).any(|error| error.is::<Revoked>())
 }
 
 /// A line's reading.

@@ -2,22 +2,25 @@
 
 use std::time::Duration;
 
-use axum::Json;
 use axum::extract::rejection::JsonRejection;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
+use axum::{Extension, Json};
 use serde_json::Value;
 
 use crate::api::model::{MadeToken, TokenRow, Tokens, WantedToken};
 use crate::api::rfc3339;
+use crate::events::{token_name, token_role};
+use crate::http::auth::access::Caller;
 use crate::http::error::Failure;
 use crate::http::routes::commands::{parse, parse_region, run};
 use crate::http::state::Api;
 use sensorctl_core::event::Command;
 use sensorctl_core::id::{Hash, NodeId};
-use sensorctl_core::roster::{Grant, Role, Roster};
+use sensorctl_core::roster::{Action, Grant, Line, Role, Roster};
 use sensorctl_core::time::Wall;
 use sensorctl_runtime::access::{Kind, Token};
+use std::collections::BTreeSet;
 
 /// How long the disk may take.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -25,10 +28,13 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 const VALID_MS: u64 = 3_600_000;
 /// The longest time that one may count.
 const VALID_MS_MAX: u64 = 366 * 24 * 3_600_000;
+/// The same for a client's token with an expiry.
+const CLIENT_VALID_MS_MAX: u64 = 100 * VALID_MS_MAX;
 
 /// Makes a token. It is shown this once: the roster has only its hash.
 pub(super) async fn make(
     State(api): State<Api>,
+    Extension(caller): Extension<Caller>,
     wanted: Result<Json<WantedToken>, JsonRejection>,
 ) -> Result<Json<MadeToken>, Failure> {
     let Json(wanted) = wanted.map_err(|error| Failure::bad_request(error.body_text()))?;
@@ -63,19 +69,24 @@ pub(super) async fn make(
         Some(role) => {
             let roster = api.keyring.roster();
             let name = wanted.name.unwrap_or_else(|| free_name(&roster, &wanted.may, now));
-            if clients(&roster, now).any(|(_, known, ..)| known == name) {
+            if tokens(&roster, now).any(|(_, known, _)| known == name) {
                 let why = format!("there is a token called {name} already");
                 let hint = format!("choose another --name, or remove it first: sensorctl token rm {name}");
                 return Err(Failure::new(StatusCode::CONFLICT, "refused", why).hint(hint));
             }
             let addrs = params.api.iter().cloned();
-            (Token::new(Kind::Client, &key, addrs), Grant::Client { name, role, until: None }, None)
+            if wanted.valid_ms.is_some_and(|valid| !(1..=CLIENT_VALID_MS_MAX).contains(&valid)) {
+                return Err(Failure::bad_request("a token counts for more than no time, and for 100 years at most"));
+            }
+            let until = wanted.valid_ms.map(|valid| now + Duration::from_millis(valid));
+            (Token::new(Kind::Client, &key, addrs), Grant::Client { name, role, until }, until)
         }
     };
     let name = match &grant {
         Grant::Client { name, .. } => Some(name.clone()),
         _ => None,
     };
+    note(&api, &caller, Action::Added(token.id())).await?;
     let _ = run(&api, Command::Grant { token: token.id(), grant }, TIMEOUT).await?;
     Ok(Json(MadeToken {
         schema: "sensorctl/token/v1".into(),
@@ -86,56 +97,94 @@ pub(super) async fn make(
     }))
 }
 
-/// The tokens of clients.
+/// The tokens that still count.
 pub(super) async fn list(State(api): State<Api>) -> Json<Tokens> {
     let (roster, now) = (api.keyring.roster(), api.node.clock().now().wall);
-    let rows = clients(&roster, now).map(|(_, name, role, by, at)| TokenRow {
-        name: name.to_owned(),
-        may: format!("{role:?}").to_lowercase(),
-        by: by.to_string(),
-        at: rfc3339(at),
+    let gateways: BTreeSet<&NodeId> = roster.lines().filter_map(|(key, _)| Some(&roster.gateway(key)?.node)).collect();
+    let rows = tokens(&roster, now).map(|(id, name, line)| {
+        let (until, uses_left) = match &line.grant {
+            Grant::Newcomers { until, uses, .. } => (Some(*until), Some(uses.saturating_sub(line.used.len() as u32))),
+            Grant::Client { until, .. } => (*until, None),
+            _ => (None, None),
+        };
+        TokenRow {
+            name,
+            may: token_role(line),
+            by: line.by.to_string(),
+            at: rfc3339(line.at),
+            actor: roster.actor(Action::Added(id)).map(str::to_owned),
+            by_removed: !gateways.contains(&line.by),
+            until: until.map(rfc3339),
+            last_used: line.used.values().max().copied().or_else(|| api.access.uses.last(&id)).map(rfc3339),
+            uses_left,
+        }
     });
-    Json(Tokens { schema: "sensorctl/tokens/v1".into(), closed: roster.is_closed(), tokens: rows.collect() })
+    let mut tokens: Vec<TokenRow> = rows.collect();
+    tokens.sort_by(|a, b| (&a.at, &a.name).cmp(&(&b.at, &b.name)));
+    Json(Tokens { schema: "sensorctl/tokens/v1".into(), closed: roster.is_closed(), tokens, silent: Vec::new() })
 }
 
 /// Removes the tokens of this name.
-pub(super) async fn remove(State(api): State<Api>, Path(name): Path<String>) -> Result<Json<Value>, Failure> {
-    let about: Vec<Hash> = clients(&api.keyring.roster(), Wall::default())
-        .filter(|(_, known, ..)| *known == name)
-        .map(|(id, ..)| id)
-        .collect();
+pub(super) async fn remove(
+    State(api): State<Api>,
+    Extension(caller): Extension<Caller>,
+    Path(name): Path<String>,
+) -> Result<Json<Value>, Failure> {
+    let roster = api.keyring.roster();
+    // Also those that have expired by this clock: another gateway's may be behind.
+    let about: Vec<Hash> =
+        tokens(&roster, Wall::default()).filter(|(_, known, _)| *known == name).map(|(id, ..)| id).collect();
     if about.is_empty() {
         let why = format!("there is no token called {name}");
         return Err(Failure::not_found(why).hint("`sensorctl token ls` lists them".to_owned()));
     }
-    run(&api, Command::Revoke { about }, TIMEOUT).await
+    revoke(&api, &caller, about).await
 }
 
 /// Keeps a gateway out from now on.
-pub(super) async fn keep_out(State(api): State<Api>, Path(node): Path<String>) -> Result<Json<Value>, Failure> {
+pub(super) async fn keep_out(
+    State(api): State<Api>,
+    Extension(caller): Extension<Caller>,
+    Path(node): Path<String>,
+) -> Result<Json<Value>, Failure> {
     let node: NodeId = parse(&node)?;
     let roster = api.keyring.roster();
     let about: Vec<Hash> = roster.keys_of(&node).collect();
     if about.is_empty() && roster.is_closed() {
         return Err(Failure::not_found(format!("no gateway called {node} belongs to this cluster")));
     }
-    run(&api, Command::Revoke { about }, TIMEOUT).await
+    revoke(&api, &caller, about).await
 }
 
-type Client<'a> = (Hash, &'a str, Role, &'a NodeId, Wall);
+async fn revoke(api: &Api, caller: &Caller, about: Vec<Hash>) -> Result<Json<Value>, Failure> {
+    for id in &about {
+        note(api, caller, Action::Removed(*id)).await?;
+    }
+    run(api, Command::Revoke { about }, TIMEOUT).await
+}
 
-/// The tokens that still count.
-fn clients(roster: &Roster, now: Wall) -> impl Iterator<Item = Client<'_>> {
-    roster.lines().filter(|(_, line)| line.holds()).filter_map(move |(id, line)| match &line.grant {
-        Grant::Client { until, .. } if until.is_some_and(|until| until <= now) => None,
-        Grant::Client { name, role, .. } => Some((*id, name.as_str(), *role, &line.by, line.at)),
-        _ => None,
-    })
+/// Notes on the roster who does this.
+pub(super) async fn note(api: &Api, caller: &Caller, action: Action) -> Result<(), Failure> {
+    let (token, grant) = action.note(&caller.actor());
+    run(api, Command::Grant { token, grant }, TIMEOUT).await.map(drop)
+}
+
+/// The tokens that still count, with their ids and names.
+fn tokens(roster: &Roster, now: Wall) -> impl Iterator<Item = (Hash, String, &Line)> {
+    let counts = move |line: &Line| match &line.grant {
+        Grant::Client { until, .. } => until.is_none_or(|until| now < until),
+        Grant::Newcomers { issuer, uses, until, .. } => {
+            now <= *until && line.used.len() < *uses as usize && roster.gateway(issuer).is_some()
+        }
+        _ => false,
+    };
+    let held = roster.lines().filter(move |(_, line)| line.holds() && counts(line));
+    held.filter_map(|(id, line)| Some((*id, token_name(id, line)?, line)))
 }
 
 /// `read-1`, `read-2`, ...: the first that no token has.
 pub(super) fn free_name(roster: &Roster, stem: &str, now: Wall) -> String {
     let names = (1..).map(|number| format!("{stem}-{number}"));
-    let mut free = names.filter(|name| !clients(roster, now).any(|(_, known, ..)| known == name));
+    let mut free = names.filter(|name| !tokens(roster, now).any(|(_, known, _)| known == *name));
     free.next().expect("there are more numbers than tokens")
 }

@@ -1,0 +1,175 @@
+//! The audit trail: an event for each change of the roster, with who made it and when.
+//!
+//! It follows from the roster, so every gateway has the same trail, also of the time before it joined or while it was off.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use tracing::info;
+
+use crate::api::events::Event;
+use crate::api::rfc3339;
+use crate::events::Events;
+use crate::events::log::EVENTS_MAX;
+use sensorctl_core::id::{Hash, NodeId};
+use sensorctl_core::roster::{Action, Closed, Grant, Line, Roster};
+use sensorctl_core::time::Wall;
+
+/// Who closed or opened the cluster is noted after that change, and is waited for this long.
+const ACTOR_TIMEOUT: Duration = Duration::from_secs(2);
+/// Stands between what happened and who did it.
+const BY: &str = ", by ";
+
+/// Notes each change of the roster once.
+pub struct Audit {
+    events: Events,
+    state: Mutex<State>,
+}
+
+struct State {
+    /// The roster of which all is noted.
+    done: Option<Arc<Roster>>,
+    /// Time and text of what is noted, without who did it.
+    noted: BTreeSet<(String, String)>,
+    /// Events from before this time may have been noted, and dropped from the full log since.
+    since: String,
+}
+
+/// One change, in words.
+struct Change<'a> {
+    kind: &'static str,
+    what: String,
+    at: Wall,
+    /// The gateway that wrote it.
+    on: &'a NodeId,
+    actor: Option<String>,
+    /// The gateway that it is about.
+    gateway: Option<&'a NodeId>,
+}
+
+impl Audit {
+    pub fn new(events: Events) -> Self {
+        let before = events.list(|_| true);
+        let since = before.first().filter(|_| before.len() >= EVENTS_MAX).map(|first| first.time.clone());
+        let what = |text: &str| text.split(BY).next().unwrap_or_default().to_owned();
+        let noted =
+            before.iter().filter(|event| event.text.contains(BY)).map(|event| (event.time.clone(), what(&event.text)));
+        let state = State { done: None, noted: noted.collect(), since: since.unwrap_or_default() };
+        Self { events, state: Mutex::new(state) }
+    }
+
+    /// Notes the changes that are new in this roster.
+    pub fn catch_up(&self, roster: &Arc<Roster>, now: Wall) {
+        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        if state.done.as_ref().is_some_and(|done| Arc::ptr_eq(done, roster)) {
+            return;
+        }
+        state.done = Some(roster.clone());
+        let mut changes = changes(roster);
+        changes.sort_by_key(|change| change.at);
+        for Change { kind, what, at, on, actor, gateway } in changes {
+            if kind == "access" && actor.is_none() && (at..at + ACTOR_TIMEOUT).contains(&now) {
+                state.done = None;
+                continue;
+            }
+            // A token's name must not look like the end of what happened.
+            let (time, what) = (rfc3339(at), what.replace(BY, " by "));
+            if time < state.since || !state.noted.insert((time, what.clone())) {
+                continue;
+            }
+            let text = actor.map_or_else(|| format!("{what}{BY}{on}"), |actor| format!("{what}{BY}{actor} on {on}"));
+            info!(kind, "{text}");
+            let gateway = gateway.map(ToString::to_string);
+            self.events.note(Event { level: "info".into(), kind: kind.into(), gateway, text, ..Event::default() }, at);
+        }
+    }
+}
+
+/// The name under which a token is listed. One for gateways has none of its own.
+pub fn token_name(id: &Hash, line: &Line) -> Option<String> {
+    match &line.grant {
+        Grant::Client { name, .. } if line.note().is_none() => Some(name.clone()),
+        Grant::Newcomers { .. } => Some(format!("join-{}", id.short())),
+        _ => None,
+    }
+}
+
+/// What the holder of a token may do: `read`, `write`, `admin` or `join`.
+pub fn token_role(line: &Line) -> String {
+    match &line.grant {
+        Grant::Client { role, .. } => format!("{role:?}").to_lowercase(),
+        _ => "join".to_owned(),
+    }
+}
+
+fn changes(roster: &Roster) -> Vec<Change<'_>> {
+    let actor = |action| roster.actor(action).map(str::to_owned);
+    let tokens = roster.lines().flat_map(|(id, line)| line.used.keys().map(move |key| (key, (id, line))));
+    let joined_with: BTreeMap<&Hash, (&Hash, &Line)> = tokens.collect();
+    let mut changes = Vec::new();
+    for (id, line) in roster.lines() {
+        let gateway = line.place().map(|place| &place.node);
+        let token = joined_with.get(id).and_then(|(id, line)| token_name(id, line)).map(|name| format!("token {name}"));
+        let (made, removed) = match (token_name(id, line), gateway, line.admin_setting()) {
+            (Some(name), ..) => (
+                ("token_made", format!("token {name} ({}) was made", token_role(line))),
+                Some(("token_removed", format!("token {name} was removed"))),
+            ),
+            (_, Some(node), _) => {
+                let (how, key) = (if token.is_some() { "joined" } else { "was put on the roster" }, id.short());
+                (
+                    ("gateway_joined", format!("{node} {how} with key {key}")),
+                    Some(("gateway_removed", format!("{node} with key {key} was removed"))),
+                )
+            }
+            (.., Some((_, true))) => {
+                (("admin", "administration without a token was limited to the owner".to_owned()), None)
+            }
+            (.., Some((_, false))) => (("admin", "administration was opened to all local programs".to_owned()), None),
+            _ => continue,
+        };
+        let by = token.or_else(|| actor(Action::Added(*id)));
+        changes.push(Change { kind: made.0, what: made.1, at: line.at, on: &line.by, actor: by, gateway });
+        if let Some(((kind, what), (at, on))) = removed.zip(line.removed.as_ref()) {
+            changes.push(Change { kind, what, at: *at, on, actor: actor(Action::Removed(*id)), gateway });
+        }
+    }
+    for (before, line) in roster.closings().into_iter().enumerate() {
+        let Grant::Closed(Closed { links, api }) = line.grant else { continue };
+        let word = |is_closed| if is_closed { "closed" } else { "open" };
+        let (what, actor) =
+            (format!("links were set to {} and the API to {}", word(links), word(api)), actor(Action::Closing(before)));
+        changes.push(Change { kind: "access", what, at: line.at, on: &line.by, actor, gateway: None });
+    }
+    changes
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use sensorctl_core::roster::Role;
+
+    #[test]
+    fn each_change_is_noted_once_with_who_and_when_also_after_a_restart() {
+        let (node, id, at) = (NodeId::new("gw-1").unwrap(), Hash::of(b"token"), Wall::from_millis);
+        let line = |(id, grant), ms| (id, Line::new(grant, &node, at(ms)));
+        let grant = Grant::Client { name: "a, by b".to_owned(), role: Role::Admin, until: None };
+        let mut roster: Roster =
+            [line((id, grant), 1000), line(Action::Added(id).note("the owner"), 999)].into_iter().collect();
+        let dir = tempfile::tempdir().unwrap();
+        Audit::new(Events::open(Some(dir.path()))).catch_up(&Arc::new(roster.clone()), at(5000));
+        roster.merge(roster.removing([id], &NodeId::new("gw-2").unwrap(), at(2000)));
+        let events = Events::open(Some(dir.path()));
+        Audit::new(events.clone()).catch_up(&Arc::new(roster), at(5000));
+        let noted: Vec<String> =
+            events.list(|_| true).iter().map(|event| format!("{} {}", &event.time[17..], event.text)).collect();
+        assert_eq!(
+            noted,
+            [
+                "01.000Z token a by b (admin) was made, by the owner on gw-1",
+                "02.000Z token a by b was removed, by gw-2"
+            ]
+        );
+    }
+}
