@@ -594,8 +594,11 @@ impl Sessions {
     pub fn on_error(&mut self, cx: &mut Cx<'_>, link: LinkId, error: &ErrorMessage) {
         let why: String = error.message.chars().take(500).collect();
         cx.notice(Notice::RefusedByPeer { link, why: why.clone() });
+        let was_denied = self.is_denied;
         self.is_denied |= error.code == ErrorCode::Access && self.in_use.values().all(|other| *other == link);
         match error.code {
+            // The first denial has the cause. Later handshakes fail in TLS, which gives none.
+            ErrorCode::Access if was_denied => {}
             ErrorCode::Duplicate => cx.fx.push(Effect::Stop { why: StopReason::Clone(why) }),
             ErrorCode::Cluster | ErrorCode::Version | ErrorCode::Access => self.refused = Some(why),
             ErrorCode::Protocol | ErrorCode::UnknownType | ErrorCode::Other => {}

@@ -11,6 +11,7 @@ use sensorctl_core::hlc::Hlc;
 use sensorctl_core::id::{GroupId, RegionId};
 use sensorctl_core::node::Node;
 use sensorctl_core::replica::{Replica, Share};
+use sensorctl_core::signature::SIGNED;
 use sensorctl_core::state::entry::{Entry, Key, Scope};
 use sensorctl_core::system;
 use sensorctl_core::system::Meaning;
@@ -133,7 +134,12 @@ impl Cluster {
         let region = by_region.into_values().max().unwrap_or(0);
         let size = memory::ClusterSize { nodes: self.members.len(), channels, regions: scenario.regions, region };
         self.members.iter().find_map(|member| {
-            let why = memory::within(size, &member.node.as_ref()?.footprint()).err()?;
+            let node = member.node.as_ref()?;
+            let mut held = node.footprint();
+            // A batch of signatures stays while an entry that it signs is held, so each other entry explains one.
+            let batches = node.replica().iter().filter(|(key, _)| key.channel.as_str().starts_with(SIGNED)).count();
+            held.entries -= batches.min(held.entries / 2);
+            let why = memory::within(size, &held).err()?;
             Some(("memory", format!("{} {why}", member.id)))
         })
     }
