@@ -164,7 +164,8 @@ impl Fuser {
             // What a rule puts together belongs together more surely than what has the same name.
             places.iter().rev().find_map(|(key, region)| {
                 let estimate = estimated.entry(key).or_insert_with(|| groups.estimate(key, Some(region), now));
-                let is_enough = estimate.status == Status::Ok && estimate.used >= PEERS_MIN;
+                // The faulty one of three is compared with the two that agree.
+                let is_enough = estimate.status == Status::Ok && estimate.n >= PEERS_MIN && estimate.used >= 2;
                 Peers::of(estimate, unit.as_deref()).filter(|_| is_enough)
             })
         });

@@ -60,7 +60,7 @@ fn one_answer_from_all_gateways_stands_in_checkpoints_that_anybody_can_recompute
     assert_eq!(agreed["contributions"].as_array().unwrap().len(), 5, "{agreed}");
     let verdict = c.json(&["checkpoint", "verify"]);
     assert!(verdict["ok"] == true && verdict["estimates_checked"].as_u64().unwrap() >= 2, "{verdict}");
-    assert!(c.ok(&["checkpoint", "export", &index]).contains(r#""fused":{"params":{"edition":2,"groups":[{"#));
+    assert!(c.ok(&["checkpoint", "export", &index]).contains(r#""fused":{"params":{"edition":3,"groups":[{"#));
     let none = c.json(&["fuse", "no-such-quantity"]);
     assert_eq!(none["estimates"].as_array().map(Vec::len), Some(0));
 }
@@ -77,6 +77,8 @@ fn gateways_with_the_same_channel_are_fused_unasked_and_a_contradiction_is_exit_
     c.until("all three are fused", || (used(&c.json(&["fuse", "heat"])) == Some(3)).then_some(()));
     assert!(c.ok(&["fuse", "hall/heat"]).contains("30.0"));
     put("gw-2", "50.0");
+    c.until("the two that agree are used", || (used(&c.json(&["fuse", "heat"])) == Some(2)).then_some(()));
+    put("gw-3", "10.0");
     c.until("they contradict each other", || {
         let report = c.json(&["fuse", "heat"]);
         (of(&report, "hall/heat", "main")?["status"] == "inconsistent").then_some(())

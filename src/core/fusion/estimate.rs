@@ -1,4 +1,4 @@
-//! The answer: a value, how sure it is, what surely holds the truth, and who was not believed.
+//! The answer: a value, how sure it is, what surely holds the truth, and which sensors were rejected.
 
 use serde::{Deserialize, Serialize};
 
@@ -10,7 +10,8 @@ use crate::fusion::location::{Location, locate};
 use crate::fusion::params::Edition;
 use crate::fusion::partial::{Member, Partial, Rejected, Sensor, Sketch, Sorted, Terms, rejected, sort};
 use crate::fusion::robust::Datum;
-use crate::fusion::sureness::{Weighed, said, weigh};
+use crate::fusion::small::{self, Agreement};
+use crate::fusion::sureness::{Prior, Weighed, said, weigh};
 use crate::fusion::{first, interval};
 use crate::id::RegionId;
 use crate::time::Wall;
@@ -44,7 +45,7 @@ pub enum Status {
     Ok,
     /// More sensors contradict each other than are tolerated: the numbers show how they scatter, and no more.
     Inconsistent,
-    /// There is no estimate: nobody takes part whose uncertainty is known, or it is a quantity that has no mean.
+    /// There is no estimate: no sensor takes part, or the quantity has no mean.
     Insufficient,
 }
 
@@ -70,7 +71,7 @@ pub struct Estimate {
     pub kind: Kind,
     /// The robust location; of states how many are on, of alarms the highest value. Absent if there is none.
     pub value: Option<f64>,
-    /// Its standard uncertainty; states have none.
+    /// Its standard uncertainty; states have none, nor has a single sensor that states none.
     pub sigma: Option<f64>,
     /// Holds the truth while at most `tolerates` sensors are wrong, and the value give or take two sigma.
     pub interval: Option<Interval>,
@@ -85,7 +86,8 @@ pub struct Estimate {
     pub unnamed: u64,
     /// Sensors whose last reading is too old.
     pub stale: u64,
-    /// So many of the `n` may be wrong: the faulty ones that are known, and fewer than a third of the rest.
+    /// So many of the `n` may be wrong: the faulty ones that are known, and fewer than a third of the rest, or the
+    /// outlier of three.
     pub tolerates: u64,
     /// Whether it can be believed.
     pub status: Status,
@@ -213,14 +215,32 @@ fn average<'a>(estimate: &mut Estimate, sorted: &Sorted<'a>, terms: &Terms, at: 
     let cut = turn.map(|turn| Cut::of(sorted.fresh.iter().map(|(_, value)| *value), turn));
     let straight = |value: f64| cut.map_or(value, |cut| cut.straight(value));
     let fresh: Vec<(&Member, f64)> = sorted.fresh.iter().map(|(member, value)| (*member, straight(*value))).collect();
-    let weighed = weigh(&said(&fresh, terms, at));
-    let budget = budget(fresh.len() as u64, terms);
-    let Some(location) = locate(&weighed, budget) else {
+    let priors = said(&fresh, terms, at);
+    let has_small_rules = terms.edition >= Edition::SMALL_GROUPS;
+    let agreement = match has_small_rules {
+        true => small::compare(&priors, terms, estimate.subject.unit.as_deref()),
+        false => Agreement::Usual,
+    };
+    let mut budget = budget(fresh.len() as u64, terms);
+    let Some((weighed, location)) = weigh_and_locate(&priors, agreement, budget) else {
+        if let (true, [(member, value)]) = (has_small_rules, &sorted.fresh[..]) {
+            estimate.take(*value, None, &member.sensor, 1);
+        }
         let alone = |(member, _): &(&'a Member, f64)| Part { member, sigma: None, off: None, reason: None };
         return fresh.iter().map(alone).collect();
     };
-    let intervals: Vec<(Interval, u64)> =
-        weighed.data.iter().map(|d| (Interval::around(d.value, terms.coverage * d.sigma), 1)).collect();
+    // Two of three are a majority: the median of their claims holds the truth if one is wrong.
+    let is_two_of_three = fresh.len() == 3 && location.part.iter().filter(|part| **part).count() == 2;
+    if has_small_rules && is_two_of_three && terms.tolerate != Some(0) {
+        budget = 1;
+        estimate.tolerates += 1;
+    }
+    let claim = |(d, prior): (&Datum, &Prior)| {
+        // The scatter of values that contradict each other is no uncertainty of theirs.
+        let sigma = if agreement == Agreement::Contradiction { small::known_sigma(prior) } else { d.sigma };
+        (Interval::around(d.value, terms.coverage * sigma), 1)
+    };
+    let intervals: Vec<(Interval, u64)> = weighed.data.iter().zip(&priors).map(claim).collect();
     let part = |((member, _), (d, part)): (&(&'a Member, f64), (&Datum, &bool))| {
         let reason = (!part).then_some(OUTLIER);
         Part { member, sigma: Some(d.sigma), off: Some(d.value - location.value), reason }
@@ -229,9 +249,27 @@ fn average<'a>(estimate: &mut Estimate, sorted: &Sorted<'a>, terms: &Terms, at: 
     let out = parts.iter().filter(|part| part.reason.is_some());
     estimate.rejected.extend(out.map(|part| Rejected { off: part.off, ..rejected(part.member, OUTLIER.to_owned()) }));
     estimate.used = location.part.iter().filter(|part| **part).count() as u64;
-    estimate.conclude(&location, &weighed, &intervals, terms.method.apply(&intervals, budget), budget);
+    let agreed = terms.method.apply(&intervals, budget).filter(|_| agreement != Agreement::Contradiction);
+    estimate.conclude(&location, &weighed, &intervals, agreed, budget);
     estimate.bend(cut, &location, &weighed);
     parts
+}
+
+/// Gives every value an uncertainty and finds their middle. An outlier of a small group has no part in either.
+fn weigh_and_locate(priors: &[Prior], agreement: Agreement, budget: u64) -> Option<(Weighed, Location)> {
+    let Agreement::Outlier(outlier) = agreement else {
+        let weighed = weigh(priors);
+        return locate(&weighed, budget).map(|location| (weighed, location));
+    };
+    let mut pair = priors.to_vec();
+    let far = pair.remove(outlier);
+    let mut weighed = weigh(&pair);
+    let mut location = locate(&weighed, 0)?;
+    let sigma = far.sigma.unwrap_or(weighed.data[0].sigma.max(weighed.data[1].sigma));
+    weighed.data.insert(outlier, Datum { value: far.value, sigma, count: 1 });
+    weighed.part.insert(outlier, false);
+    location.part.insert(outlier, false);
+    Some((weighed, location))
 }
 
 fn sketched(subject: Subject, partial: &Partial, terms: &Terms, at: Wall) -> Estimate {
@@ -428,8 +466,12 @@ impl Estimate {
 }
 
 fn contributions(sorted: &Sorted<'_>, parts: &[Part<'_>]) -> Vec<Contribution> {
-    let weight =
-        |part: &Part<'_>| part.sigma.filter(|_| part.reason.is_none()).map_or(0.0, |sigma| 1.0 / (sigma * sigma));
+    // A single sensor without an uncertainty has the whole weight.
+    let unweighed = if parts.len() == 1 { 1.0 } else { 0.0 };
+    let weight = |part: &Part<'_>| match part.reason {
+        Some(_) => 0.0,
+        None => part.sigma.map_or(unweighed, |sigma| 1.0 / (sigma * sigma)),
+    };
     let total: f64 = parts.iter().map(weight).sum();
     let told = |part: &Part<'_>| Contribution {
         sensor: part.member.sensor.clone(),

@@ -5,8 +5,8 @@
 //! agreed upon is the same to the bit wherever it is computed again.
 //!
 //! Reading order: [`interval`] what holds the truth while at most F of n are wrong, [`robust`] where the middle is
-//! and how wide, [`sureness`] how sure each sensor is, [`location`] the middle of a group, [`circle`] angles, [`partial`]
-//! what can be merged, [`estimate`] the answer, [`units`] and [`kind`] what a reading is of, [`params`], [`template`] and
+//! and how wide, [`sureness`] how sure each sensor is, [`location`] the middle of a group, [`small`] groups of two
+//! and three, [`circle`] angles, [`partial`] what can be merged, [`estimate`] the answer, [`units`] and [`kind`] what a reading is of, [`params`], [`template`] and
 //! [`places`] who belongs together, [`groups`] keeping that up to date reading by reading, [`document`] what checkpoints
 //! and summaries carry, [`diagnosis`] what is wrong with one sensor, [`smooth`] an estimate over time, [`first`] how all
 //! that was computed in the first ledgers.
@@ -15,6 +15,7 @@ pub mod interval;
 pub mod robust;
 mod sureness;
 mod location;
+mod small;
 mod circle;
 pub mod grid;
 pub mod partial;

@@ -25,8 +25,10 @@ pub struct Edition(u32);
 impl Edition {
     /// That of ledgers that do not say which; see [`first`](crate::fusion::first).
     pub const FIRST: Self = Self(1);
+    /// The first with rules for groups of up to three sensors.
+    pub(super) const SMALL_GROUPS: Self = Self(3);
     /// That of new ones.
-    pub const NEWEST: Self = Self(2);
+    pub const NEWEST: Self = Self(3);
 }
 
 /// How estimates are computed. What is at its default is not written.
@@ -514,11 +516,11 @@ mod tests {
     #[test]
     fn defaults_are_not_written() {
         let read = |text: &str| serde_json::from_str::<FusionParams>(text).unwrap();
-        assert_eq!(serde_json::to_string(&FusionParams::default()).unwrap(), r#"{"edition":2}"#);
-        assert_eq!(read(r#"{"edition":2}"#), FusionParams::default());
+        assert_eq!(serde_json::to_string(&FusionParams::default()).unwrap(), r#"{"edition":3}"#);
+        assert_eq!(read(r#"{"edition":3}"#), FusionParams::default());
         assert_eq!(read("{}"), FusionParams { edition: Edition::FIRST, ..FusionParams::default() });
-        let newer = Rules::new(read(r#"{"edition":3}"#)).unwrap_err().to_string();
-        assert_eq!(newer, "fusion: edition 3 is newer than this program; take a newer one");
+        let newer = Rules::new(read(r#"{"edition":4}"#)).unwrap_err().to_string();
+        assert_eq!(newer, "fusion: edition 4 is newer than this program; take a newer one");
     }
 
     /// A gateway of an earlier version reads rules strictly, and everything else leniently.

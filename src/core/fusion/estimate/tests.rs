@@ -63,6 +63,67 @@ fn fuse_unstated(values: &[f64]) -> Estimate {
     estimate(subject(), &of(members), &terms(), NOW)
 }
 
+/// The same in any unit, by any terms.
+fn fuse_unstated_in(unit: Option<&str>, terms: Terms, values: &[f64]) -> Estimate {
+    let members = values.iter().enumerate().map(|(i, value)| Member { sigma: None, ..member(i, *value) }).collect();
+    let subject = Subject { unit: unit.map(str::to_owned), ..subject() };
+    estimate(subject, &of(members), &terms.of(Kind::told("x", unit), unit), NOW)
+}
+
+#[test]
+fn of_three_the_value_stays_with_the_two_that_agree() {
+    let cases = [
+        (Some("°C"), [21.0, 21.2, 60.0], 21.1),
+        (Some("°C"), [21.1, 21.2, 25.0], 21.15),
+        (Some("°F"), [70.0, 71.0, 32.0], 70.5),
+        (Some("%"), [45.0, 48.0, 99.0], 46.5),
+        (Some("ppm"), [400.0, 500.0, 2000.0], 450.0),
+        (Some("V"), [3.30, 3.31, 5.0], 3.305),
+        (Some("°"), [358.0, 4.0, 120.0], 1.0),
+        (None, [21.1, 21.2, 35.0], 21.15),
+    ];
+    for (unit, values, wanted) in cases {
+        let found = fuse_unstated_in(unit, terms(), &values);
+        assert!((found.value.unwrap() - wanted).abs() < 1e-6, "{found:?}");
+        assert_eq!((found.status, found.used, found.tolerates), (Status::Ok, 2, 1), "{found:?}");
+        assert_eq!(found.rejected[0].node.as_str(), "gw-00002");
+    }
+    let stated = fuse(&[21.0, 21.1, 25.0]);
+    assert_eq!((stated.status, stated.used, stated.tolerates), (Status::Ok, 2, 1), "{stated:?}");
+    assert!(stated.interval.unwrap().holds(21.05) && !stated.interval.unwrap().holds(25.0), "{stated:?}");
+    let strict = fuse_unstated_in(Some("°C"), Terms { tolerate: Some(0), ..terms() }, &[21.0, 21.2, 60.0]);
+    assert_eq!((strict.status, strict.tolerates), (Status::Inconsistent, 0));
+}
+
+#[test]
+fn few_sensors_that_differ_as_healthy_ones_do_are_all_used() {
+    for (unit, values) in
+        [("°C", &[21.0, 21.01, 22.5][..]), ("°C", &[20.0, 22.0]), ("%", &[45.0, 45.0, 53.0]), ("lx", &[0.0, 0.0, 2.0])]
+    {
+        let found = fuse_unstated_in(Some(unit), terms(), values);
+        assert_eq!((found.status, found.used), (Status::Ok, values.len() as u64), "{found:?}");
+    }
+}
+
+#[test]
+fn few_sensors_that_contradict_each_other_are_inconsistent() {
+    for (unit, values) in [("°C", &[21.0, 35.0][..]), ("µg/m³", &[0.0, 62.0]), ("°C", &[10.0, 20.0, 31.0])] {
+        let found = fuse_unstated_in(Some(unit), terms(), values);
+        let span = values[values.len() - 1] - values[0];
+        assert_eq!(found.status, Status::Inconsistent, "{found:?}");
+        assert!((span / 2.0..span).contains(&found.sigma.unwrap()), "{found:?}");
+    }
+}
+
+/// Stored checkpoints are verified by computing them again.
+#[test]
+fn edition_two_has_no_rules_for_small_groups() {
+    let second = Terms { edition: serde_json::from_str("2").unwrap(), ..terms() };
+    let found = fuse_unstated_in(Some("°C"), second, &[21.0, 21.2, 60.0]);
+    assert_eq!((found.status, found.used, found.value.map(f64::round)), (Status::Ok, 3, Some(34.0)));
+    assert_eq!(fuse_unstated_in(Some("°C"), second, &[21.0]).status, Status::Insufficient);
+}
+
 /// What the cheapest thermometers say: steps of 1/16 °C, and of half a degree.
 #[test]
 fn coarse_steps_are_no_fault_and_no_certainty() {
@@ -91,12 +152,11 @@ fn two_camps_are_never_a_confident_answer() {
 }
 
 #[test]
-fn nobody_or_one_without_a_known_uncertainty_is_insufficient() {
+fn no_sensor_is_insufficient_and_one_gives_its_value() {
     let none = fuse(&[]);
     assert_eq!((none.status, none.value, none.interval), (Status::Insufficient, None, None));
-    let mut alone = member(0, 20.0);
-    alone.sigma = None;
-    assert_eq!(estimate(subject(), &of(vec![alone]), &terms(), NOW).status, Status::Insufficient);
+    let alone = fuse_unstated(&[20.0]);
+    assert_eq!((alone.status, alone.value, alone.sigma, alone.used), (Status::Ok, Some(20.0), None, 1));
     let sure = fuse(&[20.0]);
     assert_eq!((sure.status, sure.tolerates), (Status::Ok, 0));
     assert!((sure.sigma.unwrap() - 0.1).abs() < 1e-6);
