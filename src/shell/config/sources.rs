@@ -24,6 +24,8 @@ use crate::config::sources::opcua::OpcuaSource;
 use crate::config::sources::scrape::ScrapeSource;
 use crate::config::{check, error, paths, text};
 use sensorctl_core::id::Channel;
+use sensorctl_core::reading::Reading;
+use sensorctl_core::time::Wall;
 
 pub use lines::{ExecSource, FileSource, ReplaySource, StdinSource};
 pub use machine::{HwmonSource, SimulatedSource, SystemSource};
@@ -36,6 +38,12 @@ pub trait Source {
 
     /// The mistakes in the settings.
     fn findings(&self) -> Vec<Finding>;
+
+    /// What its readings get if they bring no unit or no sigma.
+    #[doc(hidden)]
+    fn defaults(&self) -> ReadingDefaults {
+        ReadingDefaults::default()
+    }
 
     /// The setting that names a file, a folder or a program, if it has one.
     fn place(&mut self) -> Option<(&'static str, &mut String)> {
@@ -58,6 +66,32 @@ pub trait Source {
     /// The channels that it is known to feed before it starts, with their units.
     fn channels(&self) -> Vec<(String, String)> {
         Vec::new()
+    }
+}
+
+/// The settings `unit` and `sigma` of a source.
+#[doc(hidden)]
+#[derive(Clone, Debug, Default)]
+pub struct ReadingDefaults {
+    unit: Option<String>,
+    sigma: Option<f64>,
+}
+
+impl ReadingDefaults {
+    /// Adds to a reading what it lacks.
+    pub(crate) fn apply(&self, reading: &mut Reading) {
+        if reading.unit.is_none() {
+            reading.unit.clone_from(&self.unit);
+        }
+        if reading.value.is_some() {
+            reading.sigma = reading.sigma.or(self.sigma);
+        }
+    }
+
+    fn findings(&self) -> [Finding; 2] {
+        let with_unit = Reading { unit: self.unit.clone(), ..Reading::new(0.0, Wall::from_millis(0)) };
+        let unit = with_unit.check().err().map(|error| ("unit", format!("is refused: {error}")));
+        [unit, self.sigma.and_then(|sigma| not_negative("sigma", sigma))]
     }
 }
 
@@ -134,7 +168,12 @@ impl SourceConfig {
 
     /// What is wrong with it, each with the setting.
     pub(super) fn findings(&self) -> Vec<Setting> {
-        self.source().findings().into_iter().flatten().collect()
+        self.source().findings().into_iter().chain(self.defaults().findings()).flatten().collect()
+    }
+
+    /// See [`Source::defaults`].
+    pub(crate) fn defaults(&self) -> ReadingDefaults {
+        self.source().defaults()
     }
 
     /// See [`Source::meet`].

@@ -93,6 +93,11 @@ fn a_misspelt_override_is_refused_wherever_it_comes_from() {
 fn every_field_is_documented_at_its_default() {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../configs/node.toml");
     let text = std::fs::read_to_string(path).unwrap();
+    // Settings that are commented out have no space after the sign.
+    let in_use = |line: &str| {
+        line.strip_prefix('#').filter(|rest| !rest.is_empty() && !rest.starts_with(' ')).unwrap_or(line).to_owned()
+    };
+    let text = text.lines().map(in_use).collect::<Vec<_>>().join("\n");
     let written: RawNode = error::parse(&text, &Locator::new(&text, "configs/node.toml")).unwrap();
     let defaults = RawNode {
         cluster: raw::RawCluster {

@@ -7,6 +7,7 @@ use tokio::sync::{mpsc, oneshot};
 use tracing::{info, warn};
 
 use crate::api::model::SourceStatus;
+use crate::config::sources::ReadingDefaults;
 use crate::formats::Readings;
 use crate::formats::json::read_line;
 use crate::formats::lines::Line;
@@ -22,6 +23,7 @@ pub struct Feed {
     kind: &'static str,
     clock: Clock,
     out: mpsc::Sender<Sensed>,
+    defaults: ReadingDefaults,
     state: Mutex<State>,
 }
 
@@ -45,7 +47,12 @@ struct State {
 
 impl Feed {
     pub fn new(name: &str, kind: &'static str, clock: Clock, out: mpsc::Sender<Sensed>) -> Self {
-        Self { name: name.to_owned(), kind, clock, out, state: Mutex::default() }
+        Self { name: name.to_owned(), kind, clock, out, defaults: ReadingDefaults::default(), state: Mutex::default() }
+    }
+
+    /// The same feed, which completes each reading with `defaults`.
+    pub fn with_defaults(self, defaults: ReadingDefaults) -> Self {
+        Self { defaults, ..self }
     }
 
     /// The wall clock, for readings that bring no time of their own.
@@ -85,12 +92,13 @@ impl Feed {
         kept
     }
 
-    async fn send_asking(&self, readings: Readings, refused: Vec<String>, question: Option<SourceQuery>) {
+    async fn send_asking(&self, mut readings: Readings, refused: Vec<String>, question: Option<SourceQuery>) {
         let is_whole = refused.is_empty();
         refused.into_iter().for_each(|why| self.complain(why));
         if readings.is_empty() {
             return;
         }
+        readings.iter_mut().for_each(|(_, reading)| self.defaults.apply(reading));
         let at = self.clock.now().mono;
         {
             let mut state = self.state.lock().expect("no holder panics");

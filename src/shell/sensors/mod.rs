@@ -54,7 +54,8 @@ pub fn start_from(
 ) -> Sources {
     let mut sources = Sources { feeds: Vec::new(), tasks: Vec::new() };
     for config in configs {
-        let feed = Arc::new(Feed::new(config.name(), config.kind(), clock, out.clone()));
+        let feed =
+            Arc::new(Feed::new(config.name(), config.kind(), clock, out.clone()).with_defaults(config.defaults()));
         let span = tracing::info_span!("source", name = config.name());
         sources
             .tasks

@@ -51,8 +51,10 @@ impl Simulated {
     pub fn read(&mut self, now: Wall) -> Option<Reading> {
         let truth = self.truth(now);
         let c = &self.config;
-        let hours = now.millis_after(self.began) as f64 / 3_600_000.0;
-        let mut value = truth + c.bias + c.drift * hours + c.noise * gauss(&mut self.rng);
+        let hours = now.millis_after(self.began).max(0) as f64 / 3_600_000.0;
+        let drift_max = c.drift_max.unwrap_or(f64::INFINITY).abs();
+        let drifted = (c.drift * hours).max(-drift_max).min(drift_max);
+        let mut value = truth + c.bias + drifted + c.noise * gauss(&mut self.rng);
         // Every chance is drawn every time: one fault's rate does not move another's.
         let spike = self.rng.chance(c.spike_rate);
         let dropout = self.rng.chance(c.dropout_rate);
@@ -67,7 +69,7 @@ impl Simulated {
         } else {
             self.stuck = None;
         }
-        let sigma = (c.noise > 0.0).then_some(c.noise);
+        let sigma = c.sigma.or((c.noise > 0.0).then_some(c.noise));
         let value = (value * 1e6).round() / 1e6;
         let reading = Reading { unit: Some(c.unit.clone()), sigma, ..Reading::new(value, now) };
         (!dropout).then_some(reading)

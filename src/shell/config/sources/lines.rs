@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Finding, Setting, Source, channel, interval, not_negative, path};
+use super::{Finding, ReadingDefaults, Setting, Source, channel, interval, not_negative, path};
 use crate::config::duration::Span;
 use crate::config::text;
 use sensorctl_core::id::Channel;
@@ -31,6 +31,9 @@ pub struct ExecSource {
     pub interval: Span,
     /// A command that takes longer is killed.
     pub timeout: Span,
+    /// Standard uncertainty of readings that state none, in their unit.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub sigma: Option<f64>,
 }
 
 impl Default for ExecSource {
@@ -43,6 +46,7 @@ impl Default for ExecSource {
             unit: None,
             interval: Span::secs(10),
             timeout: Span::secs(5),
+            sigma: None,
         }
     }
 }
@@ -50,6 +54,10 @@ impl Default for ExecSource {
 impl Source for ExecSource {
     fn name(&self) -> &str {
         &self.name
+    }
+
+    fn defaults(&self) -> ReadingDefaults {
+        ReadingDefaults { unit: None, sigma: self.sigma }
     }
 
     fn findings(&self) -> Vec<Finding> {
@@ -82,17 +90,27 @@ impl Source for ExecSource {
 pub struct StdinSource {
     /// Shown in status.
     pub name: String,
+    /// Unit of readings that have none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub unit: Option<String>,
+    /// Standard uncertainty of readings that state none, in their unit.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub sigma: Option<f64>,
 }
 
 impl Default for StdinSource {
     fn default() -> Self {
-        Self { name: "stdin".into() }
+        Self { name: "stdin".into(), unit: None, sigma: None }
     }
 }
 
 impl Source for StdinSource {
     fn name(&self) -> &str {
         &self.name
+    }
+
+    fn defaults(&self) -> ReadingDefaults {
+        ReadingDefaults { unit: self.unit.clone(), sigma: self.sigma }
     }
 
     fn listens(&self) -> bool {
@@ -115,17 +133,34 @@ pub struct FileSource {
     pub from_start: bool,
     /// Time between looks.
     pub interval: Span,
+    /// Unit of readings that have none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub unit: Option<String>,
+    /// Standard uncertainty of readings that state none, in their unit.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub sigma: Option<f64>,
 }
 
 impl Default for FileSource {
     fn default() -> Self {
-        Self { name: "file".into(), path: String::new(), from_start: false, interval: Span::millis(200) }
+        Self {
+            name: "file".into(),
+            path: String::new(),
+            from_start: false,
+            interval: Span::millis(200),
+            unit: None,
+            sigma: None,
+        }
     }
 }
 
 impl Source for FileSource {
     fn name(&self) -> &str {
         &self.name
+    }
+
+    fn defaults(&self) -> ReadingDefaults {
+        ReadingDefaults { unit: self.unit.clone(), sigma: self.sigma }
     }
 
     fn listens(&self) -> bool {
@@ -170,6 +205,12 @@ pub struct ReplaySource {
     pub units: BTreeMap<String, String>,
     /// Begin anew at the end.
     pub repeat: bool,
+    /// Unit of readings that have none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub unit: Option<String>,
+    /// Standard uncertainty of readings that state none, in their unit.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub sigma: Option<f64>,
 }
 
 impl Default for ReplaySource {
@@ -181,6 +222,8 @@ impl Default for ReplaySource {
             nodes: BTreeMap::new(),
             units: BTreeMap::new(),
             repeat: false,
+            unit: None,
+            sigma: None,
         }
     }
 }
@@ -206,6 +249,10 @@ impl ReplaySource {
 impl Source for ReplaySource {
     fn name(&self) -> &str {
         &self.name
+    }
+
+    fn defaults(&self) -> ReadingDefaults {
+        ReadingDefaults { unit: self.unit.clone(), sigma: self.sigma }
     }
 
     fn listens(&self) -> bool {

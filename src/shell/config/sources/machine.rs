@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Finding, Setting, Source, channel, interval, not_negative};
+use super::{Finding, ReadingDefaults, Setting, Source, channel, interval, not_negative};
 use crate::config::duration::Span;
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -15,17 +15,27 @@ pub struct SystemSource {
     pub name: String,
     /// Time between readings.
     pub interval: Span,
+    /// Unit of readings that have none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub unit: Option<String>,
+    /// Standard uncertainty of readings that state none, in their unit.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub sigma: Option<f64>,
 }
 
 impl Default for SystemSource {
     fn default() -> Self {
-        Self { name: "system".into(), interval: Span::secs(1) }
+        Self { name: "system".into(), interval: Span::secs(1), unit: None, sigma: None }
     }
 }
 
 impl Source for SystemSource {
     fn name(&self) -> &str {
         &self.name
+    }
+
+    fn defaults(&self) -> ReadingDefaults {
+        ReadingDefaults { unit: self.unit.clone(), sigma: self.sigma }
     }
 
     fn findings(&self) -> Vec<Finding> {
@@ -56,6 +66,9 @@ pub struct SimulatedSource {
     pub bias: f64,
     /// Error that grows, per hour.
     pub drift: f64,
+    /// The error at which the drift ends; it goes on for ever if absent.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub drift_max: Option<f64>,
     /// Probability that a reading is a spike.
     pub spike_rate: f64,
     /// Size of a spike.
@@ -67,6 +80,9 @@ pub struct SimulatedSource {
     /// Seed; the node's name and the channel if absent.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub seed: Option<u64>,
+    /// Standard uncertainty of readings that state none, in their unit.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub sigma: Option<f64>,
 }
 
 impl Default for SimulatedSource {
@@ -82,11 +98,13 @@ impl Default for SimulatedSource {
             noise: 0.1,
             bias: 0.0,
             drift: 0.0,
+            drift_max: None,
             spike_rate: 0.0,
             spike: 10.0,
             dropout_rate: 0.0,
             stuck_rate: 0.0,
             seed: None,
+            sigma: None,
         }
     }
 }
@@ -94,6 +112,10 @@ impl Default for SimulatedSource {
 impl Source for SimulatedSource {
     fn name(&self) -> &str {
         &self.name
+    }
+
+    fn defaults(&self) -> ReadingDefaults {
+        ReadingDefaults { unit: None, sigma: self.sigma }
     }
 
     fn findings(&self) -> Vec<Finding> {
@@ -109,6 +131,7 @@ impl Source for SimulatedSource {
             interval(self.interval),
             channel(&self.channel),
             not_negative("noise", self.noise),
+            self.drift_max.and_then(|most| not_negative("drift_max", most)),
             is_short.then(|| ("period", format!("is {period}; it must be a second or more"))),
         ];
         rates.into_iter().map(rate).chain(others).collect()
@@ -128,17 +151,27 @@ pub struct HwmonSource {
     pub root: String,
     /// Time between readings.
     pub interval: Span,
+    /// Unit of readings that have none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub unit: Option<String>,
+    /// Standard uncertainty of readings that state none, in their unit.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub sigma: Option<f64>,
 }
 
 impl Default for HwmonSource {
     fn default() -> Self {
-        Self { name: "hwmon".into(), root: "/sys".into(), interval: Span::secs(1) }
+        Self { name: "hwmon".into(), root: "/sys".into(), interval: Span::secs(1), unit: None, sigma: None }
     }
 }
 
 impl Source for HwmonSource {
     fn name(&self) -> &str {
         &self.name
+    }
+
+    fn defaults(&self) -> ReadingDefaults {
+        ReadingDefaults { unit: self.unit.clone(), sigma: self.sigma }
     }
 
     fn findings(&self) -> Vec<Finding> {

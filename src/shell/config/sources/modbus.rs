@@ -6,7 +6,7 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 
 use crate::config::Span;
-use crate::config::sources::{Finding, Setting, Source, channel, interval};
+use crate::config::sources::{Finding, ReadingDefaults, Setting, Source, channel, interval};
 use crate::formats::registers::{Order, Table, Type};
 
 /// The port of Modbus TCP.
@@ -27,11 +27,21 @@ pub struct ModbusSource {
     pub interval: Span,
     /// What is read.
     pub read: Vec<Register>,
+    /// Standard uncertainty of readings that state none, in their unit.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub sigma: Option<f64>,
 }
 
 impl Default for ModbusSource {
     fn default() -> Self {
-        Self { name: "modbus".into(), server: String::new(), unit: 1, interval: Span::secs(10), read: Vec::new() }
+        Self {
+            name: "modbus".into(),
+            server: String::new(),
+            unit: 1,
+            interval: Span::secs(10),
+            read: Vec::new(),
+            sigma: None,
+        }
     }
 }
 
@@ -141,6 +151,10 @@ impl Register {
 impl Source for ModbusSource {
     fn name(&self) -> &str {
         &self.name
+    }
+
+    fn defaults(&self) -> ReadingDefaults {
+        ReadingDefaults { unit: None, sigma: self.sigma }
     }
 
     fn findings(&self) -> Vec<Finding> {

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Finding, Source};
+use super::{Finding, ReadingDefaults, Source};
 use crate::config::mqtt::{Broker, BrokerSettings};
 use crate::formats::topics::Pick;
 
@@ -28,6 +28,12 @@ pub struct MqttSource {
     /// The broker that all this names.
     #[serde(skip)]
     pub broker: Option<Broker>,
+    /// Unit of readings that have none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub unit: Option<String>,
+    /// Standard uncertainty of readings that state none, in their unit.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub sigma: Option<f64>,
 }
 
 impl Default for MqttSource {
@@ -41,6 +47,8 @@ impl Default for MqttSource {
             topics: Vec::new(),
             pick: Vec::new(),
             broker: None,
+            unit: None,
+            sigma: None,
         }
     }
 }
@@ -48,6 +56,10 @@ impl Default for MqttSource {
 impl Source for MqttSource {
     fn name(&self) -> &str {
         &self.name
+    }
+
+    fn defaults(&self) -> ReadingDefaults {
+        ReadingDefaults { unit: self.unit.clone(), sigma: self.sigma }
     }
 
     fn listens(&self) -> bool {

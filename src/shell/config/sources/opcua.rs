@@ -7,7 +7,7 @@ use reqwest::Url;
 use serde::{Deserialize, Serialize};
 
 use crate::config::mqtt::Broker;
-use crate::config::sources::{Finding, Source, channel, interval};
+use crate::config::sources::{Finding, ReadingDefaults, Source, channel, interval};
 use crate::config::{Span, paths};
 
 /// With what addresses begin, and the port of OPC UA.
@@ -31,6 +31,12 @@ pub struct OpcuaSource {
     pub interval: Span,
     /// What is read.
     pub read: Vec<Variable>,
+    /// Unit of readings that have none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub unit: Option<String>,
+    /// Standard uncertainty of readings that state none, in their unit.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub sigma: Option<f64>,
 }
 
 impl Default for OpcuaSource {
@@ -42,6 +48,8 @@ impl Default for OpcuaSource {
             password_file: String::new(),
             interval: Span::secs(10),
             read: Vec::new(),
+            unit: None,
+            sigma: None,
         }
     }
 }
@@ -90,6 +98,10 @@ impl Variable {
 impl Source for OpcuaSource {
     fn name(&self) -> &str {
         &self.name
+    }
+
+    fn defaults(&self) -> ReadingDefaults {
+        ReadingDefaults { unit: self.unit.clone(), sigma: self.sigma }
     }
 
     fn findings(&self) -> Vec<Finding> {

@@ -6,7 +6,7 @@ use glob::Pattern;
 use serde::{Deserialize, Serialize};
 
 use crate::config::mqtt::Broker;
-use crate::config::sources::{Finding, Source, interval};
+use crate::config::sources::{Finding, ReadingDefaults, Source, interval};
 use crate::config::{Span, paths};
 use crate::tls::ca_file;
 use sensorctl_core::id::Channel;
@@ -27,6 +27,12 @@ pub struct ScrapeSource {
     pub prefix: String,
     /// Time between readings.
     pub interval: Span,
+    /// Unit of readings that have none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub unit: Option<String>,
+    /// Standard uncertainty of readings that state none, in their unit.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub sigma: Option<f64>,
 }
 
 impl Default for ScrapeSource {
@@ -38,6 +44,8 @@ impl Default for ScrapeSource {
             metrics: Vec::new(),
             prefix: String::new(),
             interval: Span::secs(10),
+            unit: None,
+            sigma: None,
         }
     }
 }
@@ -45,6 +53,10 @@ impl Default for ScrapeSource {
 impl Source for ScrapeSource {
     fn name(&self) -> &str {
         &self.name
+    }
+
+    fn defaults(&self) -> ReadingDefaults {
+        ReadingDefaults { unit: self.unit.clone(), sigma: self.sigma }
     }
 
     fn findings(&self) -> Vec<Finding> {
