@@ -45,6 +45,11 @@ const EXAMPLES: &[Example] = &[
         ],
     },
     Example {
+        name: "demo",
+        about: "a simulated site with rooms and an alarm, which `cluster start --demo` starts",
+        files: &[("demo.toml", include_str!("../../configs/demo.toml"))],
+    },
+    Example {
         name: "flat-3",
         about: "a local cluster of three gateways, which `cluster start` starts by default",
         files: &[("flat-3.toml", include_str!("../../configs/flat-3.toml"))],

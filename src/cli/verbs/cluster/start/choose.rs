@@ -23,6 +23,7 @@ fn asked_for(cx: &Context, args: &StartArgs) -> Result<ClusterConfig, CliError> 
     let shaped = args.nodes.is_some() || args.regions.is_some();
     let mut config = match (&args.config, &args.name) {
         (Some(path), _) => ClusterConfig::load(path).map_err(|error| wrong(&error))?,
+        (None, _) if args.demo => parse(include_str!("../../../configs/demo.toml"), "configs/demo.toml")?,
         (None, _) if shaped => shape(args.nodes, args.regions),
         (None, Some(name)) if cx.home.clusters().contains(name) => {
             let known = cx.home.cluster(name)?;

@@ -17,6 +17,7 @@ use sensorctl_runtime::storage::Depth;
 use sensorctl_runtime::telemetry;
 use sensorctl_runtime::telemetry::LogFormat;
 use sensorctl_runtime::transport::MemoryNet;
+use sensorctl_shell::api::model::Status;
 use sensorctl_shell::config::{ClusterConfig, NodeConfig, Overrides};
 use sensorctl_shell::gateway::{Gateway, SharedProcess};
 
@@ -27,8 +28,12 @@ const FILES_BESIDES: u64 = 256;
 /// How long a group of gateways may take to know each other before the next group starts.
 const ACQUAINTED_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Starts the gateways and shows the cluster until Ctrl-C stops it.
-pub async fn run(cluster: &LocalCluster, config: &ClusterConfig) -> Result<(), CliError> {
+/// Starts the gateways and shows the cluster until Ctrl-C stops it. `ready` is called when it is healthy.
+pub async fn run(
+    cluster: &LocalCluster,
+    config: &ClusterConfig,
+    ready: impl AsyncFnOnce(&Status) -> Result<(), CliError>,
+) -> Result<(), CliError> {
     telemetry::init("warn", LogFormat::Text).map_err(CliError::failed)?;
     open_files::allow(FILES_PER_GATEWAY * cluster.nodes.len() as u64 + FILES_BESIDES)?;
     let crowded = cluster.nodes.len() > CROWD;
@@ -49,7 +54,7 @@ pub async fn run(cluster: &LocalCluster, config: &ClusterConfig) -> Result<(), C
         status = wait::healthy(cluster, || None) => status?,
         () = terminated() => return Err(CliError::silent(Kind::Interrupted)),
     };
-    show::welcome(cluster, &status)?;
+    ready(&status).await?;
     show::live(cluster).await;
     for gateway in &gateways {
         gateway.node.leave().await;

@@ -1,6 +1,7 @@
 //! `sensorctl cluster start`: from nothing to a healthy cluster, shown while it runs.
 
 mod choose;
+mod demo;
 mod in_process;
 pub mod prepare;
 mod processes;
@@ -17,9 +18,13 @@ use crate::client::{Client, Target};
 use crate::context::Context;
 use crate::error::CliError;
 use crate::values;
+use sensorctl_shell::api::model::Status;
 
 #[derive(Args)]
 pub struct StartArgs {
+    /// Start a simulated site: three rooms, a day of history, a sensor that drifts, and an alarm
+    #[arg(long, conflicts_with_all = ["config", "nodes", "regions"])]
+    demo: bool,
     /// Configuration of the cluster [default: three gateways in one region]
     #[arg(long, value_name = "FILE", conflicts_with_all = ["nodes", "regions"])]
     config: Option<PathBuf>,
@@ -39,7 +44,7 @@ pub struct StartArgs {
     /// Return once the cluster is healthy and leave it running in the background (not with --in-process)
     #[arg(long)]
     detach: bool,
-    /// Let whoever reaches the gateways belong to the cluster, as older versions do. It is closed otherwise
+    /// Start an open cluster, which any machine that reaches the gateways can join [default: closed]
     #[arg(long)]
     open: bool,
     /// First port P: gateways listen for each other on P+1, P+2 and so on, and for you on P+101, P+102 and so on
@@ -59,12 +64,19 @@ pub fn run(cx: &Context, args: StartArgs) -> Result<(), CliError> {
         ));
     }
     let config = choose::configuration(cx, &args)?;
+    let is_new = !cx.home.clusters().contains(&config.name);
     let cluster = prepare::prepare(cx, &config, &args)?;
+    let ready = async |status: &Status| {
+        if args.demo && is_new {
+            demo::add_history(&cluster, &config).await?;
+        }
+        show::welcome(&cluster, status, args.demo)
+    };
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
     let outcome = runtime.block_on(async {
         match args.in_process {
-            true => in_process::run(&cluster, &config).await,
-            false => processes::run(&cluster, args.detach).await,
+            true => in_process::run(&cluster, &config, ready).await,
+            false => processes::run(&cluster, args.detach, ready).await,
         }
     });
     runtime.shutdown_timeout(Duration::from_secs(1));

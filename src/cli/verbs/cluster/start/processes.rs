@@ -11,29 +11,32 @@ use crate::local::process;
 use crate::print::output::say;
 use crate::signals::terminated;
 use crate::verbs::cluster::start::{show, wait};
+use sensorctl_shell::api::model::Status;
 
 /// How long killed processes may take to be gone.
 const KILL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Starts the gateways, and shows the cluster until Ctrl-C stops it; with `detach`, returns once it is healthy.
-pub async fn run(cluster: &LocalCluster, detach: bool) -> Result<(), CliError> {
+/// `ready` is called when it is healthy.
+pub async fn run(
+    cluster: &LocalCluster,
+    detach: bool,
+    ready: impl AsyncFnOnce(&Status) -> Result<(), CliError>,
+) -> Result<(), CliError> {
     let mut children = Vec::new();
     for node in &cluster.nodes {
         children.push(process::spawn(node, &[])?);
     }
     let nodes: Vec<&LocalNode> = cluster.nodes.iter().collect();
+    let start = async { ready(&wait::healthy(cluster, || first_ended(&mut children, &nodes)).await?).await };
     let started = tokio::select! {
-        started = wait::healthy(cluster, || first_ended(&mut children, &nodes)) => started,
+        started = start => started,
         () = terminated() => Err(CliError::silent(Kind::Interrupted)),
     };
-    let status = match started {
-        Ok(status) => status,
-        Err(error) => {
-            process::stop(&nodes).await;
-            return Err(error);
-        }
-    };
-    show::welcome(cluster, &status)?;
+    if let Err(error) = started {
+        process::stop(&nodes).await;
+        return Err(error);
+    }
     if detach {
         return Ok(());
     }

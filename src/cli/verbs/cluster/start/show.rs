@@ -18,7 +18,7 @@ const LOOK: Duration = Duration::from_secs(1);
 const LISTED: usize = 10;
 
 /// Prints where the gateways are, and commands to try next.
-pub fn welcome(cluster: &LocalCluster, status: &Status) -> Result<(), CliError> {
+pub fn welcome(cluster: &LocalCluster, status: &Status, is_demo: bool) -> Result<(), CliError> {
     let mut out = anstream::stdout().lock();
     let leader = status.leader.as_deref().unwrap_or("nobody");
     let regions = match status.mode.as_str() {
@@ -33,21 +33,41 @@ pub fn welcome(cluster: &LocalCluster, status: &Status) -> Result<(), CliError> 
     if count > LISTED {
         writeln!(out, "  … and {} more", count - LISTED)?;
     }
+    if is_demo {
+        writeln!(
+            out,
+            "all sensors are simulated: one thermometer drifts away, and the cold room's alarm rings and clears"
+        )?;
+    }
+    if let Some(first) = cluster.nodes.first() {
+        writeln!(out, "the page is at \x1b[1mhttp://{}/\x1b[0m", first.api)?;
+        writeln!(out, "each gateway has a configuration file, such as {}", first.config_file().display())?;
+    }
     writeln!(out, "try, in another terminal:")?;
     // As it was called: a program that cargo has started is not on the path.
     let program = std::env::args().next().unwrap_or_else(|| "sensorctl".to_owned());
+    let kill = format!("cluster kill {leader}");
     // Gateways of one process cannot be killed one by one.
     let last = match cluster.in_process {
-        true => ("leader".to_owned(), "which gateway leads"),
-        false => (format!("cluster kill {leader}"), "kill the leader: another takes over"),
+        true => ("leader", "which gateway leads"),
+        false => (kill.as_str(), "kill the leader: another takes over"),
     };
-    let next = [
-        ("status".to_owned(), "all gateways, and whether anything is wrong"),
-        ("get".to_owned(), "the latest readings"),
-        ("watch '**/temp'".to_owned(), "temperatures as they change"),
-        ("put lobby/temp 21.5 --unit °C".to_owned(), "write a reading"),
-        last,
-    ];
+    let fuse = ("fuse", "one estimate from each group of sensors");
+    let next = match is_demo {
+        true => vec![
+            fuse,
+            ("plot 'greenhouse/*/temp' --since 24h", "a day of readings"),
+            ("alarms", "the alarms that ring"),
+            last,
+        ],
+        false => vec![
+            ("status", "all gateways, and whether anything is wrong"),
+            ("get", "the latest readings"),
+            fuse,
+            ("put lobby/temp 21.5 --unit °C", "write a reading"),
+            last,
+        ],
+    };
     let width = next.iter().map(|(verb, _)| verb.chars().count()).max().unwrap_or(0);
     for (verb, about) in next {
         writeln!(out, "  {program} {verb:<width$}  {about}")?;

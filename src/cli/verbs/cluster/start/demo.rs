@@ -1,0 +1,53 @@
+//! The demo: a simulated site that begins with a day of history.
+
+use std::time::Duration;
+
+use reqwest::Method;
+use serde_json::{Value, json};
+
+use crate::client::home::LocalCluster;
+use crate::error::CliError;
+use crate::verbs::cluster::start::client;
+use sensorctl_core::id::NodeId;
+use sensorctl_core::time::Wall;
+use sensorctl_runtime::clock::Clock;
+use sensorctl_shell::api::rfc3339;
+use sensorctl_shell::config::sources::SimulatedSource;
+use sensorctl_shell::config::{ClusterConfig, SourceConfig, Span};
+use sensorctl_shell::sensors::Simulated;
+
+/// Length of the simulated history, in minutes. Each minute has one reading of each sensor.
+const MINUTES: u64 = 24 * 60;
+/// A source with a shorter period swings to show its alarm. Its history is calm, with this period.
+const CALM_PERIOD: Span = Span::secs(4 * 3600);
+/// How much of its amplitude such a source has in its history.
+const CALM_SHARE: f64 = 0.3;
+const TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Writes a day of readings for each simulated source to its gateway.
+pub async fn add_history(cluster: &LocalCluster, config: &ClusterConfig) -> Result<(), CliError> {
+    let (client, now) = (client(cluster), Clock::new(0).now().wall);
+    for (node, settings) in cluster.nodes.iter().zip(&config.nodes) {
+        let id = NodeId::new(&node.id).map_err(|error| CliError::failed(error.to_string()))?;
+        for source in &settings.sources {
+            let SourceConfig::Simulated(source) = source else { continue };
+            let readings = history(source, &id, now);
+            let _: Value = client.at(&node.api).command(Method::POST, "/v1/readings", Some(&readings), TIMEOUT).await?;
+        }
+    }
+    Ok(())
+}
+
+fn history(source: &SimulatedSource, node: &NodeId, now: Wall) -> Vec<Value> {
+    let mut settings = source.clone();
+    if settings.period.0 < CALM_PERIOD.0 {
+        (settings.period, settings.amplitude) = (CALM_PERIOD, CALM_SHARE * settings.amplitude);
+    }
+    let mut sensor = Simulated::new(settings, node, now);
+    let times = (1..=MINUTES).rev().map(|ago| Wall::from_millis(now.as_millis().saturating_sub(ago * 60_000)));
+    let readings = times.filter_map(|time| sensor.read(time)).map(|reading| {
+        let (channel, time) = (&source.channel, rfc3339(reading.time));
+        json!({ "channel": channel, "value": reading.value, "unit": reading.unit, "sigma": reading.sigma, "time": time })
+    });
+    readings.collect()
+}
