@@ -66,7 +66,7 @@ pub fn with_cluster_verbs(mut error: clap::Error) -> clap::Error {
 }
 
 pub fn man(args: ManArgs) -> Result<(), CliError> {
-    let command = Cli::command().propagate_version(true);
+    let command = super::command().propagate_version(true);
     match args.dir {
         None => Ok(clap_mangen::Man::new(command).render(&mut io::stdout())?),
         Some(dir) => {

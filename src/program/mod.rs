@@ -1,10 +1,11 @@
 //! The program `sensorctl`: joins the commands of `sensorctl-cli` and `sensorctl-lab` into one command line.
 
 mod help;
+mod overview;
 
 use std::process::ExitCode;
 
-use clap::{Parser, Subcommand};
+use clap::{Command, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 
 use sensorctl_cli::context::{Context, Global};
 use sensorctl_cli::error::CliError;
@@ -15,8 +16,10 @@ use sensorctl_shell::process::allow_large_pages;
 /// Gateways that share sensor readings, agree on checkpoints, and say how sure they are.
 #[derive(Parser)]
 #[command(name = "sensorctl", version, max_term_width = 100, infer_subcommands = false)]
-#[command(after_help = "Begin with `sensorctl cluster start`. Exit codes: 0 done, 1 failed, 2 usage, 3 unhealthy, \
-    4 unreachable or timed out, 5 threshold missed, 78 configuration, 130 interrupted.")]
+#[command(
+    after_help = "Begin with `sensorctl cluster start --demo`. Exit codes: 0 done, 1 failed, 2 usage, 3 unhealthy, \
+    4 unreachable or timed out, 5 threshold missed, 78 configuration, 130 interrupted."
+)]
 pub struct Cli {
     #[command(flatten)]
     global: Global,
@@ -41,12 +44,18 @@ enum Verb {
 pub fn main() -> ExitCode {
     abort_on_panic();
     help::answer_completion();
-    let cli = Cli::try_parse_from(std::env::args_os().map(values::not_an_option));
+    let matches = command().try_get_matches_from(std::env::args_os().map(values::not_an_option));
+    let cli = matches.and_then(|matches| Cli::from_arg_matches(&matches));
     let cli = cli.unwrap_or_else(|error| help::with_cluster_verbs(error).exit());
     match dispatch(cli) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => sensorctl_cli::print::report(&error),
     }
+}
+
+/// The command line with its help.
+fn command() -> Command {
+    overview::arranged(Cli::command())
 }
 
 fn dispatch(cli: Cli) -> Result<(), CliError> {

@@ -117,6 +117,9 @@ fn a_load_tells_latency_from_when_it_was_due_and_what_watchers_saw() {
         (of("convergence", "watched"), of("convergence", "seen_by_all"), of("convergence", "unseen")),
         (3, puts, 0)
     );
+    c.until("its channels are gone", || {
+        (c.json(&["get", "sensorctl-load/*"])["readings"] == serde_json::json!([])).then_some(())
+    });
     let log = std::fs::read_to_string(hdr).unwrap();
     assert!(["corrected", "uncorrected", "convergence"].iter().all(|tag| log.contains(&format!("Tag={tag}"))), "{log}");
 }

@@ -68,7 +68,7 @@ fn a_mistyped_channel_is_forgotten_everywhere_and_stays_so_after_a_restart() {
     assert!(error.contains("gw-2 has no channel `lobby/humidiyt`; did you mean `lobby/humidity`?"), "{error}");
     assert!(c.fails(1, &["forget", "gw-9:lobby/humidity"]).contains("no node named gw-9"));
     assert!(c.fails(2, &["forget", "gw-2:@node"]).contains("belongs to the system"));
-    assert!(c.fails(2, &["forget", "gw-2:lobby/*"]).contains("contains '*'"));
+    assert!(c.fails(1, &["forget", "gw-2:attic/*"]).contains("no channel matches"));
     assert!(c.fails(1, &["forget", "gw-2"]).contains("is a voter"), "a gateway is forgotten as before");
 
     c.ok(&["forget", "gw-2:lobby/humidty", "--node", "gw-1"]);

@@ -15,7 +15,7 @@ pub enum RequestError {
 }
 
 impl RequestError {
-    /// Whether the gateway answered with this `kind` of error (see `wire.md`).
+    /// Whether the gateway answered with this `kind` of error (see `http.md`).
     pub fn is(&self, kind: &str) -> bool {
         matches!(self, Self::Refused(error) if error.kind == kind)
     }

@@ -36,6 +36,17 @@ pub fn clock_at(ms: i64) -> String {
     Timestamp::from_millisecond(ms).map(|time| written(time, zone(), "%H:%M:%S")).unwrap_or_default()
 }
 
+/// Labels of a time axis, in milliseconds after 1970 began: times of day, with their dates unless all are of today.
+pub fn axis_labels<const N: usize>(times: [i64; N]) -> [String; N] {
+    labels_at(times, &Timestamp::now().to_zoned(zone().clone()))
+}
+
+fn labels_at<const N: usize>(times: [i64; N], now: &Zoned) -> [String; N] {
+    let (zone, times) = (now.time_zone(), times.map(|ms| Timestamp::from_millisecond(ms).unwrap_or_default()));
+    let is_today = times.iter().all(|time| time.to_zoned(zone.clone()).date() == now.date());
+    times.map(|time| written(time, zone, if is_today { "%H:%M:%S" } else { "%Y-%m-%d %H:%M" }))
+}
+
 /// Day, unless it is today, and minute, so many milliseconds after 1970 began.
 pub fn minute_at(ms: u64) -> String {
     let day = |time: Timestamp| time.to_zoned(zone().clone()).date();
@@ -88,6 +99,14 @@ fn written(time: Timestamp, zone: &TimeZone, format: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_axis_has_dates_unless_it_is_of_today() {
+        let now: Zoned = "2026-03-05T15:30:00+00:00[UTC]".parse().unwrap();
+        let ago = |hours: i64| now.timestamp().as_millisecond() - hours * 3_600_000;
+        assert_eq!(labels_at([ago(2), ago(0)], &now), ["13:30:00Z", "15:30:00Z"]);
+        assert_eq!(labels_at([ago(48), ago(0)], &now), ["2026-03-03 15:30Z", "2026-03-05 15:30Z"]);
+    }
 
     #[test]
     fn a_time_is_read_as_people_say_it() {

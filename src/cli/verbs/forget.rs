@@ -1,34 +1,89 @@
-//! `sensorctl forget`: drop a departed gateway's readings everywhere, or those of one channel.
+//! `sensorctl forget`: drop a departed gateway's readings everywhere, or those of some channels.
 
 use std::time::Duration;
 
 use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use reqwest::Method;
 
+use crate::client::Client;
 use crate::complete;
 use crate::context::Context;
 use crate::error::CliError;
+use crate::print::output::say;
+use crate::verbs::status;
 use sensorctl_core::spelling::encode;
+use sensorctl_shell::api::model::{ReadingRow, Readings};
 
 const TIMEOUT: Duration = Duration::from_secs(15);
+/// Channels that are forgotten at the same time.
+const AT_ONCE: usize = 16;
 
 #[derive(Args)]
 pub struct ForgetArgs {
-    /// The departed gateway, or NODE:CHANNEL for one channel of any gateway
+    /// The departed gateway, NODE:CHANNEL for one channel, or a pattern of channels as in `get`, such as 'old/**'
     #[arg(add = ArgValueCompleter::new(complete::gateways))]
-    #[arg(value_name = "NODE[:CHANNEL]")]
+    #[arg(value_name = "NODE|PATTERN")]
     what: String,
 }
 
 pub async fn run(cx: &Context, args: ForgetArgs) -> Result<(), CliError> {
-    let what = args.what;
-    // A `/` in a channel's name parts nothing here.
-    let path = format!("/v1/forget/{}", encode(&what).replace('/', "%2F"));
-    let _: serde_json::Value = cx.client()?.command(Method::POST, &path, None::<&()>, TIMEOUT).await?;
+    let (client, what) = (cx.client()?, args.what);
+    if is_pattern(&what) {
+        let count = forget_matching(&client, &what).await?;
+        if count == 0 {
+            return Err(
+                CliError::failed(format!("no channel matches {what}")).hint("`sensorctl get` lists all channels")
+            );
+        }
+        say(&format!(
+            "{count} of the channels match, and are being forgotten everywhere; a new reading brings one back"
+        ));
+        return Ok(());
+    }
+    forget(&client, &what).await?;
     match what.contains(':') {
         true => eprintln!("{what} is being forgotten everywhere; it comes back if somebody writes it again"),
         false => eprintln!("{what} is being forgotten everywhere; what it wrote before now is refused from here on"),
     }
     Ok(())
+}
+
+/// Whether a text has a wildcard, or a `/` where the name of a gateway would be.
+fn is_pattern(text: &str) -> bool {
+    text.contains(['*', '?', '[']) || text.split(':').next().is_some_and(|node| node.contains('/'))
+}
+
+/// Forgets every channel that matches `pattern`, each in its own region, and returns their number.
+///
+/// # Errors
+/// If a gateway refuses, or a region cannot be asked. Other channels may be forgotten by then.
+pub async fn forget_matching(client: &Client, pattern: &str) -> Result<usize, CliError> {
+    let status = status::ask(client).await?;
+    let found: Readings = client.get(&format!("/v1/readings?pattern={}", encode(pattern)), TIMEOUT).await?;
+    let key = |row: &ReadingRow| format!("{}:{}", row.node, row.channel);
+    let mut rows: Vec<&ReadingRow> = found.readings.iter().filter(|row| !row.channel.starts_with('@')).collect();
+    // A channel may have a wildcard in its name.
+    if let Some(named) = rows.iter().copied().find(|row| key(row) == pattern) {
+        rows = vec![named];
+    }
+    let forgets = rows.iter().map(|row| async {
+        match found.forwarded.iter().any(|other| other.region == row.region) {
+            true => forget(&client.of_region(&status, &row.region), &key(row)).await,
+            false => forget(client, &key(row)).await,
+        }
+    });
+    stream::iter(forgets).buffer_unordered(AT_ONCE).try_collect::<()>().await?;
+    let silent = found.forwarded.iter().filter(|other| other.node.is_none()).map(|other| other.region.as_str());
+    match silent.collect::<Vec<_>>().join(", ") {
+        regions if regions.is_empty() => Ok(rows.len()),
+        regions => Err(CliError::unreachable(format!("channels in {regions} are not forgotten: nobody answers there"))),
+    }
+}
+
+async fn forget(client: &Client, what: &str) -> Result<(), CliError> {
+    // A `/` in a channel's name separates nothing here.
+    let path = format!("/v1/forget/{}", encode(what).replace('/', "%2F"));
+    client.command::<serde_json::Value>(Method::POST, &path, None::<&()>, TIMEOUT).await.map(drop)
 }

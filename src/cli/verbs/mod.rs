@@ -90,7 +90,7 @@ pub enum Verb {
     Regions(regions::RegionsArgs),
     /// Show which gateway leads
     Leader(leader::LeaderArgs),
-    /// Drop the readings of a departed gateway, or of one channel, everywhere
+    /// Drop the readings of a departed gateway, or of some channels, everywhere
     Forget(forget::ForgetArgs),
     /// Write the newest checkpoint with its readings into a file
     Backup(backup::BackupArgs),
@@ -104,7 +104,7 @@ pub enum Verb {
     Top(top::TopArgs),
     /// Show the cluster in a browser
     Web(web::WebArgs),
-    /// Show what happened: gateways lost and back, sensors that are not believed
+    /// Show what happened: gateways lost and back, sensors that are rejected
     Events(events::EventsArgs),
     /// Wait until the cluster is healthy, or in another state, or until one gateway is ready
     Wait(wait::WaitArgs),

@@ -8,7 +8,7 @@ use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
 use jiff::Timestamp;
 use ratatui::buffer::Buffer;
-use ratatui::layout::Rect;
+use ratatui::layout::{Alignment, Rect};
 use ratatui::style::{Color, Style};
 use ratatui::symbols::Marker;
 use ratatui::widgets::{Axis, Chart, Dataset, GraphType, Widget};
@@ -313,8 +313,8 @@ fn legend(line: &Series) -> String {
 /// Draws lines with their axes; `area` is in cells.
 fn chart(lines: &[&Series], area: Rect) -> Buffer {
     let points = || lines.iter().flat_map(|line| line.points.iter());
-    let (from, to) = bounds(points().map(|(at, _)| *at as f64));
-    let (low, high) = bounds(points().map(|(_, value)| *value));
+    let (from, to) = bounds(points().map(|(at, _)| *at as f64), 0.0);
+    let (low, high) = bounds(points().map(|(_, value)| *value), 0.05);
     let scaled: Vec<Vec<(f64, f64)>> =
         lines.iter().map(|line| line.points.iter().map(|(at, value)| (*at as f64, *value)).collect()).collect();
     let datasets = scaled.iter().enumerate().map(|(i, points)| {
@@ -324,9 +324,9 @@ fn chart(lines: &[&Series], area: Rect) -> Buffer {
             .style(Style::default().fg(COLORS[i % COLORS.len()]))
             .data(points)
     });
-    let clock = |at: f64| time::clock_at(at as i64);
+    let times = time::axis_labels([from, (from + to) / 2.0, to].map(|at| at as i64));
     let grey = Style::default().fg(Color::DarkGray);
-    let x = Axis::default().style(grey).bounds([from, to]).labels([clock(from), clock((from + to) / 2.0), clock(to)]);
+    let x = Axis::default().style(grey).bounds([from, to]).labels(times).labels_alignment(Alignment::Right);
     let digits = (1.0 - (high - low).log10().floor()).clamp(0.0, 9.0) as usize;
     let labels = [low, (low + high) / 2.0, high].map(|value| format!("{value:.digits$}"));
     let y = Axis::default().style(grey).bounds([low, high]).labels(labels);
@@ -337,12 +337,12 @@ fn chart(lines: &[&Series], area: Rect) -> Buffer {
     buffer
 }
 
-/// Smallest and largest, a little apart even where all are one.
-fn bounds(values: impl Iterator<Item = f64>) -> (f64, f64) {
+/// Smallest and largest with a margin, as a share of their distance. They are apart even where all values are equal.
+fn bounds(values: impl Iterator<Item = f64>, margin: f64) -> (f64, f64) {
     let (low, high) = values.fold((f64::INFINITY, f64::NEG_INFINITY), |(low, high), v| (low.min(v), high.max(v)));
     match (low.is_finite(), high - low) {
         (false, _) => (0.0, 1.0),
-        (true, width) if width > 0.0 => (low - width * 0.05, high + width * 0.05),
+        (true, width) if width > 0.0 => (low - width * margin, high + width * margin),
         (true, _) => (low - 1.0, high + 1.0),
     }
 }
@@ -436,7 +436,7 @@ mod tests {
 
     #[test]
     fn equal_and_absent_values_have_bounds_too() {
-        assert_eq!(bounds([5.0, 5.0].into_iter()), (4.0, 6.0));
-        assert_eq!(bounds(std::iter::empty()), (0.0, 1.0));
+        assert_eq!(bounds([5.0, 5.0].into_iter(), 0.05), (4.0, 6.0));
+        assert_eq!(bounds(std::iter::empty(), 0.05), (0.0, 1.0));
     }
 }

@@ -81,7 +81,7 @@ pub struct Live {
 }
 
 /// Prefix of the channels that are written. By default, gateways do not take such channels for sensors.
-const CHANNELS: &str = "sensorctl-load";
+pub const CHANNELS: &str = "sensorctl-load";
 /// Time to open connections before the first operation is due.
 const NOTICE_US: u64 = 100_000;
 /// How long the last acknowledged readings may take to reach the watchers.

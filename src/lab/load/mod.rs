@@ -28,6 +28,7 @@ use sensorctl_cli::context::Context;
 use sensorctl_cli::error::{CliError, Kind as ErrorKind};
 use sensorctl_cli::print::output;
 use sensorctl_cli::print::output::{Column, NONE, duration_us, number, text};
+use sensorctl_cli::verbs::forget::forget_matching;
 use sensorctl_core::reading::NOTE_BYTES_MAX;
 use sensorctl_core::spelling::encode;
 use sensorctl_runtime::clock::{Clock, machine_micros};
@@ -46,7 +47,7 @@ use stats::{Convergence, Latency, histogram, record};
     from that time, the uncorrected one from when the operation was really sent. If they differ, the uncorrected one \
     is too low. Ctrl-C prints what was measured so far. The readings go to the channels sensorctl-load/0, \
     sensorctl-load/1, … of the gateways. `fuse` leaves these channels out (see exclude in configs/node.toml), and \
-    they are deleted after the time that `retain` says."
+    they are removed when the run ends, which needs the role admin."
 )]
 pub struct LoadArgs {
     /// Readings per second; a get, watch or read counts as one reading
@@ -237,10 +238,27 @@ async fn load(cx: &Context, args: LoadArgs) -> Result<(), CliError> {
         write_hdr(path, &ran, &job)?;
     }
     show(cx, &report)?;
+    remove_channels(cx, &args).await?;
     if report.interrupted {
         return Err(CliError::silent(ErrorKind::Interrupted));
     }
     judge(&args, &report)
+}
+
+/// Forgets the channels that the run has written. The measurement counts even if that is refused.
+async fn remove_channels(cx: &Context, args: &LoadArgs) -> Result<(), CliError> {
+    let pattern = format!("{}/*", drive::CHANNELS);
+    let patterns = match args.targets.is_empty() {
+        true => vec![pattern],
+        false => args.targets.iter().map(|node| format!("{node}:{pattern}")).collect(),
+    };
+    let client = cx.client()?;
+    for pattern in patterns {
+        if let Err(error) = forget_matching(&client, &pattern).await {
+            output::say(&format!("channels are left: {}; `sensorctl forget '{pattern}'` removes them", error.message));
+        }
+    }
+    Ok(())
 }
 
 fn check(args: &LoadArgs) -> Result<(), CliError> {

@@ -97,6 +97,15 @@ fn flat(estimates: &Estimates) -> Vec<Flat<'_>> {
 }
 
 fn print(cx: &Context, args: &FuseArgs, estimates: &Estimates) -> Result<(), CliError> {
+    let is_single = |row: &EstimateRow| row.region.as_ref() == Some(&row.group) && row.n == 1 && notes(row).is_empty();
+    let groups: Vec<EstimateRow> = estimates.estimates.iter().filter(|row| !is_single(row)).cloned().collect();
+    let singles = estimates.estimates.len() - groups.len();
+    // In a table of everything, the groups would be hard to find among the single sensors.
+    if cx.format == Format::Table && args.quantity.is_none() && singles > 0 && groups.iter().any(|row| row.n > 1) {
+        output::print(cx.format, estimates, &groups, COLUMNS)?;
+        output::say(&format!("`-o wide` also lists each sensor that has a channel of its own: {singles} more"));
+        return Ok(());
+    }
     if cx.format != Format::Csv {
         return output::print(cx.format, estimates, &estimates.estimates, COLUMNS);
     }
@@ -253,10 +262,8 @@ fn nothing(row: &EstimateRow) -> &'static str {
     match (row.kind.as_str(), row.n) {
         (_, 0) => "no fresh reading",
         ("counter", _) => "each counts its own, so there is no mean",
-        (_, 1) if row.rejected.is_empty() => {
-            "one sensor of unknown accuracy: write it with --sigma, or set sigma in its source"
-        }
-        _ => "no sensor of known accuracy is left: write them with --sigma, or set sigma in their sources",
+        (_, n) if n > row.rejected.len() as u64 => "one sensor of unknown accuracy",
+        _ => "every sensor is rejected",
     }
 }
 
@@ -392,7 +399,7 @@ mod tests {
         let none = |kind: &str, n: u64| {
             notes(&EstimateRow { status: "insufficient".into(), kind: kind.into(), n, ..EstimateRow::default() })
         };
-        assert!(none("counter", 3).contains("no mean") && none("amount", 1).contains("with --sigma"));
+        assert!(none("counter", 3).contains("no mean") && none("amount", 1).contains("unknown accuracy"));
         assert_eq!(none("amount", 0), "no fresh reading");
     }
 

@@ -10,10 +10,11 @@ use ratatui::widgets::{Block, Borders, Cell, Paragraph, Row, Sparkline, Table};
 
 use crate::print::output::{NONE, duration_ms, or_dash, value_text};
 use crate::print::wrap::folded;
+use crate::verbs::fuse;
 use crate::verbs::top::readings::Trend;
 use crate::verbs::top::{Focus, Top};
 use sensorctl_runtime::clock::machine_micros;
-use sensorctl_shell::api::model::NodeStatus;
+use sensorctl_shell::api::model::{EstimateRow, NodeStatus};
 
 /// Lines for what is wrong.
 const REASONS_MAX: usize = 6;
@@ -26,10 +27,15 @@ impl Top {
     pub fn draw(&mut self, frame: &mut Frame<'_>) {
         let reasons = self.reasons(frame.area().width.saturating_sub(2).into());
         let gateways = (self.status.nodes.len() as u16 + 2).min(frame.area().height / 3);
-        let [head, wrong, table, body, foot] = Layout::vertical([
+        let estimates = match self.estimates.len() {
+            0 => 0,
+            rows => (rows + 2).min(usize::from(frame.area().height * 3 / 10)) as u16,
+        };
+        let [head, wrong, table, fused, body, foot] = Layout::vertical([
             Constraint::Length(2),
             Constraint::Length(reasons.len() as u16),
             Constraint::Length(gateways),
+            Constraint::Length(estimates),
             Constraint::Min(3),
             Constraint::Length(1),
         ])
@@ -37,6 +43,7 @@ impl Top {
         self.draw_head(frame, head);
         frame.render_widget(Paragraph::new(reasons), wrong);
         self.draw_gateways(frame, table);
+        self.draw_estimates(frame, fused);
         self.draw_readings(frame, body);
         frame.render_widget(self.foot(), foot);
     }
@@ -101,6 +108,36 @@ impl Top {
         let table = Table::new(nodes.iter().map(gateway), widths).header(header(names, 4..8));
         let table = if self.focus == Focus::Gateways { table.row_highlight_style(CHOSEN) } else { table };
         frame.render_stateful_widget(table, area, &mut self.gateways_at);
+    }
+
+    fn draw_estimates(&self, frame: &mut Frame<'_>, area: Rect) {
+        let texts = |row: &EstimateRow| {
+            let (value, used) = (or_dash(fuse::estimate_text(row)), format!("{} of {}", row.used, row.n));
+            [
+                row.group.clone(),
+                row.quantity.clone(),
+                value,
+                row.unit.clone().unwrap_or_default(),
+                used,
+                fuse::notes(row),
+            ]
+        };
+        let rows: Vec<[String; 6]> =
+            self.estimates.iter().take(usize::from(area.height.saturating_sub(2))).map(texts).collect();
+        let width = |column: usize, least| Constraint::Length(widest(rows.iter().map(|row| &*row[column]), least, 18));
+        let widths = [width(0, 5), width(1, 8), width(2, 8), width(3, 4), width(4, 4), Constraint::Fill(1)];
+        let title = match self.estimates.len() {
+            all if all > rows.len() => format!(" {} of {all} estimates: `sensorctl fuse` shows all ", rows.len()),
+            _ => " estimates ".to_owned(),
+        };
+        let row = |[group, quantity, value, unit, used, notes]: [String; 6]| {
+            let notes = Cell::from(notes).fg(Color::Yellow);
+            Row::new([group.into(), quantity.into(), right(value), unit.into(), used.into(), notes])
+        };
+        let table = Table::new(rows.into_iter().map(row), widths)
+            .header(header(["GROUP", "QUANTITY", "ESTIMATE", "UNIT", "USED", "NOTES"], [2]))
+            .block(Block::new().title(title).borders(Borders::TOP).border_style(GREY));
+        frame.render_widget(table, area);
     }
 
     fn draw_readings(&mut self, frame: &mut Frame<'_>, area: Rect) {

@@ -18,15 +18,17 @@ use crate::complete;
 use crate::context::Context;
 use crate::error::CliError;
 use crate::values::seconds;
-use crate::verbs::status;
 use crate::verbs::top::readings::Readings;
 use crate::verbs::watch::{Events, WatchEvent};
-use sensorctl_shell::api::model::{ReadingRow, Status};
+use crate::verbs::{fuse, status};
+use sensorctl_shell::api::model::{EstimateRow, Estimates, ReadingRow, Status};
 
 /// Seconds whose readings are counted for the curve.
 const RATES_MAX: usize = 96;
 /// Time between two drawings.
 const FRAME: Duration = Duration::from_millis(200);
+/// How long the estimates may take. The screen has none until the next look then.
+const FUSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Seconds over which the rate of readings is taken.
 const RATE_OVER: usize = 5;
 
@@ -86,7 +88,9 @@ async fn show(
                 Err(_) => events = None,
             },
             _ = looks.tick() => {
-                top.on_status(status::ask(client).await);
+                let (status, estimates) = tokio::join!(status::ask(client), client.get("/v1/fuse", FUSE_TIMEOUT));
+                top.on_status(status);
+                top.on_estimates(estimates.map_or_else(|_| Vec::new(), |all: Estimates| all.estimates));
                 if events.is_none() {
                     events = Events::open(client, &args.pattern, true).await.ok();
                 }
@@ -127,6 +131,8 @@ struct Top {
     status: Status,
     /// Why the last look failed.
     trouble: Option<String>,
+    /// Of groups with several sensors; those with a note first.
+    estimates: Vec<EstimateRow>,
     readings: Readings,
     /// The table whose rows the arrow keys move.
     focus: Focus,
@@ -155,6 +161,7 @@ impl Top {
         Self {
             status,
             trouble: None,
+            estimates: Vec::new(),
             readings: Readings::default(),
             focus: Focus::Readings,
             gateways_at: first(),
@@ -232,6 +239,12 @@ impl Top {
         }
     }
 
+    fn on_estimates(&mut self, mut estimates: Vec<EstimateRow>) {
+        estimates.retain(|row| row.n + row.stale > 1);
+        estimates.sort_by_cached_key(|row| fuse::notes(row).is_empty());
+        self.estimates = estimates;
+    }
+
     fn rate(&self) -> f64 {
         let last = self.rates.iter().rev().take(RATE_OVER);
         last.clone().sum::<u64>() as f64 / (last.count().max(1)) as f64
@@ -299,6 +312,23 @@ mod tests {
         {
             assert!(text.contains(word), "{word} is not on the screen:\n{text}");
         }
+    }
+
+    #[test]
+    fn estimates_of_several_sensors_are_shown() {
+        let estimate = |group: &str, n: u64| {
+            let row = serde_json::json!({
+                "quantity": "temp", "group": group, "region": "main", "unit": "°C", "value": 21.5, "sigma": 0.1,
+                "interval": [21.0, 22.0], "n": n, "used": n, "rejected": [], "stale": 0, "tolerates": 0, "status": "ok",
+                "inflation": 1.0,
+            });
+            serde_json::from_value(row).unwrap()
+        };
+        let mut top = Top::new(status());
+        top.on_estimates(vec![estimate("hall", 3), estimate("shed", 1)]);
+        let text = screen(&mut top);
+        assert!(text.contains("hall") && text.contains("21.50 ± 0.10") && text.contains("3 of 3"), "{text}");
+        assert!(!text.contains("shed"), "{text}");
     }
 
     #[test]
