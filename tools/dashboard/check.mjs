@@ -12,7 +12,7 @@ const TIMEOUT_MS = 60e3;
 /** What is empty as long as all is well. */
 const OFTEN_EMPTY = ['Faulty sensors'];
 /** What panels with one number say after a gateway is killed, while a sensor of another one lies. */
-const NUMBERS = { 'Gateways that do not answer': 1, 'Rooms whose sensors contradict each other': 0, 'Readings that are not believed': 1, 'Silent sensors': 1 };
+const NUMBERS = { 'Gateways that do not answer': 1, 'Rooms whose sensors contradict each other': 0, 'Rejected readings': 1, 'Silent sensors': 1 };
 
 const { panels, templating } = JSON.parse(readFileSync(new URL('../../configs/grafana-dashboard.json', import.meta.url)));
 const cluster = new Cluster('harvest', 0, '--config', new URL('../page/harvest.toml', import.meta.url).pathname);

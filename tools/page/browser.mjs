@@ -9,7 +9,7 @@ import { join } from 'node:path';
 const TIMEOUT_MS = 60000;
 
 export class Browser {
-  #process; #home; #next = 0; #waiting = new Map(); #heard = new Set();
+  #process; #home; #next = 0; #waiting = new Map(); #heard = new Set(); #contexts = [];
 
   constructor(program) {
     this.#home = mkdtempSync(join(tmpdir(), 'sensorctl-page-'));
@@ -41,6 +41,7 @@ export class Browser {
   /** A new tab that shares no cookies with others. */
   async tab({ width = 1280, height = 900, dark = false } = {}) {
     const { browserContextId } = await this.send('Target.createBrowserContext');
+    this.#contexts.push(browserContextId);
     const { targetId } = await this.send('Target.createTarget', { url: 'about:blank', browserContextId });
     const { sessionId } = await this.send('Target.attachToTarget', { targetId, flatten: true });
     const tab = new Tab((method, params) => this.send(method, params, sessionId));
@@ -49,6 +50,11 @@ export class Browser {
     await tab.resize(width, height);
     await tab.send('Emulation.setEmulatedMedia', { features: [{ name: 'prefers-color-scheme', value: dark ? 'dark' : 'light' }] });
     return tab;
+  }
+
+  /** Open pages go on asking their gateway, which takes processor time. */
+  async closeTabs() {
+    for (const browserContextId of this.#contexts.splice(0)) await this.send('Target.disposeBrowserContext', { browserContextId });
   }
 
   async close() {
@@ -121,8 +127,8 @@ class Tab {
     throw new Error(`the page never showed ${JSON.stringify(text)}, but:\n${shown}`);
   }
 
-  async picture(file) {
-    const { data } = await this.send('Page.captureScreenshot', { captureBeyondViewport: true });
+  async picture(file, isWholePage = true) {
+    const { data } = await this.send('Page.captureScreenshot', { captureBeyondViewport: isWholePage });
     writeFileSync(file, Buffer.from(data, 'base64'));
   }
 }

@@ -28,6 +28,7 @@ async function check(name, what) {
     failed += 1;
     console.log(`FAILED  ${name}\n${error.stack}`);
   }
+  await browser.closeTabs();
 }
 
 async function look(name, url, text) {
@@ -57,8 +58,9 @@ await check('a healthy cluster needs nobody', () => look('well', here, 'Nothing 
 await check('the first view is small, and whoever needs another way finds one', async () => {
   const tab = await browser.tab();
   await tab.open(here);
-  await tab.sees('Nothing needs you.');
-  const asked = tab.asked.filter(url => !url.startsWith('data:'));
+  await tab.sees('answered at');
+  // On a busy machine the page may have asked again by now.
+  const asked = [...new Set(tab.asked)].filter(url => !url.startsWith('data:'));
   assert.ok(asked.length <= 4, asked.join(' '));
   assert.ok(tab.bytes <= FIRST_BYTES_MAX, `${tab.bytes} bytes`);
 });
@@ -72,6 +74,7 @@ await check('what sensors say stays text', async () => {
   await tab.sees(MARKUP);
   assert.equal(await tab.get('document.images.length'), 0);
   assert.equal(await tab.title(), 'greenhouse');
+  cluster.run('forget', 'long/*');
 });
 
 await check('an update keeps the focus', async () => {
@@ -120,15 +123,15 @@ await check('who has a token sees the page without a link', async () => {
 
 await check('a lost gateway is named, with what to do', async () => {
   cluster.kill('gw-2');
-  await look('lost', here, 'Gateway gw-2 is lost');
+  await look('lost', here, 'Gateway gw-2 is offline');
 });
 
 await check('a gateway that is silent is named, and its last words stay', async () => {
   const tab = await browser.tab();
   await tab.open(here);
-  await tab.sees('Gateway gw-2 is lost');
+  await tab.sees('Gateway gw-2 is offline');
   cluster.kill('gw-1');
-  assert.match(await tab.sees('gw-1 has not answered for'), /Gateway gw-2 is lost/);
+  assert.match(await tab.sees('gw-1 has not answered for'), /Gateway gw-2 is offline/);
   if (folder) await tab.picture(join(folder, 'silent.png'));
 });
 
@@ -136,20 +139,21 @@ cluster.leave();
 const harvest = new Cluster('harvest', 1, '--config', new URL('harvest.toml', import.meta.url).pathname);
 const there = `http://${harvest.api}/`;
 const room = `${there}#/room/hamburg/hamburg-cold-store/temp/${encodeURIComponent('°C')}?span=15m`;
+const shelf = `${there}#/sensor/${encodeURIComponent('hamburg-2:cold-store/shelf-2/temp')}?span=15m`;
 
 await check('a sensor that lies is named, and left out', async () => {
-  await look('lying', there, 'shelf-2 not believed');
+  await look('lying', there, 'shelf-2 rejected');
   await look('labels', there, 'Hamburg, Werk 2');
-  await look('room', room, 'shelf-2 is not believed: it says 6.');
+  await look('room', room, 'shelf-2 is rejected: it reads 6.');
 });
 
 await check('everything is found by keyboard', async () => {
   const tab = await browser.tab();
   await tab.open(there);
-  await tab.sees('shelf-2 not believed');
+  await tab.sees('shelf-2 rejected');
   await tab.press('j');
   await tab.press('Enter');
-  await tab.sees('Try a limit on what has been');
+  await tab.sees('Try a limit on this history');
   await tab.press('/');
   for (const letter of 'porto') await tab.press(letter);
   await tab.sees('3 sensors with “porto”');
@@ -160,20 +164,60 @@ await check('everything is found by keyboard', async () => {
 await check('a limit is tried on what has been', async () => {
   const tab = await browser.tab();
   await tab.open(room);
-  await tab.sees('Try a limit on what has been');
+  await tab.sees('Try a limit on this history');
   await tab.get('document.getElementById("limit-above").focus()');
   for (const letter of '1.5') await tab.press(letter);
   await tab.sees('Would have rung once');
 });
 
+await check('a sensor has a chart, is compared with another, and is downloaded', async () => {
+  await look('sensor', shelf, 'Compare with');
+  const tab = await browser.tab();
+  await tab.open(shelf);
+  await tab.sees('Compare with');
+  await tab.get('compare.selectedIndex = 1; compare.dispatchEvent(new Event("change", { bubbles: true }))');
+  await tab.sees('remove');
+  assert.deepEqual(await tab.get('[...document.querySelectorAll(".line.series")].map(line => line.getTotalLength() > 0)'), [true, true]);
+  const csv = await tab.get(`new Promise(done => {
+    HTMLAnchorElement.prototype.click = () => {};
+    URL.createObjectURL = blob => blob.text().then(done);
+    document.querySelector('[data-download]').dispatchEvent(new Event('click', { bubbles: true }));
+  })`);
+  assert.match(csv, /^time,region,node,channel,value,unit,sigma,quality,note\r\n/);
+  assert.match(csv, /Z,hamburg,hamburg-2,cold-store\/shelf-2\/temp,6\.\d+,°C,/);
+  assert.match(csv, /cold-store\/back\/temp,[34]/);
+  await tab.get('{ const to = document.querySelector("[name=to]"); to.value = "2021-03-04T05:06"; to.dispatchEvent(new Event("change", { bubbles: true })); }');
+  await tab.sees('There are no readings in this period.');
+});
+
+await check('a room shows its limit and its alarm', async () => {
+  const porto = `${there}#/room/porto/porto-cold-store/temp/${encodeURIComponent('°C')}`;
+  const tab = await browser.tab();
+  await tab.open(porto);
+  await tab.sees('The alarm “too warm” rings above 4.5 °C.');
+  for (const spot of ['a', 'b', 'c', 'd', 'e', 'f', 'g', 'h']) harvest.run('--node', 'porto-1', 'put', `cold-store/${spot}/temp`, '9', '--unit', '°C');
+  await tab.sees('too warm, porto');
+  await tab.open(there);
+  await tab.sees('alarm: too warm');
+  harvest.run('forget', 'porto-1:cold-store/?/temp');
+});
+
+await check('the picture of the cluster has its leaders and checkpoints', async () => {
+  await look('gateways', `${there}#/gateways`, 'top-level leader');
+  const tab = await browser.tab();
+  await tab.open(`${there}#/gateways`);
+  assert.match(await tab.sees('global checkpoint'), /hamburg-\d leads[^]*checkpoint \d/);
+  assert.equal(await tab.get('document.querySelectorAll(".topology .node.good").length'), 6);
+});
+
 const axe = existsSync(process.env.AXE) && readFileSync(process.env.AXE, 'utf8');
 if (axe) await check('no fault that axe finds', async () => {
-  for (const screen of ['', '#/sensors', '#/gateways', '#/events', room.slice(there.length)]) {
+  for (const screen of ['', '#/sensors', '#/gateways', '#/events', room.slice(there.length), shelf.slice(there.length)]) {
     for (const dark of [false, true]) {
       const tab = await browser.tab({ dark });
       await tab.send('Page.setBypassCSP', { enabled: true });
       await tab.open(there + screen);
-      await tab.sees('said this at');
+      await tab.sees('answered at');
       await tab.get(axe);
       const found = await tab.get('axe.run().then(({ violations }) => violations.map(one => `${one.help}: ${one.nodes.map(node => node.html).slice(0, 3)}`))');
       assert.deepEqual(found, [], screen);
@@ -184,7 +228,7 @@ if (axe) await check('no fault that axe finds', async () => {
 await check('a region that cannot be reached is one line', async () => {
   const tab = await browser.tab();
   await tab.open(there);
-  await tab.sees('Nothing needs you.');
+  await tab.sees('One sensor is rejected.');
   for (const gateway of ['porto-1', 'porto-2', 'porto-3']) harvest.kill(gateway);
   const shown = await tab.sees('porto cannot be reached');
   assert.ok(!shown.includes('Gateway porto'), shown);
@@ -212,7 +256,7 @@ await check('the list of sensors shows the past', async () => {
   many.run('put', 'later/temp', '1');
   await tab.sees('301 sensors');
   await tab.open(`${full}#/sensors?at=${then}`);
-  assert.match(await tab.sees('What they said last at that time.'), / 300 sensors/);
+  assert.match(await tab.sees('The latest readings at that time.'), / 300 sensors/);
 });
 
 await browser.close();

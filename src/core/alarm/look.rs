@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use crate::alarm::about::{About, Cause, Sight};
 use crate::alarm::rule::{Checked, Of, Wrong};
 use crate::fusion::estimate::{Estimate, Status};
-use crate::fusion::groups::{Groups, is_meant};
+use crate::fusion::groups::Groups;
 use crate::fusion::params::Rules;
 use crate::id::{NodeId, RegionId};
 use crate::reading::{Quality, Reading};
@@ -70,13 +70,7 @@ pub fn look(rules: &[Checked], scene: &Scene<'_>) -> Findings {
         }
         for (key, region) in groups.subjects() {
             let name = key.rule.clone().unwrap_or_else(|| scene.region.to_string());
-            let is_named = |rule: &Checked| {
-                let Of::Groups(names) = &rule.of else { return false };
-                // Gateways with the same channel are a group without any rule. Only its name finds it.
-                let is_there =
-                    if key.rule.is_some() { names.matches(&name) } else { names.one.as_ref() == Some(&name) };
-                is_there && rule.rule().quantity.as_deref().is_none_or(|wanted| is_meant(wanted, &key.quantity))
-            };
+            let is_named = |rule: &Checked| rule.watches_group(&name, key.rule.is_some(), &key.quantity);
             let naming: Vec<usize> = (0..rules.len()).filter(|at| is_named(&rules[*at])).collect();
             if naming.is_empty() || region.is_none() {
                 continue;

@@ -6,6 +6,7 @@ use glob::Pattern as Glob;
 use serde::{Deserialize, Serialize};
 
 use crate::alarm::about::About;
+use crate::fusion::groups::is_meant;
 use crate::pattern::{OPTIONS, Pattern};
 
 /// Longest name of a rule or of somebody who is told, and longest pattern, in bytes.
@@ -283,6 +284,15 @@ impl Checked {
     /// Whether it needs estimates of groups.
     pub fn watches_groups(&self) -> bool {
         matches!(self.of, Of::Groups(_))
+    }
+
+    /// Whether it watches this quantity of a group. A group without a rule has the name of its region, and only that very
+    /// name finds it.
+    #[doc(hidden)]
+    pub fn watches_group(&self, name: &str, has_rule: bool, quantity: &str) -> bool {
+        let Of::Groups(names) = &self.of else { return false };
+        let is_named = if has_rule { names.matches(name) } else { names.one.as_deref() == Some(name) };
+        is_named && self.rule.quantity.as_deref().is_none_or(|wanted| is_meant(wanted, quantity))
     }
 
     /// Whether it looks at gateways or regions, and needs no readings.

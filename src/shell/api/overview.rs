@@ -21,6 +21,12 @@ pub struct Overview {
     pub reasons: Vec<String>,
     /// When the newest checkpoint was taken: that of the top level, if there is one. Null before the first.
     pub saved: Option<String>,
+    /// The index of that checkpoint; absent in the past.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub checkpoint: Option<u64>,
+    /// The top-level leader; absent if there is none, without regions, and in the past.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub top_leader: Option<String>,
     /// Every region.
     pub regions: Vec<RegionRow>,
     /// All gateways that are known now.
@@ -45,6 +51,9 @@ pub struct RegionRow {
     pub label: Option<String>,
     /// Its leader.
     pub leader: Option<String>,
+    /// The index of its newest checkpoint; absent before the first, and in the past.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub checkpoint: Option<u64>,
     /// Nodes that vote.
     pub voters: u64,
     /// Voters alive. More than half of the voters must be, or nothing is checkpointed.
@@ -112,6 +121,20 @@ pub struct RoomRow {
     pub rejected: Vec<DoubtedRow>,
     /// The room's chart; null if the gateway keeps no history.
     pub past: Option<Line>,
+    /// The limits of the alarms that watch it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub limits: Vec<LimitRow>,
+}
+
+/// The limits of one alarm.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct LimitRow {
+    /// The name of the alarm.
+    pub name: String,
+    /// It rings above this value.
+    pub above: Option<f64>,
+    /// It rings below this value.
+    pub below: Option<f64>,
 }
 
 /// An estimate over time: 90 points, null where no sensor said anything.
@@ -142,7 +165,7 @@ pub struct PartRow {
     pub weight: f64,
 }
 
-/// A sensor that is not believed.
+/// A sensor that is rejected.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct DoubtedRow {
     /// Its gateway.

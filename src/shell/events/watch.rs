@@ -105,7 +105,7 @@ fn of_gateways(view: &View) -> Vec<Standing> {
     let lost = view.members.iter().filter(|member| member.liveness == Liveness::Dead);
     let gateways = lost.map(|member| {
         let node = &member.node;
-        let begins = event("bad", "gateway_lost", &member.region, format!("{node} is lost"));
+        let begins = event("bad", "gateway_lost", &member.region, format!("{node} is offline"));
         Standing {
             begins: Event { gateway: Some(node.to_string()), ..begins },
             ends: ("gateway_back", format!("{node} is back")),
@@ -127,14 +127,14 @@ fn of_saving(node: &NodeHandle, view: &View, now: Now) -> Vec<Standing> {
     let late = stale_after(node.params().consensus.checkpoint_interval).as_millis() as i64;
     let is_saved = view.group.checkpoint.as_ref().is_none_or(|saved| now.wall.millis_after(saved.taken_at) <= late);
     let leader = (!is_led).then(|| Standing {
-        begins: event("bad", "no_leader", region, format!("nobody leads {name}, and nothing is saved")),
-        ends: ("leader_back", format!("{name} is led again")),
+        begins: event("bad", "no_leader", region, format!("{name} has no leader, and commits no checkpoints")),
+        ends: ("leader_back", format!("{name} has a leader again")),
         delay: LOST_AFTER,
         covered: false,
     });
     let saved = (!is_saved).then(|| Standing {
-        begins: event("bad", "not_saved", region, format!("nothing is saved in {name} any more")),
-        ends: ("saved", format!("{name} saves again")),
+        begins: event("bad", "not_saved", region, format!("{name} commits no checkpoints")),
+        ends: ("saved", format!("{name} commits checkpoints again")),
         // Who has just started hears of the newest checkpoint a moment later.
         delay: DOUBTED_AFTER,
         covered: !is_led,
@@ -183,16 +183,16 @@ fn of_sensors(view: &View, rules: &Rules, rooms: &[EstimateView]) -> Vec<Standin
             let is_lost = !there.contains(node);
             if reason == "stale" {
                 silent.entry(node).or_default().push(Standing {
-                    begins: of(about("warn", "sensor_silent", format!("{name}: {sensor} says nothing any more"))),
-                    ends: ("sensor_back", format!("{name}: {sensor} speaks again")),
+                    begins: of(about("warn", "sensor_silent", format!("{name}: {sensor} is offline"))),
+                    ends: ("sensor_back", format!("{name}: {sensor} is back online")),
                     delay: DOUBTED_AFTER,
                     covered: is_lost,
                 });
             } else {
                 let why = why(part, reason, subject.unit.as_deref());
                 standing.push(Standing {
-                    begins: of(about("warn", "sensor_doubted", format!("{name}: {sensor} is not believed, {why}"))),
-                    ends: ("sensor_believed", format!("{name}: {sensor} is believed again")),
+                    begins: of(about("warn", "sensor_doubted", format!("{name}: {sensor} is rejected, {why}"))),
+                    ends: ("sensor_believed", format!("{name}: {sensor} is accepted again")),
                     delay: DOUBTED_AFTER,
                     covered: is_lost || (contradict && reason == OUTLIER),
                 });
@@ -208,7 +208,7 @@ fn of_sensors(view: &View, rules: &Rules, rooms: &[EstimateView]) -> Vec<Standin
     standing
 }
 
-/// Why a sensor is not believed: how far off it is, or what its gateway says.
+/// Why a sensor is rejected: how far off it is, or what its gateway says.
 fn why(part: &Contribution, reason: &str, unit: Option<&str>) -> String {
     let off = part.residual.zip(part.sigma).map(|(residual, sigma)| residual * sigma).filter(|off| *off != 0.0);
     match off.filter(|_| reason == OUTLIER) {
@@ -231,12 +231,12 @@ fn together(node: &NodeId, all: Vec<Standing>) -> Standing {
         kind: "sensor_silent".into(),
         region,
         gateway: Some(node.to_string()),
-        text: format!("several sensors of {node} say nothing any more"),
+        text: format!("several sensors of {node} are offline"),
         ..Event::default()
     };
     Standing {
         begins,
-        ends: ("sensor_back", format!("the sensors of {node} speak again")),
+        ends: ("sensor_back", format!("the sensors of {node} are back online")),
         delay: DOUBTED_AFTER,
         covered,
     }

@@ -21,7 +21,7 @@ pub struct Entity {
     pub unit: Option<String>,
     /// What kind of quantity it is.
     pub kind: Kind,
-    /// True for the sign beside a value that tells whether a sensor is not believed.
+    /// True for the sign beside a value that tells whether a sensor is rejected.
     pub is_doubt: bool,
 }
 

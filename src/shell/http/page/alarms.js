@@ -3,6 +3,7 @@
 import { ask, refusal } from './ask.js';
 import { make } from './dom.js';
 import { regionName } from './names.js';
+import { roomLink } from './place.js';
 import { clock, number, span, sure, unit } from './words.js';
 
 /** The newest answer about alarms. Gateways that are cut off are waited for, so it may come later than the rest. */
@@ -29,21 +30,26 @@ async function fetchAlarms() {
 
 export const isRinging = alarm => alarm.state === 'ringing' && !alarm.seen;
 
+/** The alarms of a room that ring, seen or not. */
+export const ringingIn = (row, { alarms }) =>
+  alarms.filter(alarm => alarm.state === 'ringing' && ['region', 'group', 'quantity'].every(name => alarm[name] === row[name]));
+
 /** An alarm as something that needs somebody. */
 export function ring(alarm, overview) {
   const now = Date.parse(overview.time);
   const region = id => id && regionName(overview, id);
   const group = overview.rooms.find(row => row.group === alarm.group)?.label ?? alarm.group;
-  const about = alarm.gateway ?? alarm.sensor ?? region(alarm.other_region) ?? [region(alarm.region), alarm.group === alarm.region ? null : group].filter(Boolean).join(', ');
-  const button = make('button', { 'data-seen': alarm.id, 'aria-label': `Mark as seen: ${alarm.name}` }, 'Seen');
+  const about = alarm.gateway ?? alarm.sensor ?? region(alarm.other_region) ?? [(overview.regions.length > 1 || !group) && region(alarm.region), alarm.group === alarm.region ? null : group].filter(Boolean).join(', ');
+  const button = !alarm.seen && make('button', { 'data-seen': alarm.id, 'aria-label': `Mark as seen: ${alarm.name}` }, 'Seen');
+  const room = overview.rooms.find(row => ringingIn(row, { alarms: [alarm] }).length > 0);
   const since = Date.parse(alarm.since);
-  return { key: `alarm ${alarm.id}`, title: `${alarm.name}, ${about}`, more: `${what(alarm)} Since ${clock(since)}, ${span(now - since)}.`, act: button };
+  return { key: `alarm ${alarm.id}`, title: [alarm.name, about].filter(Boolean).join(', '), more: `${what(alarm)} Since ${clock(since)}, ${span(Math.max(now - since, 2000))}.`, act: button, to: room && roomLink(room) };
 }
 
 function what(alarm) {
   const value = alarm.value == null ? '' : `${number(alarm.value, alarm.sigma)}${sure(alarm)}${unit(alarm)}`;
-  const told = { above: `${value}, limit ${alarm.limit}.`, below: `${value}, limit ${alarm.limit}.`, silent: 'It says nothing any more.',
-    disagree: 'The sensors contradict each other.', lost: 'It does not answer.', 'cannot-tell': 'There is no value that one could believe.' };
+  const told = { above: `${value}, limit ${alarm.limit}.`, below: `${value}, limit ${alarm.limit}.`, silent: 'The sensor is offline.',
+    disagree: 'The sensors contradict each other.', lost: 'Offline.', 'cannot-tell': 'There is no reliable value.' };
   return told[alarm.cause] ?? 'It is over by now.';
 }
 

@@ -2,7 +2,7 @@
 //!
 //! Each module becomes a function that runs once and gives what the module exports. So names in one module do not touch
 //! those in another. Modules are plain text to this: their imports and exports stand at the beginning of a line, in the few
-//! forms that [`bundle`] knows.
+//! forms that [`bundle`] knows. Comments have lines of their own, and are left out, as is indentation.
 
 use std::collections::BTreeSet;
 
@@ -22,8 +22,12 @@ fn add(modules: &[(&'static str, &'static str)], name: &'static str, done: &mut 
     }
     let (_, text) = modules.iter().find(|(other, _)| *other == name).unwrap_or_else(|| panic!("there is no {name}"));
     let (mut lines, mut exports) = (Vec::new(), Vec::new());
+    let mut in_comment = false;
     for line in text.lines() {
-        if let Some(import) = line.strip_prefix("import ") {
+        let code = line.trim_start();
+        if in_comment || code.starts_with("/*") {
+            in_comment = !code.ends_with("*/");
+        } else if let Some(import) = line.strip_prefix("import ") {
             let (names, from) = import.split_once(" from './").expect("an import names its module");
             let from = from.strip_suffix("';").expect("an import is one line");
             add(modules, from, done, script);
@@ -32,8 +36,8 @@ fn add(modules: &[(&'static str, &'static str)], name: &'static str, done: &mut 
             let words = export.split(|c: char| !c.is_alphanumeric() && c != '_');
             exports.extend(words.into_iter().find(|word| !["async", "function", "const", "class"].contains(word)));
             lines.push(export.to_owned());
-        } else if !line.starts_with("//") {
-            lines.push(line.to_owned());
+        } else if !code.starts_with("//") && !code.is_empty() {
+            lines.push(code.to_owned());
         }
     }
     let (variable, lines, exports) = (variable(name), lines.join("\n"), exports.join(", "));
@@ -54,7 +58,7 @@ mod tests {
         let modules = [
             ("page.js", "import { a } from './a.js';\nimport { b as c } from './b.js';\na(c);"),
             ("a.js", "// About a.\nimport { b } from './b.js';\nexport function a() {}"),
-            ("b.js", "export const b = 1;"),
+            ("b.js", "/**\n * About b.\n */\nexport const b = 1;\n  /** The end. */\n"),
         ];
         let script = bundle(&modules, "page.js");
         let expected = "const $b = (() => {\nconst b = 1;\nreturn { b };\n})();\n\

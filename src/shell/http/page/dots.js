@@ -38,15 +38,22 @@ function wrong(x, off, half) {
   return `M${x - 3 * way} ${MIDDLE - 4.5}l${5 * way} 4.5l${-5 * way} 4.5`;
 }
 
+/** The number of a room's sensors that have a fresh reading and are left out. */
+export const rejected = row => (row.status === 'ok' ? Math.max(row.n - row.used, row.rejected.length) : row.rejected.length);
+
+/** The number of those whose reading is stale, or whose gateway is offline. */
+export const offline = (row, gateways) =>
+  row.stale + row.sensors.filter(({ node }) => gateways.some(({ id, liveness }) => id === node && liveness === 'dead')).length;
+
 /** What to think of a room, in a few words, and how bad it is. */
-export function verdict(row) {
-  const out = row.rejected.length + (row.unnamed ?? 0);
+export function verdict(row, gateways) {
+  const [out, gone] = [rejected(row), offline(row, gateways)];
   if (row.status === 'inconsistent') return ['the sensors disagree', 'bad'];
   if (row.status === 'apart') return [`${count(row.n, 'sensor')}, lowest to highest`, 'soft'];
-  if (row.n === 0) return ['no sensor speaks', 'warn'];
-  if (out === 1 && row.rejected.length) return [`${spotOf(row)(row.rejected[0])} not believed`, 'warn'];
-  if (out > 0) return [`${Count(out, 'sensor')} of ${row.n} not believed`, 'warn'];
+  if (row.n === 0) return ['all sensors offline', 'warn'];
+  if (out === 1 && row.rejected.length) return [`${spotOf(row)(row.rejected[0])} rejected`, 'warn'];
+  if (out > 0) return [`${Count(out, 'sensor')} of ${row.n} rejected`, 'warn'];
   if (row.value == null) return [row.kind === 'counter' ? count(row.n, 'counter') : 'accuracy unknown', 'soft'];
-  if (row.stale > 0) return [`${row.stale} of ${row.n + row.stale} sensors silent`, 'warn'];
+  if (gone > 0) return [`${gone} of ${row.n + row.stale} sensors offline`, 'warn'];
   return [row.n === 1 ? 'one sensor' : `all ${row.n} agree`, 'soft'];
 }

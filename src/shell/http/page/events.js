@@ -8,7 +8,7 @@ import { clock, day } from './words.js';
 
 /** A list of the newest `most` events. */
 export function happened(events, most) {
-  if (!events.length) return make('p', { class: 'soft' }, 'Nothing worth telling.');
+  if (!events.length) return make('p', { class: 'soft' }, 'No events.');
   return make('ol', { class: 'events' }, events.slice(0, most).map(event => make('li', { 'data-key': event.id },
     make('time', { datetime: event.time }, clock(event.time)), mark(event.level), make('span', {}, event.text))));
 }
@@ -26,7 +26,7 @@ export function events({ answer, place }) {
   return [
     make('h1', {}, 'What happened'),
     make('p', { class: 'sum' }, `The last ${SPANS[place.span].replace('an ', '')}, newest first. The time bar below goes further back.`),
-    !days.size && make('p', {}, 'Nothing worth telling.'),
+    !days.size && make('p', {}, 'No events.'),
     [...days].map(([date, list]) => make('section', { 'data-key': date }, make('h2', {}, date), happened(list, EVENTS_MAX))),
   ];
 }

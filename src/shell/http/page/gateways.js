@@ -3,19 +3,22 @@
 import { make } from './dom.js';
 import { spare } from './needs.js';
 import { cell, head } from './table.js';
+import { topology } from './topology.js';
 import { Count, clock, span } from './words.js';
 
-const STATES = { alive: ['up', 'good'], suspect: ['not sure', 'warn'], dead: ['lost', 'bad'], left: ['stopped', 'soft'] };
+const STATES = { alive: ['up', 'good'], suspect: ['suspect', 'warn'], dead: ['offline', 'bad'], left: ['stopped', 'soft'] };
 
 /** With more regions than this, each is one line until it is opened. */
 const REGIONS_IN_FULL = 8;
 
-export function gateways({ overview: { gateways, regions, saved, answered_by: by } }) {
-  const lost = gateways.filter(gateway => gateway.liveness === 'dead').length;
+export function gateways({ overview, width }) {
+  const { gateways, regions, saved, answered_by: by } = overview;
+  const worst = ['dead', 'suspect', 'left'].map(state => [gateways.filter(({ liveness }) => liveness === state).length, STATES[state][0]]).find(([n]) => n > 0);
   return [
-    make('h1', {}, lost ? `${Count(lost, 'gateway is', 'gateways are')} lost` : gateways.length === 1 ? 'The gateway is up' : 'All gateways are up'),
-    make('p', { class: 'sum' }, 'What is measured is saved by more than half of a region, so that no single gateway can lose it. ',
-      saved ? `Last saved ${clock(saved)}.` : 'Nothing is saved yet.'),
+    make('h1', {}, worst ? `${Count(worst[0], 'gateway is', 'gateways are')} ${worst[1]}` : gateways.length === 1 ? 'The gateway is up' : 'All gateways are up'),
+    make('p', { class: 'sum' }, 'A line joins each gateway to its leader, which proposes checkpoints. A majority commits them. ',
+      saved ? `The latest is from ${clock(saved)}.` : 'There is none yet.'),
+    topology(overview, width),
     regions.map(region => {
       const own = gateways.filter(gateway => gateway.region === region.id);
       const rows = own.map(gateway => {

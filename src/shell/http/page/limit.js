@@ -42,7 +42,7 @@ export function trial(row, past, wish) {
   const unit = row.unit ?? '';
   const field = (name, label, size) => make('input', { id: `limit-${name}`, type: 'number', step: 'any', 'aria-label': label, size });
   const there = wish && rings(past, wish);
-  return make('form', { class: 'try', 'data-do': 'nothing' }, make('h2', {}, 'Try a limit on what has been'),
+  return make('form', { class: 'try', 'data-do': 'nothing' }, make('h2', {}, 'Try a limit on this history'),
     make('p', { class: 'fields' }, 'Rings above ', field('above', `Limit in ${unit}`), ` ${unit} for `, field('delay', 'Delay in minutes'), ' min, until below ',
       field('until', `End in ${unit}`), ` ${unit}`),
     make('p', { role: 'status' }, wish ? told(there, past) : make('span', { class: 'soft' }, 'Type a limit to see when it would have rung.')),

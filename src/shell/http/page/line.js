@@ -2,12 +2,14 @@
 
 import { make } from './dom.js';
 
-/** Places without a value that are drawn across: a single step may hold no reading by chance. */
-const HOLE = 1;
+/** A line has a gap where two values are more than so many times as far apart as usual. */
+const GAP = 2.5;
+/** Drawn for a value without a neighbour. */
+const DOT = 'm-1.5 0a1.5 1.5 0 1 0 3 0a1.5 1.5 0 1 0-3 0';
 
 /** Draws `values`, with null for none, where `x(place)` and `y(value)` say. */
 export function path(values, x, y) {
-  return runs(values).map(run => `M${run.map(place => point(place, values[place], x, y)).join('L')}`).join('');
+  return runs(values).map(run => `M${run.map(place => point(place, values[place], x, y)).join('L')}${run.length > 1 ? '' : DOT}`).join('');
 }
 
 /** The area between two lines that have their holes at the same places. */
@@ -24,13 +26,17 @@ const round = number => Number(number.toFixed(1));
 
 /** The places that have values, divided where there are none. */
 function runs(values) {
+  const places = values.flatMap((value, place) => (value == null ? [] : [place]));
+  // The distances on one side tell what is usual: a sensor may have been read at several rates.
+  const usual = (...indexes) => {
+    const distances = indexes.map(index => places[index] - places[index - 1]).filter(distance => distance > 0);
+    return distances.length ? Math.min(...distances) : 1;
+  };
   const found = [];
-  let last = -Infinity;
-  values.forEach((value, place) => {
-    if (value == null) return;
-    if (place - last > HOLE + 1) found.push([]);
+  places.forEach((place, index) => {
+    const most = GAP * Math.max(usual(index - 2, index - 1), usual(index + 1, index + 2));
+    if (index === 0 || place - places[index - 1] > most) found.push([]);
     found.at(-1).push(place);
-    last = place;
   });
   return found;
 }

@@ -40,15 +40,15 @@ function silentRegions(silent) {
 function lostGateway(gateway, regions) {
   const region = regions.find(region => region.id === gateway.region);
   const more = `${count(gateway.sensors, 'sensor')} with it. ${spare(region)} Look at its power and its network.`;
-  return { key: `gateway ${gateway.id}`, title: `Gateway ${gateway.id} is lost`, more, to: link({ screen: 'gateways' }) };
+  return { key: `gateway ${gateway.id}`, title: `Gateway ${gateway.id} is offline`, more, to: link({ screen: 'gateways' }) };
 }
 
 /** How many more gateways a region can lose. Only those that vote count. */
 export function spare(region) {
   if (!region?.voters) return '';
-  const [name, more] = [region.label ?? region.id, region.voters_alive - Math.floor(region.voters / 2) - 1];
-  if (more < 0) return `Too few gateways are left in ${name} to save anything together.`;
-  return more > 0 ? `${name} can lose ${more} more.` : `${name} goes on, but must not lose another.`;
+  const more = region.voters_alive - Math.floor(region.voters / 2) - 1;
+  if (more < 0) return 'The region has no majority, and commits no checkpoints.';
+  return more > 0 ? `The region can lose ${count(more, 'more voter')}.` : 'The region must not lose another voter.';
 }
 
 function contradiction(row) {

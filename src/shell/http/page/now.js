@@ -1,7 +1,8 @@
 // The first screen: whether anything needs you, what to do then, and what is measured.
 
+import { ringingIn } from './alarms.js';
 import { make } from './dom.js';
-import { dots, verdict } from './dots.js';
+import { dots, offline, rejected, verdict } from './dots.js';
 import { happened } from './events.js';
 import { mark } from './marks.js';
 import { isAutomatic, nameOf } from './names.js';
@@ -11,48 +12,60 @@ import { Count, clock, count, number, quantity, sure, unit } from './words.js';
 
 export function now({ overview, alarms, wanted, place }) {
   return [
-    make('h1', {}, place.at && make('span', { class: 'then' }, `${clock(overview.time)} `), headline(wanted.length, place.at)),
-    make('p', { class: 'sum' }, summary(overview, place.at), !alarms.rules && !place.at && ' Nobody is told when something goes wrong.'),
+    make('h1', {}, place.at && make('span', { class: 'then' }, `${clock(overview.time)} `), headline(wanted.length, overview, alarms, place.at)),
+    make('p', { class: 'sum' }, summary(overview, place.at), !alarms.rules && !place.at && ' No alarm is set up.'),
     make('div', { class: 'columns' },
       make('div', {},
         wanted.length > 0 && make('ul', { class: 'needs' }, wanted.map(need)),
-        rooms(overview),
+        rooms(overview, alarms),
         overview.more_rooms > 0 && make('p', { class: 'soft' }, `and ${overview.more_rooms} more: `, make('code', {}, 'sensorctl fuse'), ' lists all'),
         overview.rooms.length === 0 && nothing(overview)),
       make('aside', {},
         make('h2', {}, 'What happened'), happened(overview.events ?? [], 9),
         make('p', {}, make('a', { class: 'plain', href: link({ screen: 'events' }) }, 'All events →')),
         overview.rooms.length > 0 && make('p', { class: 'key' }, `Lines show ${SPANS[place.span]}, with the highest and lowest value. `
-          + 'Shaded: where the truth is, 19 times in 20. Each dot is one sensor; a red mark is one that is not believed.'))),
+          + 'Shaded: where the truth is, 19 times in 20. Each dot is one sensor; a red mark is one that is rejected.'))),
   ];
 }
 
-function headline(wanted, isPast) {
-  if (!wanted) return isPast ? 'Nothing needed you.' : 'Nothing needs you.';
-  return `${isPast ? `${Count(wanted, 'thing')} needed` : Count(wanted, 'thing needs', 'things need')} you.`;
+/** The worst that the screen shows. */
+function headline(wanted, { rooms, gateways }, { alarms }, isPast) {
+  if (wanted) return `${isPast ? `${Count(wanted, 'thing')} needed` : Count(wanted, 'thing needs', 'things need')} you.`;
+  const [is, are] = isPast ? ['was', 'were'] : ['is', 'are'];
+  const found = [
+    [alarms.filter(alarm => alarm.state === 'ringing').length, 'alarm', 'ringing'],
+    [rooms.filter(row => row.status === 'inconsistent').length, 'group', 'inconsistent'],
+    [sum(rooms, rejected), 'sensor', 'rejected'],
+    [sum(rooms, row => offline(row, gateways)), 'sensor', 'offline'],
+  ].find(([n]) => n > 0);
+  if (!found) return isPast ? 'Nothing needed you.' : 'Nothing needs you.';
+  const [n, what, state] = found;
+  return `${Count(n, `${what} ${is}`, `${what}s ${are}`)} ${state}.`;
 }
+
+const sum = (rows, of) => rows.reduce((total, row) => total + of(row), 0);
 
 function summary({ gateways, rooms }, isPast) {
   const [is, are] = isPast ? ['was', 'were'] : ['is', 'are'];
   const there = gateways.filter(gateway => gateway.liveness !== 'left');
   const up = there.filter(gateway => gateway.liveness === 'alive').length;
-  const sensors = there.reduce((sum, gateway) => sum + gateway.sensors, 0);
-  const out = rooms.reduce((sum, row) => sum + (row.status === 'ok' ? row.n - row.used : 0), 0);
+  const sensors = sum(there, gateway => gateway.sensors);
+  const out = sum(rooms, rejected);
   const all = there.length === 1 ? `The gateway ${is} up` : `All ${there.length} gateways ${are} up`;
-  const left = out > 0 && [' ', make('a', { href: link({ screen: 'sensors' }) }, `${Count(out, `sensor ${is}`, `sensors ${are}`)} not believed`), ' and left out.'];
+  const left = out > 0 && [' ', make('a', { href: link({ screen: 'sensors' }) }, `${Count(out, `sensor ${is}`, `sensors ${are}`)} left out`), ' of the estimates.'];
   return [`${count(sensors, 'sensor')}. ${up === there.length ? all : `${up} of ${there.length} gateways ${are} up`}.`, left];
 }
 
-const need = ({ key, title, more, to, act }) => make('li', { 'data-key': key }, mark('bad'),
+export const need = ({ key, title, more, to, act }) => make('li', { 'data-key': key }, mark('bad'),
   make(to ? 'a' : 'div', { href: to, class: 'plain' }, make('b', {}, title), more && make('small', {}, more)), act);
 
 const nothing = overview => make('p', {}, overview.gateways.some(gateway => gateway.sensors > 0)
   ? ['No two sensors measure the same, so there is nothing to compare. ', make('a', { href: link({ screen: 'sensors' }) }, 'All sensors')]
-  : ['No sensor has said anything yet. ', make('code', {}, 'sensorctl source add'), ' connects one.']);
+  : ['There are no readings yet. ', make('code', {}, 'sensorctl config example node'), ' shows how to add a sensor.']);
 
 /* Rooms by region. */
 
-function rooms({ rooms, regions, gateways }) {
+function rooms({ rooms, regions, gateways }, alarms) {
   const places = [...regions.map(region => region.id), null];
   return places.map(id => {
     const rows = rooms.filter(row => (regions.some(region => region.id === row.region) ? row.region : null) === id).sort(byName);
@@ -61,7 +74,7 @@ function rooms({ rooms, regions, gateways }) {
     const title = region ? region.label ?? (regions.length > 1 ? id : 'Measured') : 'Everywhere';
     return make('section', { class: 'rooms', 'data-key': `region ${id}` },
       make('div', { class: 'head' }, make('h2', {}, title), region && state(region, gateways)),
-      rows.map((row, place) => room(row, rows[place - 1], region?.state === 'unreachable')));
+      rows.map((row, place) => room(row, rows[place - 1], region?.state === 'unreachable', gateways, alarms)));
   });
 }
 
@@ -78,12 +91,13 @@ function state(region, gateways) {
   return make('span', { class: up < own.length ? 'bad' : 'soft' }, up < own.length ? `${up} of ${count(own.length, 'gateway')}` : count(up, 'gateway'));
 }
 
-function room(row, before, isGone) {
+function room(row, before, isGone, gateways, alarms) {
   const isSame = before && !isAutomatic(row) && nameOf(before) === nameOf(row);
-  const [words, level] = isGone ? ['no news', 'soft'] : verdict(row);
-  return make('a', { class: isSame ? 'room same' : 'room', href: roomLink(row), 'data-key': roomLink(row) },
+  const [alarm] = ringingIn(row, alarms);
+  const [words, level] = isGone ? ['unreachable', 'soft'] : alarm ? [`alarm: ${alarm.name}`, 'bad'] : verdict(row, gateways);
+  return make('a', { class: `room${isSame ? ' same' : ''}${alarm ? ' ringing' : ''}`, href: roomLink(row), 'data-key': roomLink(row) },
     make('div', { class: 'what' }, nameOf(row)),
-    make('div', { class: 'kind' }, isAutomatic(row) ? '' : quantity(row.quantity)),
+    make('div', { class: 'kind' }, nameOf(row) === quantity(row.quantity) ? '' : quantity(row.quantity)),
     value(row, isGone), isGone ? make('div') : dots(row), spark(row.past, row.sigma),
     make('div', { class: `note ${level}` }, words));
 }

@@ -10,8 +10,10 @@ import { login } from './login.js';
 import { icon } from './marks.js';
 import { needs } from './needs.js';
 import { now } from './now.js';
+import { listenToPeriod } from './period.js';
 import { read } from './place.js';
 import { askPast, find, room } from './room.js';
+import { askSensor, sensor } from './sensor.js';
 import { askSensors, sensors } from './sensors.js';
 import { timeBar } from './time.js';
 import { listen, top } from './top.js';
@@ -27,10 +29,11 @@ const PAST_MS = 10000;
 /** Thousands of sensors are a long answer. */
 const SENSORS_MS = 5000;
 
-/** What a screen shows, and what it asks for besides the overview. */
+/** What a screen shows, and what it asks for besides the overview. An early one is drawn before that has come. */
 const SCREENS = {
   now: { draw: now },
-  room: { draw: room, ask: (place, overview) => find(overview, place.of) && askPast(find(overview, place.of), place), every: PAST_MS },
+  room: { draw: room, ask: (place, overview) => find(overview, place.of) && askPast(find(overview, place.of), place), every: PAST_MS, isEarly: true },
+  sensor: { draw: sensor, ask: askSensor, every: SENSORS_MS, isEarly: true },
   sensors: { draw: sensors, ask: askSensors, every: SENSORS_MS },
   gateways: { draw: gateways },
   events: { draw: events, ask: askEvents },
@@ -62,7 +65,7 @@ async function look() {
 }
 
 /** What an answer for this screen is of. */
-const askedOf = place => `${place.screen} ${place.of} ${place.at} ${place.span}`;
+const askedOf = place => `${place.screen} ${place.of} ${place.at} ${place.span} ${place.from} ${place.to}`;
 
 /** Asks what only this screen needs. What is known by now is shown meanwhile. */
 async function more(screen, place) {
@@ -70,12 +73,12 @@ async function more(screen, place) {
   const isNew = held.answerOf !== of;
   if (!screen.ask || (!isNew && (place.at != null || Date.now() - held.answered < (screen.every ?? 0)))) return;
   if (isNew) [held.answer, held.answerOf, held.trouble] = [null, of, null];
-  if (isNew && place.screen === 'room') draw();
+  if (isNew && screen.isEarly) draw();
   try {
     const answer = await screen.ask(place, held.overview);
     if (held.answerOf === of) [held.answer, held.answered, held.trouble] = [answer, Date.now(), null];
   } catch (error) {
-    if (!(error instanceof Refused) || error.status === 401) throw error;
+    if (error.status === 401 || !(error instanceof Refused || screen.isEarly)) throw error;
     if (held.answerOf === of) [held.answered, held.trouble] = [Date.now(), error];
   }
 }
@@ -85,14 +88,14 @@ function draw() {
   const { overview } = held;
   const { answer, trouble } = held.answerOf === askedOf(place) ? held : {};
   const screen = SCREENS[place.screen] ?? SCREENS.now;
-  if (!overview || (screen.ask && !answer && !trouble && place.screen !== 'room')) return;
+  if (!overview || (screen.ask && !answer && !trouble && !screen.isEarly)) return;
   const wanted = needs(overview, held.alarms, held.before);
   const name = overview.cluster.name;
   top(at('top'), { cluster: name, place }, go);
   show(at('lost'));
-  const isEmpty = trouble && !answer && place.screen !== 'room';
+  const isEmpty = trouble && !answer && !screen.isEarly;
   show(at('main'), isEmpty ? unknown(trouble) : screen.draw({ overview, alarms: held.alarms, answer, trouble, place, wanted, width: at('main').clientWidth }));
-  show(at('foot'), make('span', {}, `${overview.answered_by} said this at ${new Date(overview.time).toLocaleTimeString([], { hour12: false })}`),
+  show(at('foot'), make('span', {}, `${overview.answered_by} answered at ${new Date(overview.time).toLocaleTimeString([], { hour12: false })}`),
     make('span', {}, 'Keys: / find, j k move, Enter open, Esc back'),
     make('span', {}, '± is the standard uncertainty: two of three times the truth is this close'));
   timeBar(at('time'), { overview, events: overview.events ?? [], place, now: place.at == null ? Date.parse(overview.time) : Date.now() }, go);
@@ -169,6 +172,8 @@ if (location.pathname.endsWith('/login')) {
     event.preventDefault();
     at('main').focus();
   });
+  document.addEventListener('change', ({ target }) => target.id === 'compare' && target.value && (location.hash = target.value));
+  listenToPeriod(go, draw);
   listen(go);
   goOn();
 }

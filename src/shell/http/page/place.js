@@ -7,21 +7,22 @@ export const SPAN = '1h';
 const MS = { m: 60e3, h: 3600e3, d: 86400e3 };
 export const spanMs = span => parseInt(span, 10) * MS[span.at(-1)];
 
-/** `{hash, screen, of, at, span, find}` of an address such as `#/room/main/attic/temp/°C?at=2026-01-31T12:00:00.000Z`. */
+/** `{hash, screen, of, at, span, from, to, find}` of an address such as `#/room/main/attic/temp/°C?at=2026-01-31T12:00:00.000Z`. */
 export function read(hash = location.hash) {
   const [way, question = ''] = hash.replace(/^#\/?/, '').split('?');
   const [screen, ...of] = way.split('/').map(decode);
   const asked = new URLSearchParams(question);
-  const [at, span] = [Date.parse(asked.get('at')), asked.get('span')];
-  return { hash, screen: screen || 'now', of, at: Number.isNaN(at) ? null : at, span: span in SPANS ? span : SPAN, find: asked.get('find') ?? '' };
+  const [at, from, to] = ['at', 'from', 'to'].map(name => Date.parse(asked.get(name))).map(time => (Number.isNaN(time) ? null : time));
+  const span = asked.get('span');
+  return { hash, screen: screen || 'now', of, at, from, to, span: span in SPANS ? span : SPAN, find: asked.get('find') ?? '' };
 }
 
 /** The address of another screen, or of the same one with something changed. */
 export function link(change = {}) {
   const here = read();
-  const { screen, of, at, span, find } = { ...here, find: change.screen ? '' : here.find, of: change.screen ? [] : here.of, ...change };
+  const { screen, of, at, from, to, span, find } = { ...here, ...(change.screen && { find: '', of: [], from: null, to: null }), ...change };
   const asked = new URLSearchParams();
-  if (at != null) asked.set('at', new Date(at).toISOString());
+  for (const [name, time] of Object.entries({ at, from, to })) if (time != null) asked.set(name, new Date(time).toISOString());
   if (span !== SPAN) asked.set('span', span);
   if (find) asked.set('find', find);
   const way = screen === 'now' ? '' : [screen, ...of].map(encodeURIComponent).join('/');

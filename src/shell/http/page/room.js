@@ -1,14 +1,18 @@
 // One room: its value, what that proves, its past, and who says what.
 
+import { ring, ringingIn } from './alarms.js';
 import { ask } from './ask.js';
 import { chart } from './chart.js';
 import { make } from './dom.js';
+import { askHistory, onGrid } from './history.js';
 import { rings, trial, typed } from './limit.js';
 import { nameOf, regionName, spotOf } from './names.js';
-import { value } from './now.js';
-import { SPANS, link, roomOf, spanMs } from './place.js';
+import { need, value } from './now.js';
+import { periodBar, periodOf } from './period.js';
+import { link, roomOf } from './place.js';
+import { keyOf, sensorLink } from './sensor.js';
 import { cell, head } from './table.js';
-import { count, number, quantity, unit } from './words.js';
+import { count, number, quantity, unit, zone } from './words.js';
 
 /** Sensors that are drawn one by one. */
 const DRAWN = 8;
@@ -16,48 +20,56 @@ const DRAWN = 8;
 export const find = (overview, of) => overview.rooms.find(row => roomOf(row).every((part, place) => part === of[place]));
 
 /** The past of a room as the chart wants it. */
-export async function askPast(row, { at, span }) {
-  const until = at ?? Date.now();
-  const times = { since: new Date(until - spanMs(span)).toISOString(), until: new Date(until).toISOString() };
+export async function askPast(row, place) {
+  const { from, to } = periodOf(place);
+  if (from >= to) throw new Error('the period ends before it begins');
+  const times = { since: new Date(from).toISOString(), until: new Date(to).toISOString() };
   const of = { quantity: row.quantity, group: row.group, ...(row.region && { region: row.region }) };
   const fused = await ask(`v1/fuse/history?${new URLSearchParams({ ...of, ...times })}`);
-  const [from, to, step] = [Date.parse(fused.since), Date.parse(fused.until), fused.every_ms];
-  const first = Math.floor(from / step) * step;
-  const grid = (rows, read) => {
-    const values = Array(Math.ceil((to - first) / step)).fill(null);
-    rows.forEach(one => (values[Math.floor((Date.parse(one.time) - first) / step)] = read(one)));
-    return values;
-  };
-  const own = fused.estimates.filter(one => (one.unit ?? '') === (row.unit ?? '') && one.status === 'ok');
-  const edge = sign => one => (one.value == null ? null : one.value + sign * 2 * (one.sigma ?? 0));
+  const step = fused.every_ms;
+  const grid = { from: Math.floor(Date.parse(fused.since) / step) * step, to: Date.parse(fused.until), step };
+  const isOwn = one => (one.unit ?? '') === (row.unit ?? '');
+  const own = fused.estimates.filter(one => isOwn(one) && one.status === 'ok');
+  const edge = sign => onGrid(grid, own, one => (one.value == null ? null : one.value + sign * 2 * (one.sigma ?? 0)));
   const sensors = [...row.rejected.map(sensor => ({ ...sensor, isWrong: true })), ...row.sensors].slice(0, DRAWN);
   const drawn = await Promise.all(sensors.map(async sensor => {
-    const pattern = `${sensor.node}:${escaped(sensor.channel)}`;
-    const { rows } = await ask(`v1/history?${new URLSearchParams({ pattern, every: `${step}ms`, ...times })}`);
-    return { name: spotOf(row)(sensor), isWrong: sensor.isWrong, values: grid(rows.filter(one => (one.unit ?? '') === (row.unit ?? '')), one => one.value) };
+    const { rows } = await askHistory(keyOf(sensor), grid, step);
+    return { name: spotOf(row)(sensor), isWrong: sensor.isWrong, values: onGrid(grid, rows.filter(isOwn), one => one.value) };
   }));
-  return { from: first, to, step, values: grid(own, one => one.value), low: grid(own, edge(-1)), high: grid(own, edge(1)), sensors: drawn };
+  return { ...grid, values: edge(0), low: edge(-1), high: edge(1), sensors: drawn };
 }
 
-/** A channel as a pattern that names it alone. */
-const escaped = channel => channel.replace(/[[\]*?]/g, '[$&]');
+/** The coarse line that came with the overview. It is shown until the exact one is there. */
+function sketch({ past }, place) {
+  if (!past || place.from != null || place.to != null) return null;
+  const from = Date.parse(past.from);
+  return { ...past, from, to: from + past.step_ms * past.values.length, step: past.step_ms, sensors: [] };
+}
 
-export function room({ overview, answer: past, trouble, place, width }) {
+function limitText({ name, above, below }, row) {
+  const sides = [above != null && `above ${number(above)}${unit(row)}`, below != null && `below ${number(below)}${unit(row)}`];
+  return `The alarm “${name}” rings ${sides.filter(Boolean).join(' or ')}. `;
+}
+
+export function room({ overview, alarms, answer, trouble, place, width }) {
   const row = find(overview, place.of);
   const back = make('p', {}, make('a', { class: 'plain back', href: link({ screen: 'now' }) }, '← Now'));
   if (!row) return [back, make('h1', {}, 'There is no such room.'), make('p', { class: 'sum' }, 'It may have had another name, or be grouped in another way.')];
-  const wish = typed();
+  const [wish, past, limits] = [typed(), answer ?? sketch(row, place), row.limits ?? []];
+  const ringing = ringingIn(row, alarms).map(alarm => ring(alarm, overview));
+  const bounds = [wish?.above, ...limits.flatMap(({ above, below }) => [above, below])].filter(limit => limit != null);
   const region = overview.regions.length > 1 && row.region && row.region !== row.group ? `, ${regionName(overview, row.region)}` : '';
   const kind = nameOf(row) === quantity(row.quantity) ? '' : `, ${quantity(row.quantity)}`;
   return [
     back,
     make('h1', {}, `${nameOf(row)}${kind}${region}`),
     make('div', { class: 'big' }, value(row), make('p', {}, proof(row))),
-    make('div', { class: 'spans', role: 'group', 'aria-label': 'Length of time' },
-      Object.entries(SPANS).map(([span, name]) => make('a', { href: link({ span }), 'aria-current': span === place.span && 'true' }, name)),
-      make('span', { class: 'soft wide' }, `${row.unit ? `${row.unit}, ` : ''}times in ${Intl.DateTimeFormat().resolvedOptions().timeZone}`)),
-    past ? chart(past, { width, sigma: row.sigma, limit: wish && wish.above, rings: wish ? rings(past, wish) : [] }) : make('p', { class: 'chart soft' }, trouble ? `Nothing is known of the past: ${trouble.message}` : 'Asking for the past…'),
-    past && row.kind === 'amount' && trial(row, past, wish),
+    make('div', {}, ringing.length > 0 && make('ul', { class: 'needs' }, ringing.map(need))),
+    periodBar(place, [...row.rejected, ...row.sensors].map(keyOf)),
+    past ? chart(past, { width, sigma: row.sigma, bounds, rings: wish ? rings(past, wish) : [] }) : make('p', { class: 'chart soft' }, !trouble && 'Loading the history…'),
+    make('p', { class: 'key' }, trouble && `The full history is not available: ${trouble.message}. `, limits.map(limit => limitText(limit, row)),
+      row.unit && `Values in ${row.unit}, `, zone()),
+    answer && row.kind === 'amount' && trial(row, answer, wish),
     table(row),
   ];
 }
@@ -65,7 +77,7 @@ export function room({ overview, answer: past, trouble, place, width }) {
 /** What can be said for certain, and what would make it more certain. */
 function proof(row) {
   const spot = spotOf(row);
-  const out = row.rejected.map(sensor => `${spot(sensor)} is not believed${sensor.value == null ? '' : `: it says ${number(sensor.value, row.sigma)}`}. `);
+  const out = row.rejected.map(sensor => `${spot(sensor)} is rejected${sensor.value == null ? '' : `: it reads ${number(sensor.value, row.sigma)}`}. `);
   const doubted = out.length > 0 && make('span', { class: 'warn' }, out.slice(0, 2).join(''), out.length > 2 && `And ${out.length - 2} more. `);
   if (row.status === 'inconsistent') return 'The sensors contradict each other, so there is no single value.';
   if (!row.interval || row.value == null) return doubted;
@@ -75,7 +87,7 @@ function proof(row) {
     return [doubted, `Even if ${any} of the ${out.length ? 'other ' : ''}${row.used} sensors ${row.spare === 1 ? 'is' : 'are'} wrong, it is between ${low} and ${high}${unit(row)}.`];
   }
   const more = LEAST_FOR_ONE * (out.length + 1) + 1 - row.n;
-  return [doubted, more > 0 && `With ${count(more, 'more sensor')} here, ${out.length ? 'another' : 'one'} could be wrong and nobody misled.`];
+  return [doubted, more > 0 && `With ${count(more, 'more sensor')} here, the safe interval would hold even if ${out.length ? 'another' : 'one'} were wrong.`];
 }
 
 /** An interval's ends are as exact as a tenth of it. */
@@ -88,14 +100,14 @@ const REASONS = { outlier: 'too far from the others', range: 'more or less than 
 
 function table(row) {
   const signed = off => `${off > 0 ? '+' : ''}${number(off, row.sigma)}`;
-  const [spot, verdict] = [spotOf(row), reason => (reason ? `not believed: ${REASONS[reason] ?? reason}` : 'believed')];
+  const [spot, verdict] = [spotOf(row), reason => (reason ? `rejected: ${REASONS[reason] ?? reason}` : 'used')];
   const line = ({ node, channel, value: says, weight, off, reason }) => make('tr', { 'data-key': `${node}:${channel}`, title: channel },
-    cell([spot({ node, channel }), make('small', {}, node), reason && make('small', { class: 'warn' }, verdict(reason))], 'name'), cell(node, 'wide soft'), cell(says == null ? '–' : number(says, row.sigma) + unit(row), 'right'),
+    cell([make('a', { href: sensorLink({ node, channel }) }, spot({ node, channel })), make('small', {}, node), reason && make('small', { class: 'warn' }, verdict(reason))], 'name'), cell(node, 'wide soft'), cell(says == null ? '–' : number(says, row.sigma) + unit(row), 'right'),
     cell(off == null && (says == null || row.value == null) ? '–' : signed(off ?? says - row.value), 'right'),
     cell(reason ? '–' : `${Math.round(weight * 100)} %`, 'right'), cell(verdict(reason), `wide ${reason ? 'warn' : 'soft'}`));
   const rows = [...row.rejected, ...row.sensors];
   const more = row.n - rows.length;
   return rows.length > 0 && make('section', {},
-    make('table', { class: 'says' }, head([['Sensor'], ['Gateway', 'wide'], ['Says', 'right'], ['Off by', 'right'], ['Counts', 'right'], ['Verdict', 'wide']]), make('tbody', {}, rows.map(line))),
+    make('table', { class: 'says' }, head([['Sensor'], ['Gateway', 'wide'], ['Value', 'right'], ['Off by', 'right'], ['Weight', 'right'], ['State', 'wide']]), make('tbody', {}, rows.map(line))),
     more > 0 && make('p', { class: 'soft' }, `and ${count(more, 'more sensor')}`));
 }

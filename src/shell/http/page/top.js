@@ -7,7 +7,7 @@ const SCREENS = { now: 'Now', sensors: 'Sensors', gateways: 'Gateways', events: 
 
 /** `go` is called with the address to go to. */
 export function top(element, { cluster, place }, go) {
-  const isHere = screen => screen === place.screen || (screen === 'now' && place.screen === 'room');
+  const isHere = screen => screen === ({ room: 'now', sensor: 'sensors' }[place.screen] ?? place.screen);
   show(element, make('a', { class: 'cluster', href: link({ screen: 'now', at: null }) }, cluster),
     make('nav', { 'aria-label': 'Screens' }, Object.entries(SCREENS).map(([screen, name]) =>
       make('a', { href: link({ screen }), 'aria-current': isHere(screen) && 'page' }, name))),

@@ -56,3 +56,5 @@ export const sentence = text => (/^[a-z]+ /.test(text) ? text[0].toUpperCase() +
 
 /** What a quantity is called. */
 export const quantity = name => ({ temp: 'temperature' })[name] ?? name;
+
+export const zone = () => `times in ${Intl.DateTimeFormat().resolvedOptions().timeZone}`;

@@ -99,11 +99,14 @@ pub(super) async fn overview(
         let subjects: Vec<&Subject> = rooms.iter().map(|room| &room.estimate.subject).collect();
         api.past.prepare(&api, window, &subjects, now.wall).await;
     }
+    let alarms = api.node.inspect(|node, _| node.alarms().map(|alarms| alarms.rules()).unwrap_or_default()).await?;
     let row = |room: EstimateView| {
         let past = has_history.then(|| api.past.line(window, &room.estimate));
         let label = room.label(&api.node.params().fusion);
-        RoomRow { label, ..rooms::row(room, past, until) }
+        let limits = rooms::limits(&alarms, &room.estimate.subject);
+        RoomRow { label, limits, ..rooms::row(room, past, until) }
     };
+    let highest = Some(view.top.as_ref().unwrap_or(&view.group)).filter(|_| at.is_none());
     let mut overview = Overview {
         schema: "sensorctl/overview/v1".into(),
         time: rfc3339(until),
@@ -114,7 +117,9 @@ pub(super) async fn overview(
         answered_by: api.node.params().node.to_string(),
         reasons,
         saved: saved.map(rfc3339),
-        regions: view.regions.iter().map(|region| region_row(&view, region)).collect(),
+        checkpoint: highest.and_then(|group| group.checkpoint.as_ref()).map(|newest| newest.position.index.get()),
+        top_leader: view.top.as_ref().and(highest).and_then(|top| top.leader.as_ref()).map(ToString::to_string),
+        regions: view.regions.iter().map(|region| region_row(&view, region, at.is_some())).collect(),
         gateways: view.members.iter().map(|member| gateway_row(&api, member, &sensors, at.is_some())).collect(),
         rooms: rooms.into_iter().map(row).collect(),
         more_rooms,
@@ -190,11 +195,12 @@ fn sensors(node: &Node) -> BTreeMap<NodeId, u64> {
     sensors
 }
 
-fn region_row(view: &View, region: &RegionView) -> RegionRow {
+fn region_row(view: &View, region: &RegionView, is_past: bool) -> RegionRow {
     RegionRow {
         id: region.id.to_string(),
         label: region.label.clone(),
         leader: region.leader.as_ref().map(ToString::to_string),
+        checkpoint: region.checkpoint.as_ref().filter(|_| !is_past).map(|newest| newest.position.index.get()),
         voters: region.voters.len() as u64,
         voters_alive: voters_alive(view, region),
         state: region_state(view, region).to_owned(),

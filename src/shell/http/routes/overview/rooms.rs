@@ -6,10 +6,11 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use crate::api::overview::{DoubtedRow, Line, PartRow, RoomRow};
+use crate::api::overview::{DoubtedRow, LimitRow, Line, PartRow, RoomRow};
 use crate::fusion::EstimateView;
 use crate::status::rooms::rounded;
-use sensorctl_core::fusion::estimate::{COPY, Contribution, Status};
+use sensorctl_core::alarm::rule::Checked;
+use sensorctl_core::fusion::estimate::{COPY, Contribution, Status, Subject};
 use sensorctl_core::fusion::partial::Sensor;
 use sensorctl_core::id::RegionId;
 use sensorctl_core::spelling::written;
@@ -87,14 +88,23 @@ pub(super) fn row(shown: EstimateView, past: Option<Line>, now: Wall) -> RoomRow
         sensors: parts.into_iter().map(part).collect(),
         rejected: out.into_iter().take(SENSORS_MAX).map(doubted).collect(),
         past,
+        limits: Vec::new(),
     }
+}
+
+/// The limits that alarms set for an estimate. Each region judges its own groups, so one of several regions has none.
+pub(super) fn limits(alarms: &[Checked], of: &Subject) -> Vec<LimitRow> {
+    let Some(region) = &of.region else { return Vec::new() };
+    let watching =
+        alarms.iter().filter(|alarm| alarm.watches_group(&of.group, of.group != region.as_str(), &of.quantity));
+    let limited = watching.map(Checked::rule).filter(|rule| rule.above.is_some() || rule.below.is_some());
+    limited.map(|rule| LimitRow { name: rule.name.clone(), above: rule.above, below: rule.below }).collect()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::status::rooms::{leave_out, worthy};
-    use sensorctl_core::fusion::estimate::Subject;
     use sensorctl_core::fusion::groups::Groups;
     use sensorctl_core::fusion::params::{FusionParams, GroupRule, Rules};
     use sensorctl_core::id::{Channel, NodeId};

@@ -1,0 +1,75 @@
+// Readings of the past: summed up for a chart, or all of them as CSV.
+
+import { ask } from './ask.js';
+
+/** @typedef {{ time: string, node: string, region: string, channel: string, value: number | null, unit: string | null, sigma: number | null, quality: string, note: string | null }} Row */
+/** @typedef {{ from: number, to: number }} Period */
+
+/** Most rows of a download. The browser holds all of them in memory. */
+const ROWS_MAX = 500000;
+/** @type {(keyof Row)[]} */
+const COLUMNS = ['time', 'region', 'node', 'channel', 'value', 'unit', 'sigma', 'quality', 'note'];
+
+/**
+ * The readings of one sensor, and whether a gateway that may have more could not be asked.
+ * @param {string} sensor `NODE:CHANNEL`
+ * @param {Period} period
+ * @param {number} [step] milliseconds that each row sums up; single readings without it
+ * @returns {Promise<{ rows: Row[], isPartial: boolean }>}
+ */
+export async function askHistory(sensor, { from, to }, step) {
+  const pattern = sensor.replace(/[[\]*?]/g, '[$&]');
+  const query = { pattern, until: new Date(to).toISOString(), ...(step && { every: `${step}ms` }) };
+  /** @type {{ rows: Row[], isPartial: boolean }} */
+  const found = { rows: [], isPartial: false };
+  for (let since = new Date(from).toISOString(); since;) {
+    const page = await ask(`v1/history?${new URLSearchParams({ ...query, since })}`);
+    found.rows.push(...page.rows);
+    found.isPartial ||= page.silent.length > 0;
+    if (found.rows.length > ROWS_MAX) throw new Error('There are too many readings. Choose a shorter period, or run sensorctl get --since.');
+    since = page.next;
+  }
+  return found;
+}
+
+/**
+ * One value for each step of a period, null where no row has one.
+ * @template {{ time: string }} T
+ * @param {Period & { step: number }} grid
+ * @param {T[]} rows
+ * @param {(row: T) => number | null} read
+ * @returns {(number | null)[]}
+ */
+export function onGrid({ from, to, step }, rows, read) {
+  const values = Array(Math.ceil((to - from) / step)).fill(null);
+  rows.forEach(row => (values[Math.floor((Date.parse(row.time) - from) / step)] = read(row)));
+  return values;
+}
+
+/**
+ * A field of CSV. Text that a spreadsheet would take for a formula gets an apostrophe first.
+ * @param {string | number | null} value
+ */
+function field(value) {
+  if (typeof value !== 'string') return value ?? '';
+  const text = /^[=+\-@\t\r]/.test(value) ? `'${value}` : value;
+  return /[",;\r\n]/.test(text) ? `"${text.replaceAll('"', '""')}"` : text;
+}
+
+/**
+ * Lets the browser save all readings of these sensors as a file.
+ * @param {string[]} sensors
+ * @param {Period} period
+ */
+export async function download(sensors, period) {
+  const answers = await Promise.all(sensors.map(sensor => askHistory(sensor, period)));
+  if (answers.some(answer => answer.isPartial)) throw new Error('A gateway that keeps these readings is offline.');
+  const rows = answers.flatMap(answer => answer.rows).sort((a, b) => Date.parse(a.time) - Date.parse(b.time));
+  const lines = [COLUMNS, ...rows.map(row => COLUMNS.map(name => field(row[name])))].map(fields => `${fields.join(',')}\r\n`);
+  const anchor = document.createElement('a');
+  // Without the byte order mark, Excel does not read UTF-8.
+  anchor.href = URL.createObjectURL(new Blob(['\uFEFF', ...lines], { type: 'text/csv' }));
+  anchor.download = 'readings.csv';
+  anchor.click();
+  setTimeout(() => URL.revokeObjectURL(anchor.href), 60e3);
+}

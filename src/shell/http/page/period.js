@@ -1,0 +1,62 @@
+// The period of a chart: one of the usual lengths, or any two dates. Its readings can be downloaded.
+
+import { make } from './dom.js';
+import { download } from './history.js';
+import { SPANS, link, read, spanMs } from './place.js';
+
+/** @typedef {{ at: number | null, span: string | null, from: number | null, to: number | null }} Place */
+
+/** The state of the last download, and the address at which it was begun. */
+let status = { hash: '', text: '' };
+
+/** @param {Place} place */
+export function periodOf({ at, span, from, to }) {
+  const end = to ?? at ?? Date.now();
+  return { from: from ?? end - spanMs(span), to: end };
+}
+
+/** @param {number | null} time as a field for date and time has it */
+const local = time => time != null && new Date(time - new Date(time).getTimezoneOffset() * 60e3).toISOString().slice(0, 16);
+
+/**
+ * The controls above a chart.
+ * @param {Place} place
+ * @param {string[]} sensors those that a download holds
+ */
+export function periodBar(place, sensors) {
+  const isUsual = place.from == null && place.to == null;
+  /** @type {(name: 'from' | 'to', label: string) => Element} */
+  const date = (name, label) => make('label', {}, `${label} `,
+    make('input', { type: 'datetime-local', name, value: local(place[name]), 'data-key': `${name} ${isUsual}` }));
+  return make('div', { class: 'spans', role: 'group', 'aria-label': 'Period' },
+    Object.entries(SPANS).map(([span, name]) => make('a', { href: link({ span, from: null, to: null }), 'aria-current': isUsual && span === place.span && 'true' }, name)),
+    date('from', 'From'), date('to', 'to'),
+    make('button', { 'data-download': JSON.stringify(sensors) }, 'Download CSV'),
+    make('span', { class: 'soft', role: 'status' }, status.hash === location.hash && status.text));
+}
+
+/**
+ * Makes the controls work.
+ * @param {(address: string) => void} go
+ * @param {() => void} draw
+ */
+export function listenToPeriod(go, draw) {
+  document.addEventListener('change', ({ target }) => {
+    if (!(target instanceof HTMLInputElement) || target.type !== 'datetime-local') return;
+    const time = Date.parse(target.value);
+    // A year that is being typed has fewer than four digits.
+    if (time >= 0 || !target.value) go(link({ [target.name]: target.value ? time : null }));
+  });
+  document.addEventListener('click', async ({ target }) => {
+    const sensors = target instanceof HTMLElement && target.dataset.download;
+    if (!sensors) return;
+    const { hash } = location;
+    /** @param {string} text */
+    const report = text => {
+      status = { hash, text };
+      draw();
+    };
+    report('Downloading…');
+    await download(JSON.parse(sensors), periodOf(read())).then(() => report(''), error => report(`No download. ${error.message}`));
+  });
+}

@@ -1,0 +1,20 @@
+// Takes the picture of the demo that the README shows. Needs chromium.
+//   SENSORCTL=target/debug/sensorctl node tools/page/screenshot.mjs src/docs/demo.png
+
+import { Browser } from './browser.mjs';
+import { Cluster } from './cluster.mjs';
+
+const [file] = process.argv.slice(2);
+if (!file) throw new Error('name the file to write');
+const [browser, demo] = [new Browser('chromium'), new Cluster('demo', 0, '--demo')];
+try {
+  const tab = await browser.tab({ width: 1200, height: 550 });
+  await tab.open(`http://${demo.api}/#/?span=24h`);
+  await tab.sees('roof rejected');
+  // The alarm rings every three minutes.
+  await tab.sees('alarm: too warm', 240e3);
+  await tab.picture(file, false);
+} finally {
+  await browser.close();
+  demo.leave();
+}
