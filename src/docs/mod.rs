@@ -9,16 +9,23 @@ macro_rules! pages {
             "[access]: crate::docs::access\n",
             "[alarms]: crate::docs::alarms\n",
             "[architecture]: crate::docs::architecture\n",
+            "[backup]: crate::docs::backup\n",
             "[connect]: crate::docs::connect\n",
             "[decisions]: crate::docs::decisions\n",
             "[fusion]: crate::docs::fusion\n",
             "[glossary]: crate::docs::glossary\n",
             "[guide]: crate::docs::guide\n",
+            "[history]: crate::docs::history\n",
+            "[http]: crate::docs::http\n",
             "[install]: crate::docs::install\n",
             "[measuring]: crate::docs::measuring\n",
             "[protocol]: crate::docs::protocol\n",
+            "[regions]: crate::docs::regions\n",
             "[scale]: crate::docs::scale\n",
+            "[sensors]: crate::docs::sensors\n",
             "[sites]: crate::docs::sites\n",
+            "[troubleshooting]: crate::docs::troubleshooting\n",
+            "[tutorial]: crate::docs::tutorial\n",
             "[verification]: crate::docs::verification\n",
             "[wire]: crate::docs::wire\n",
             "[core]: sensorctl_core\n",
@@ -33,4 +40,7 @@ macro_rules! pages {
     )*};
 }
 
-pages! { guide install sites alarms connect access glossary architecture protocol wire decisions fusion scale measuring verification }
+pages! {
+    tutorial guide install sensors history regions sites alarms backup troubleshooting connect http access glossary
+    architecture protocol wire decisions fusion scale measuring verification
+}

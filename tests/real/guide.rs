@@ -1,4 +1,4 @@
-//! The sources in the guide: every example runs as it stands there, and must give the right value.
+//! The sources in the manual: every example runs as it is written, and must give the right value.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -12,12 +12,16 @@ use serde_json::Value;
 
 use crate::alone::Alone;
 
-const GUIDE: &str = include_str!("../../src/docs/guide.md");
+const SENSORS: &str = include_str!("../../src/docs/sensors.md");
 
-/// What the guide says of sources.
+/// The part of the page that has the examples.
 fn section() -> &'static str {
-    let (_, rest) = GUIDE.split_once("\n## Sensors and sources\n").expect("the guide has a section on sources");
-    rest.split_once("\n## ").map_or(rest, |(section, _)| section)
+    SENSORS
+        .split_once(
+            "
+## ",
+        )
+        .map_or(SENSORS, |(section, _)| section)
 }
 
 /// The first block of code in this language.

@@ -10,6 +10,7 @@ mod browsers;
 mod closed;
 mod crashes;
 mod entering;
+mod first_hour;
 mod fusion;
 mod grown;
 mod guide;

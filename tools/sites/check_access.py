@@ -97,7 +97,8 @@ def set_up(hub, outpost):
 
 def local_users(machine, folder):
     program = shutil.copy(machine.program, folder / "sensorctl")
-    nobody = ["setpriv", "--reuid=65534", "--regid=65534", "--clear-groups", "env", "-i", f"SENSORCTL_HOME={folder}/none", program]
+    nobody = ["setpriv", "--reuid=65534", "--regid=65534", "--clear-groups"]
+    nobody += ["env", "-i", f"SENSORCTL_HOME={folder}/none", program]
 
     def as_nobody(*arguments):
         return subprocess.run(inside(machine, *nobody, *arguments), text=True, capture_output=True)

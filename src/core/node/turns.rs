@@ -1,8 +1,8 @@
 //! Turns: the gateways of a region restart one after another, although all are asked to in the same minute.
 //!
-//! Who wants to restart says so under a number, and the region's leader gives the turn to one at a time (T1), while the other
-//! voters suffice without it (T2). A number counts for a while only, and a new leader waits for longer than that, since it does
-//! not know to whom the one before gave the turn (T3). Nothing of this is written to disk: whoever has forgotten its turn
+//! Who wants to restart says so under a number, and the region's leader gives the turn to one at a time (U1), while the other
+//! voters suffice without it (U2). A number counts for a while only, and a new leader waits for longer than that, since it does
+//! not know to whom the one before gave the turn (U3). Nothing of this is written to disk: whoever has forgotten its turn
 //! asks again.
 
 use std::collections::BTreeMap;

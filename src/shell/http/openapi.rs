@@ -1,6 +1,6 @@
 //! `GET /v1/openapi.json`: the API as OpenAPI 3.1, for programs that make clients.
 //!
-//! What a route takes and answers is read from the types of its handler, and what it does from the table in `wire.md`.
+//! What a route takes and answers is read from the types of its handler, and what it does from the table in `http.md`.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ use sensorctl_core::roster::Role;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// The table of all paths.
-const WIRE: &str = include_str!("../wire.md");
+const MANUAL: &str = include_str!("../http.md");
 /// Where schemas stand in the description.
 const SCHEMAS: &str = "/components/schemas";
 
@@ -32,7 +32,7 @@ pub(super) fn describe(routes: &[Route]) -> Value {
     let mut request_schemas = SchemaGenerator::new(settings().for_deserialize());
     let mut response_schemas = SchemaGenerator::new(settings().for_serialize());
     let error = response_schemas.subschema_for::<ApiErrorBody>();
-    let does = summaries(WIRE);
+    let does = summaries(MANUAL);
     let mut paths: BTreeMap<String, Map<String, Value>> = BTreeMap::new();
     for route in routes {
         let mut operation = Operation {
@@ -89,7 +89,7 @@ fn name(method: &Method, path: &str) -> String {
     [method.as_str().to_lowercase()].iter().map(String::as_str).chain(words).collect::<Vec<_>>().join("_")
 }
 
-/// What each method and path does, by the table of `wire.md`: in its first column a path stands with its method, or after
+/// What each method and path does, by the table of `http.md`: in its first column a path stands with its method, or after
 /// one that has the same.
 fn summaries(text: &str) -> BTreeMap<(String, String), String> {
     let mut found = BTreeMap::new();
@@ -123,7 +123,7 @@ mod tests {
         let silent: Vec<_> = operations.iter().filter(|(_, operation)| operation["summary"].is_null()).collect();
         assert!(
             silent.is_empty(),
-            "the table in src/docs/wire.md lacks {:?}",
+            "the table in src/docs/http.md lacks {:?}",
             silent.iter().map(|one| one.0).collect::<Vec<_>>()
         );
         let ids: Vec<_> = operations.values().map(|operation| operation["operationId"].as_str().unwrap()).collect();

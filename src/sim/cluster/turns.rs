@@ -24,7 +24,7 @@ impl Cluster {
         // Nobody relies on a gateway that belongs to no cluster yet.
         if self.members[m].node.as_ref().is_some_and(|node| node.group().is_some()) {
             let answer = self.oracles.turns.taken(m, &region, self.queue.now(), TURN_MAX.as_micros() as u64);
-            self.check("T1 turns", answer);
+            self.check("U1 turns", answer);
         }
         let wait = exponential(&mut self.rng, LEAVES_AFTER_US);
         self.queue.after(wait, SimEvent::Leave { member: m, life: self.members[m].life });

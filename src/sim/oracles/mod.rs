@@ -77,7 +77,7 @@ pub struct Oracles {
     pub history: history::History,
     /// W3, W4.
     pub alarms: alarms::Alarms,
-    /// T1.
+    /// U1.
     pub turns: turns::Turns,
 }
 

@@ -1,4 +1,4 @@
-//! Turns: of the gateways of a region that restart in turn, one is away at a time (T1).
+//! Turns: of the gateways of a region that restart in turn, one is away at a time (U1).
 
 use std::collections::BTreeMap;
 

@@ -1,0 +1,100 @@
+//! What a new user tries first: the demo, the tutorial, and the example configuration.
+
+use std::fs;
+
+use serde_json::{Value, json};
+
+use crate::alone::Alone;
+use crate::harness::{Cluster, free_row};
+
+const TUTORIAL: &str = include_str!("../../src/docs/tutorial.md");
+
+/// The demo under the name that the harness cleans up, and its greeting.
+fn demo() -> (Cluster, String) {
+    let c = Cluster::at(tempfile::tempdir().unwrap(), Vec::new(), Vec::new());
+    let port = free_row(104).to_string();
+    let greeting = c.ok(&["cluster", "start", "--demo", "--detach", "--name", "test", "--base-port", &port]);
+    (c, greeting)
+}
+
+/// The temperature of a group. An inconsistent one has another exit code.
+fn temperature(c: &Cluster, group: &str) -> Option<Value> {
+    let answer: Value =
+        serde_json::from_slice(&c.run(&["fuse", "temp", "--group", group, "-o", "json"]).stdout).ok()?;
+    answer["estimates"].get(0).cloned()
+}
+
+#[test]
+fn the_demo_has_a_day_of_history_and_names_its_drifting_sensor() {
+    let (c, greeting) = demo();
+    assert!(greeting.contains("simulated") && greeting.contains("the page is at"), "{greeting}");
+    c.until("each hour of a day has readings", || {
+        let hours = c.ok(&["get", "office/desk/temp", "--since", "24h", "--every", "1h", "-o", "ndjson"]);
+        (hours.lines().count() >= 24).then_some(())
+    });
+    let greenhouse = c.until("the roof's sensor is rejected", || {
+        temperature(&c, "greenhouse").filter(|estimate| estimate["rejected"][0]["channel"] == "greenhouse/roof/temp")
+    });
+    assert_eq!((&greenhouse["status"], &greenhouse["used"]), (&json!("ok"), &json!(3)), "{greenhouse}");
+    let table = c.ok(&["fuse"]);
+    assert!(table.contains("cold-room") && !table.contains("office/desk/temp"), "{table}");
+    assert!(c.ok(&["fuse", "-o", "wide"]).contains("office/desk/temp"));
+}
+
+#[test]
+fn the_tutorial_leads_to_a_room_and_an_alarm() {
+    let (c, _) = demo();
+    let blocks: Vec<&str> = TUTORIAL.split("```toml\n").skip(1).filter_map(|rest| rest.split("```").next()).collect();
+    for (node, added) in [("gw-1", &blocks[..]), ("gw-2", &blocks[1..2]), ("gw-3", &blocks[1..2])] {
+        let file = c.dir(node).join("node.toml");
+        fs::write(&file, fs::read_to_string(&file).unwrap() + "\n" + &added.concat()).unwrap();
+    }
+    let lines = TUTORIAL.lines().filter_map(|line| line.strip_prefix("$ sensorctl "));
+    let commands: Vec<Vec<&str>> = lines.map(|line| line.split(' ').collect()).collect();
+    let (last, others) = commands.split_last().unwrap();
+    others.iter().take_while(|words| words[0] != "fuse").for_each(|words| drop(c.ok(words)));
+    let cellar = c.until("three sensors are fused", || temperature(&c, "cellar").filter(|estimate| estimate["n"] == 3));
+    assert!((cellar["value"].as_f64().unwrap() - 12.2).abs() < 0.1, "{cellar}");
+    assert_eq!(cellar["rejected"][0]["channel"], "cellar/boiler/temp");
+    assert!(c.ok(others.last().unwrap()).contains("used 2 of 3"));
+    c.ok(last);
+    c.until("the alarm rings", || {
+        let alarms = String::from_utf8(c.run(&["alarms"]).stdout).unwrap();
+        alarms.lines().any(|line| line.contains("ringing") && line.contains("cellar too warm")).then_some(())
+    });
+}
+
+#[test]
+fn a_pattern_forgets_the_channels_that_match_on_all_gateways() {
+    let c = Cluster::start();
+    for (node, channel) in [("gw-1", "old/a"), ("gw-2", "old/b/c"), ("gw-2", "older/a")] {
+        c.ok(&["--node", node, "put", channel, "1", "--ack", "peers=2"]);
+    }
+    c.ok(&["forget", "old/**"]);
+    for node in ["gw-1", "gw-2", "gw-3"] {
+        c.until("one channel is left", || {
+            let left = c.json(&["get", "old*/**", "--node", node])["readings"].take();
+            (left.as_array()?.len() == 1 && left[0]["channel"] == "older/a").then_some(())
+        });
+    }
+    assert!(c.fails(1, &["forget", "never/*"]).contains("no channel matches"));
+}
+
+#[test]
+fn the_example_of_a_node_is_valid() {
+    let c = Cluster::prepare();
+    fs::write(c.file(), c.ok(&["config", "example", "node"])).unwrap();
+    c.ok(&["config", "check", &c.file()]);
+}
+
+#[test]
+fn a_source_gives_its_unit_and_sigma_to_readings_that_have_none() {
+    let gateway = Alone::start("[[sources]]\nkind = \"stdin\"\nunit = \"°C\"\nsigma = 0.3\n");
+    gateway.say("{\"channel\":\"a\",\"value\":1}\n{\"channel\":\"b\",\"value\":2,\"unit\":\"K\",\"sigma\":0.1}\n");
+    let readings = gateway.until("both are read", || {
+        let (_, body) = gateway.ask("GET", "/v1/readings", &[("Host", &gateway.api)], "");
+        serde_json::from_str::<Value>(&body).ok()?["readings"].as_array().filter(|all| all.len() == 2).cloned()
+    });
+    let found: Vec<Value> = readings.iter().map(|reading| json!([reading["unit"], reading["sigma"]])).collect();
+    assert_eq!(found, [json!(["°C", 0.3]), json!(["K", 0.1])]);
+}
