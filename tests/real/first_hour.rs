@@ -81,6 +81,16 @@ fn a_pattern_forgets_the_channels_that_match_on_all_gateways() {
 }
 
 #[test]
+fn a_cluster_runs_on_if_nobody_reads_its_greeting() {
+    let c = Cluster::prepare();
+    let (reader, writer) = std::io::pipe().unwrap();
+    drop(reader);
+    let ended = c.command(&["cluster", "start", "--detach", "--config", &c.file()]).stdout(writer).status().unwrap();
+    assert!(ended.success(), "{ended}");
+    c.ok(&["wait", "healthy"]);
+}
+
+#[test]
 fn the_example_of_a_node_is_valid() {
     let c = Cluster::prepare();
     fs::write(c.file(), c.ok(&["config", "example", "node"])).unwrap();

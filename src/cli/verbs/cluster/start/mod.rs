@@ -70,7 +70,9 @@ pub fn run(cx: &Context, args: StartArgs) -> Result<(), CliError> {
         if args.demo && is_new {
             demo::add_history(&cluster, &config).await?;
         }
-        show::welcome(&cluster, status, args.demo)
+        // The cluster runs on if nobody reads the greeting, as behind `| head -1`.
+        let _ = show::welcome(&cluster, status, args.demo);
+        Ok(())
     };
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
     let outcome = runtime.block_on(async {
