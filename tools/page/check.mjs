@@ -197,6 +197,8 @@ await check('a room shows its limit and its alarm', async () => {
   await tab.sees('The alarm “too warm” rings above 4.5 °C.');
   for (const spot of ['a', 'b', 'c', 'd', 'e', 'f', 'g', 'h']) harvest.run('--node', 'porto-1', 'put', `cold-store/${spot}/temp`, '9', '--unit', '°C');
   await tab.sees('too warm, porto');
+  for (const spot of 'ijklmnopqrstuv') harvest.run('--node', 'porto-1', 'put', `cold-store/${spot}/temp`, '9', '--unit', '°C');
+  await tab.sees('The download has only the sensors that are listed below: 15 of 25.');
   await tab.open(there);
   await tab.sees('alarm: too warm');
   harvest.run('forget', 'porto-1:cold-store/?/temp');

@@ -33,10 +33,11 @@ export async function askPast(row, place) {
   const edge = sign => onGrid(grid, own, one => (one.value == null ? null : one.value + sign * 2 * (one.sigma ?? 0)));
   const sensors = [...row.rejected.map(sensor => ({ ...sensor, isWrong: true })), ...row.sensors].slice(0, DRAWN);
   const drawn = await Promise.all(sensors.map(async sensor => {
-    const { rows } = await askHistory(keyOf(sensor), grid, step);
-    return { name: spotOf(row)(sensor), isWrong: sensor.isWrong, values: onGrid(grid, rows.filter(isOwn), one => one.value) };
+    const { rows, isPartial } = await askHistory(keyOf(sensor), grid, step);
+    return { name: spotOf(row)(sensor), isPartial, isWrong: sensor.isWrong, values: onGrid(grid, rows.filter(isOwn), one => one.value) };
   }));
-  return { ...grid, values: edge(0), low: edge(-1), high: edge(1), sensors: drawn };
+  const isPartial = fused.silent?.length > 0 || drawn.some(sensor => sensor.isPartial);
+  return { ...grid, isPartial, values: edge(0), low: edge(-1), high: edge(1), sensors: drawn };
 }
 
 /** The coarse line that came with the overview. It is shown until the exact one is there. */
@@ -56,6 +57,7 @@ export function room({ overview, alarms, answer, trouble, place, width }) {
   const back = make('p', {}, make('a', { class: 'plain back', href: link({ screen: 'now' }) }, '← Now'));
   if (!row) return [back, make('h1', {}, 'There is no such room.'), make('p', { class: 'sum' }, 'It may have had another name, or be grouped in another way.')];
   const [wish, past, limits] = [typed(), answer ?? sketch(row, place), row.limits ?? []];
+  const [listed, all] = [[...row.rejected, ...row.sensors], row.n + row.stale];
   const ringing = ringingIn(row, alarms).map(alarm => ring(alarm, overview));
   const bounds = [wish?.above, ...limits.flatMap(({ above, below }) => [above, below])].filter(limit => limit != null);
   const region = overview.regions.length > 1 && row.region && row.region !== row.group ? `, ${regionName(overview, row.region)}` : '';
@@ -65,7 +67,9 @@ export function room({ overview, alarms, answer, trouble, place, width }) {
     make('h1', {}, `${nameOf(row)}${kind}${region}`),
     make('div', { class: 'big' }, value(row), make('p', {}, proof(row))),
     make('div', {}, ringing.length > 0 && make('ul', { class: 'needs' }, ringing.map(need))),
-    periodBar(place, [...row.rejected, ...row.sensors].map(keyOf)),
+    periodBar(place, listed.map(keyOf)),
+    make('p', { class: 'warn' }, answer?.isPartial && 'Readings may be missing: a gateway that keeps them is offline. ',
+      listed.length < all && `The download has only the sensors that are listed below: ${listed.length} of ${all}.`),
     past ? chart(past, { width, sigma: row.sigma, bounds, rings: wish ? rings(past, wish) : [] }) : make('p', { class: 'chart soft' }, !trouble && 'Loading the history…'),
     make('p', { class: 'key' }, trouble && `The full history is not available: ${trouble.message}. `, limits.map(limit => limitText(limit, row)),
       row.unit && `Values in ${row.unit}, `, zone()),
