@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
-use crate::alarm::look::{Findings, Scene, look};
+use crate::alarm::look::{Findings, Scene, excursions, look};
 use crate::alarm::rule::Checked;
 use crate::fusion::document::{Chosen, Fused, Summary, fuse_region, summarize};
 use crate::fusion::params::Rules;
@@ -74,6 +74,9 @@ pub struct Sights {
     pub gateways: BTreeMap<NodeId, bool>,
     /// All regions, and whether each one is lost.
     pub regions: BTreeMap<RegionId, bool>,
+    /// The readings of the last look, if a rule needs them, and those that have come since, in order.
+    pub before: Vec<(Key, Entry)>,
+    pub changes: Vec<(Key, Entry)>,
 }
 
 /// What the rules of alarms have found.
@@ -85,6 +88,8 @@ pub struct Looked {
     pub at: Wall,
     /// What they found.
     pub found: Findings,
+    /// What was beyond a limit since the last look.
+    pub excursions: Findings,
 }
 
 /// The bytes from which a body is made.
@@ -194,7 +199,7 @@ impl Work {
             // By `cargo bench --bench series`: a sample is read and written in 100 ns, and has a byte or more.
             Self::Seal { pieces } => pieces.iter().map(|piece| piece.samples.len()).sum::<usize>() * 100,
             // Each is put into its group, and estimated there.
-            Self::Look(sights) => sights.entries.len() * 3000,
+            Self::Look(sights) => (sights.entries.len() + sights.before.len() + sights.changes.len()) * 3000,
         };
         nanos as u64 / 1000
     }
@@ -214,11 +219,14 @@ impl fmt::Debug for Sights {
 
 impl Sights {
     fn look(self) -> Looked {
-        let readings = self.entries.iter().filter_map(|(key, entry)| Some((key.clone(), entry.value.reading()?)));
-        let readings: Vec<_> = readings.collect();
+        let read = |entries: &[(Key, Entry)]| -> Vec<_> {
+            entries.iter().filter_map(|(key, entry)| Some((key.clone(), entry.value.reading()?))).collect()
+        };
+        let (readings, before) = (read(&self.entries), read(&self.before));
         let Self { at, region, fusion: rules, gateways, regions, .. } = &self;
         let scene = Scene { at: *at, region, rules, readings: &readings, gateways, regions };
-        Looked { found: look(&self.rules, &scene), at: *at, rules: self.rules.clone() }
+        let excursions = excursions(&self.rules, &Scene { readings: &before, ..scene.clone() }, &read(&self.changes));
+        Looked { found: look(&self.rules, &scene), excursions, at: *at, rules: self.rules.clone() }
     }
 }
 

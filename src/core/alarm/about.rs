@@ -64,6 +64,8 @@ pub enum Cause {
     Lost,
     /// There is no value that one could believe.
     CannotTell,
+    /// More things are wrong by this rule than the list has room for. The value is their number.
+    Overflow,
     /// Something that a newer version knows.
     #[serde(other)]
     Unknown,
@@ -79,6 +81,7 @@ impl Cause {
             Self::Disagree => "sensors disagree",
             Self::Lost => "lost",
             Self::CannotTell => "cannot tell",
+            Self::Overflow => "more are wrong than can be listed",
             Self::Unknown => "something else",
         }
     }

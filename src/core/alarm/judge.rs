@@ -11,12 +11,14 @@ use serde::{Deserialize, Serialize};
 use crate::alarm::about::{About, Cause, Sight};
 use crate::alarm::look::{Finding, Findings, Verdict};
 use crate::alarm::post::AlarmConfig;
-use crate::alarm::rule::Checked;
+use crate::alarm::rule::{Checked, Rule, Severity};
 use crate::id::NodeId;
 use crate::time::Wall;
 
-/// Most alarms at a time. Others are counted.
+/// Most alarms that wait or ring at a time. Beyond that each rule has a few of its own, and one that counts the others.
 pub const ALARMS_MAX: usize = 512;
+/// Alarms that a rule can always have, however many the others have.
+const RESERVED_PER_RULE: usize = 4;
 /// An alarm that is over is kept for at most this long while somebody is still to be told.
 pub const KEPT: Duration = Duration::from_secs(2 * 3600);
 
@@ -34,6 +36,10 @@ pub struct Alarms {
     /// Things that are wrong beside these, and have no room.
     #[serde(skip_serializing_if = "is_zero")]
     pub omitted: u64,
+    /// The alarms of the agreed rules that apply in this region. Documents have them among the rules.
+    #[serde(skip)]
+    #[doc(hidden)]
+    pub agreed: Vec<Rule>,
 }
 
 fn is_zero(value: &u64) -> bool {
@@ -41,7 +47,7 @@ fn is_zero(value: &u64) -> bool {
 }
 
 /// One alarm.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Alarm {
     /// The name of its rule.
     pub rule: String,
@@ -74,6 +80,35 @@ pub struct Alarm {
     /// Who is told, by the names of `[[send]]`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub told: BTreeMap<String, Delivery>,
+    /// As its rule says.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub severity: Option<Severity>,
+    /// While a ringing alarm has lost its value and nobody is told of that yet: the cause before, and since when.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unsure: Option<(Cause, Wall)>,
+    /// Once it is over: what was wrong last, for receivers that have not had that message yet.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_wrong: Option<Sight>,
+    /// Why it is over, if not because all is well.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ended: Option<Ending>,
+    /// Whether a silence holds back its messages.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub silenced: bool,
+}
+
+/// Why an alarm has ended without a good value.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
+#[serde(rename_all = "kebab-case")]
+pub enum Ending {
+    /// Its rule was removed or renamed.
+    RuleRemoved,
+    /// What it was about no longer exists, and somebody had seen the alarm.
+    Gone,
+    /// Something that a newer version knows.
+    #[serde(other)]
+    Unknown,
 }
 
 /// What somebody was told of an alarm.
@@ -95,11 +130,12 @@ pub struct Delivery {
 }
 
 /// The state of an alarm. One that is quiet is not there.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum State {
     /// Something is wrong, and not for long enough.
+    #[default]
     Waiting,
     /// It rings.
     Ringing,
@@ -118,19 +154,18 @@ impl Alarm {
             state: State::Waiting,
             since: finding.since.unwrap_or(now).min(now),
             sight: finding.sight.clone(),
-            number: None,
-            rang: None,
-            over: None,
-            seen: None,
-            news: 0,
-            news_at: None,
-            told: BTreeMap::new(),
+            ..Self::default()
         }
     }
 
     /// Whether something is wrong: it waits or rings.
     pub fn is_on(&self) -> bool {
         matches!(self.state, State::Waiting | State::Ringing)
+    }
+
+    /// Whether it stands for the things of its rule that have no room.
+    fn is_overflow(&self) -> bool {
+        self.is_on() && self.sight.cause == Some(Cause::Overflow)
     }
 
     fn tell(&mut self, now: Wall) {
@@ -148,7 +183,7 @@ impl Alarms {
         let ringing: BTreeSet<usize> = on.filter_map(|alarm| places.get(alarm.rule.as_str()).copied()).collect();
         for (at, rule) in rules.iter().enumerate().filter(|(at, _)| !finding.contains(at) && !ringing.contains(at)) {
             // It names one thing, and there is no such thing.
-            found.extend(rule.one().map(|about| ((at, about), unknown(Sight::default()))));
+            found.extend(rule.one().filter(|_| rule.is_expected).map(|about| ((at, about), unknown(Sight::default()))));
         }
         let last = &mut self.last;
         self.alarms.retain_mut(|alarm| {
@@ -157,26 +192,91 @@ impl Alarms {
                 return !is_told && alarm.over.is_some_and(|over| now < over + KEPT);
             }
             let Some(at) = places.get(alarm.rule.as_str()).copied() else {
-                // Nobody asks for it any more.
-                return end(alarm, now);
+                return end(alarm, Some(Ending::RuleRemoved), now);
             };
+            if alarm.is_overflow() {
+                return true;
+            }
             let is_found = finding.contains(&at) && rules[at].one().as_ref() == Some(&alarm.about);
             match found.remove(&(at, alarm.about.clone())) {
                 Some(finding) => step(alarm, &rules[at], finding, now, last),
-                // What was missing is there, and has a finding of its own; or it is gone, and somebody knows.
-                None if is_found || alarm.seen.is_some() => end(alarm, now),
+                // What was missing is there, and has a finding of its own.
+                None if is_found => end(alarm, None, now),
+                None if alarm.seen.is_some() => end(alarm, Some(Ending::Gone), now),
                 None => step(alarm, &rules[at], unknown(alarm.sight.clone()), now, last),
             }
         });
-        self.omitted = 0;
+        let omitted = self.admit(rules, found, now);
+        self.omitted = omitted.iter().sum();
+        self.count_omitted(rules, &omitted, now);
+        self.drop_oldest_ends();
+    }
+
+    /// Begins an alarm for each thing that is wrong and has room. Returns how many have none, for each rule.
+    fn admit(&mut self, rules: &[Checked], found: Findings, now: Wall) -> Vec<u64> {
+        let mut of_rule: BTreeMap<String, usize> = BTreeMap::new();
+        for alarm in self.alarms.iter().filter(|alarm| alarm.is_on() && !alarm.is_overflow()) {
+            *of_rule.entry(alarm.rule.clone()).or_default() += 1;
+        }
+        let mut total: usize = of_rule.values().sum();
+        let mut omitted = vec![0; rules.len()];
         for ((at, about), finding) in found.into_iter().filter(|(_, finding)| finding.verdict == Verdict::Wrong) {
-            if self.alarms.len() >= ALARMS_MAX {
-                self.omitted += 1;
+            let own = of_rule.entry(rules[at].rule().name.clone()).or_default();
+            if total >= ALARMS_MAX && *own >= RESERVED_PER_RULE {
+                omitted[at] += 1;
                 continue;
             }
+            (total, *own) = (total + 1, *own + 1);
             let mut alarm = Alarm::begin(&rules[at], about, &finding, now);
             step(&mut alarm, &rules[at], finding, now, &mut self.last);
             self.alarms.push(alarm);
+        }
+        omitted
+    }
+
+    /// Keeps one alarm for each rule that has things without room. It waits and rings as they would.
+    fn count_omitted(&mut self, rules: &[Checked], omitted: &[u64], now: Wall) {
+        for (rule, count) in rules.iter().zip(omitted) {
+            let held = self.alarms.iter().position(|alarm| alarm.is_overflow() && alarm.rule == rule.rule().name);
+            let sight = Sight { value: Some(*count as f64), cause: Some(Cause::Overflow), ..Sight::default() };
+            let finding = match count {
+                0 => Finding { verdict: Verdict::Right, sight: Sight::default(), since: None },
+                _ => Finding { verdict: Verdict::Wrong, sight, since: None },
+            };
+            let at = match held {
+                Some(at) => at,
+                None if *count == 0 => continue,
+                None => {
+                    self.alarms.push(Alarm::begin(rule, About::default(), &finding, now));
+                    self.alarms.len() - 1
+                }
+            };
+            if !step(&mut self.alarms[at], rule, finding, now, &mut self.last) {
+                self.alarms.remove(at);
+            }
+        }
+    }
+
+    /// Alarms that are over pile up while a receiver is away, and a document has a limit.
+    fn drop_oldest_ends(&mut self) {
+        let mut excess = self.alarms.iter().filter(|alarm| !alarm.is_on()).count().saturating_sub(2 * ALARMS_MAX);
+        self.alarms.retain(|alarm| {
+            let is_dropped = excess > 0 && !alarm.is_on();
+            excess -= usize::from(is_dropped);
+            !is_dropped
+        });
+    }
+
+    /// Adds to `found` what was beyond a limit between two looks and is right again. An alarm that is on goes by `found`.
+    #[doc(hidden)]
+    pub fn add_excursions(&self, rules: &[Checked], found: &mut Findings, excursions: Findings) {
+        for ((at, about), finding) in excursions {
+            let is_on = |alarm: &Alarm| alarm.is_on() && alarm.rule == rules[at].rule().name && alarm.about == about;
+            let is_on = self.alarms.iter().any(is_on);
+            let key = (at, about);
+            if !is_on && found.get(&key).is_none_or(|now| now.verdict != Verdict::Wrong) {
+                found.insert(key, finding);
+            }
         }
     }
 
@@ -190,10 +290,13 @@ impl Alarms {
 /// Takes an alarm that is on one step further. Returns false if nothing is left of it.
 fn step(alarm: &mut Alarm, rule: &Checked, finding: Finding, now: Wall, last: &mut u64) -> bool {
     let is_ringing = alarm.state == State::Ringing;
+    let cause_told = alarm.unsure.map(|(cause, _)| cause).or(alarm.sight.cause);
+    alarm.severity = rule.rule().severity;
     match finding.verdict {
         Verdict::Right => {
+            let is_kept = end(alarm, None, now);
             alarm.sight = finding.sight;
-            return end(alarm, now);
+            return is_kept;
         }
         Verdict::Between if !is_ringing => return false,
         Verdict::Between => {
@@ -202,6 +305,9 @@ fn step(alarm: &mut Alarm, rule: &Checked, finding: Finding, now: Wall, last: &m
             alarm.sight = Sight { cause, limit, ..finding.sight };
         }
         Verdict::Wrong => alarm.sight = finding.sight,
+    }
+    if is_ringing {
+        note_cause(alarm, cause_told, rule, now);
     }
     if !is_ringing && alarm.since + rule.delay() <= now {
         *last += 1;
@@ -215,12 +321,30 @@ fn step(alarm: &mut Alarm, rule: &Checked, finding: Finding, now: Wall, last: &m
     true
 }
 
+/// Makes a message of a new cause, which nobody has seen yet. A value that is lost counts after the rule's delay, so that a
+/// sensor with gaps does not wake people again and again.
+fn note_cause(alarm: &mut Alarm, told: Option<Cause>, rule: &Checked, now: Wall) {
+    let since = alarm.unsure.take().map_or(now, |(_, since)| since);
+    let Some(told) = told.filter(|told| Some(*told) != alarm.sight.cause) else { return };
+    if alarm.sight.cause == Some(Cause::CannotTell) && now < since + rule.delay() {
+        alarm.unsure = Some((told, since));
+        return;
+    }
+    alarm.seen = None;
+    alarm.tell(now);
+}
+
 /// Ends an alarm. One that has never rung leaves nothing.
-fn end(alarm: &mut Alarm, now: Wall) -> bool {
+fn end(alarm: &mut Alarm, ending: Option<Ending>, now: Wall) -> bool {
     if alarm.state == State::Waiting {
         return false;
     }
-    (alarm.state, alarm.over) = (State::Over, Some(now));
+    (alarm.state, alarm.over, alarm.ended, alarm.unsure) = (State::Over, Some(now), ending, None);
+    match alarm.silenced {
+        // Who has not heard of it need not hear of its end.
+        true => alarm.told.retain(|_, told| told.news > 0),
+        false => alarm.last_wrong = Some(alarm.sight.clone()),
+    }
     alarm.tell(now);
     true
 }

@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 use crate::alarm::about::{About, Cause, Sight};
 use crate::alarm::rule::{Checked, Of, Wrong};
 use crate::fusion::estimate::{Estimate, Status};
-use crate::fusion::groups::Groups;
+use crate::fusion::groups::{GroupKey, Groups};
 use crate::fusion::params::Rules;
+use crate::fusion::partial::Sensor;
 use crate::id::{NodeId, RegionId};
 use crate::reading::{Quality, Reading};
 use crate::state::entry::Key;
@@ -57,6 +58,7 @@ pub type Findings = BTreeMap<(usize, About), Finding>;
 /// Looks at everything that the rules name.
 pub fn look(rules: &[Checked], scene: &Scene<'_>) -> Findings {
     let mut found = Findings::new();
+    let mut unitless = Vec::new();
     let mut add = |at: usize, about: About, finding: Finding| {
         let held = found.entry((at, about)).or_insert_with(|| finding.clone());
         if finding.verdict > held.verdict {
@@ -64,22 +66,20 @@ pub fn look(rules: &[Checked], scene: &Scene<'_>) -> Findings {
         }
     };
     if rules.iter().any(Checked::watches_groups) {
-        let mut groups = Groups::new(scene.rules.clone());
-        for (key, reading) in scene.readings {
-            groups.put(scene.region, &key.origin, &key.channel, reading);
-        }
-        for (key, region) in groups.subjects() {
-            let name = key.rule.clone().unwrap_or_else(|| scene.region.to_string());
-            let is_named = |rule: &Checked| rule.watches_group(&name, key.rule.is_some(), &key.quantity);
-            let naming: Vec<usize> = (0..rules.len()).filter(|at| is_named(&rules[*at])).collect();
-            if naming.is_empty() || region.is_none() {
+        let groups = scene.groups();
+        for (key, _) in groups.subjects().into_iter().filter(|(_, region)| region.is_some()) {
+            let (about, naming) = naming(rules, &key, scene.region);
+            if naming.is_empty() {
                 continue;
             }
-            let estimate = groups.estimate(&key, region.as_ref(), scene.at);
+            let estimate = groups.estimate(&key, Some(scene.region), scene.at);
             for at in naming {
-                let about =
-                    About { group: Some(name.clone()), quantity: Some(key.quantity.clone()), ..About::default() };
-                add(at, about, of_group(rules[at].wrong, &estimate));
+                let finding = of_group(rules[at].wrong, &estimate);
+                // A sensor that has failed says no unit, and so stands apart from the others of its group.
+                match key.measures.is_none() && estimate.status == Status::Insufficient {
+                    true => unitless.push(((at, about.clone()), finding)),
+                    false => add(at, about.clone(), finding),
+                }
             }
         }
     }
@@ -121,10 +121,63 @@ pub fn look(rules: &[Checked], scene: &Scene<'_>) -> Findings {
             }
         }
     }
+    for (key, finding) in unitless {
+        found.entry(key).or_insert(finding);
+    }
     found
 }
 
+/// Estimates that are computed for the changes between two looks, at most.
+const EXCURSION_ESTIMATES_MAX: usize = 2000;
+
+/// What went beyond a limit of a rule without delay, while the readings of `before` were replaced by `changes`, in order.
+#[doc(hidden)]
+pub fn excursions(rules: &[Checked], before: &Scene<'_>, changes: &[(Key, Reading)]) -> Findings {
+    let mut found = Findings::new();
+    let mut add = |at: usize, about: &About, finding: Finding| {
+        if matches!(finding.sight.cause, Some(Cause::Above | Cause::Below)) {
+            found.entry((at, about.clone())).or_insert(finding);
+        }
+    };
+    let mut groups = rules.iter().any(|rule| rule.is_instant() && rule.watches_groups()).then(|| before.groups());
+    let mut estimates = 0;
+    for (key, reading) in changes {
+        for (at, rule) in rules.iter().enumerate().filter(|(_, rule)| rule.is_instant()) {
+            let Of::Sensors(pattern) = &rule.of else { continue };
+            if pattern.matches(before.region.as_str(), key.origin.as_str(), &key.channel.written()) {
+                add(at, &About { sensor: Some(key.to_string()), ..About::default() }, of_sensor(rule, reading, before));
+            }
+        }
+        let Some(groups) = groups.as_mut().filter(|_| estimates < EXCURSION_ESTIMATES_MAX) else { continue };
+        groups.put(before.region, &key.origin, &key.channel, reading);
+        for (group, _) in groups.of(&Sensor { node: key.origin.clone(), channel: key.channel.clone() }) {
+            let (about, mut naming) = naming(rules, group, before.region);
+            naming.retain(|at| rules[*at].is_instant());
+            if !naming.is_empty() {
+                estimates += 1;
+                let estimate = groups.estimate(group, Some(before.region), before.at);
+                naming.into_iter().for_each(|at| add(at, &about, of_group(rules[at].wrong, &estimate)));
+            }
+        }
+    }
+    found
+}
+
+/// A group as the subject of an alarm, and the places of the rules that watch it.
+fn naming(rules: &[Checked], key: &GroupKey, region: &RegionId) -> (About, Vec<usize>) {
+    let name = key.rule.clone().unwrap_or_else(|| region.to_string());
+    let naming = (0..rules.len()).filter(|at| rules[*at].watches_group(&name, key.rule.is_some(), &key.quantity));
+    let naming = naming.collect();
+    (About { group: Some(name), quantity: Some(key.quantity.clone()), ..About::default() }, naming)
+}
+
 impl Scene<'_> {
+    fn groups(&self) -> Groups {
+        let mut groups = Groups::new(self.rules.clone());
+        self.readings.iter().for_each(|(key, reading)| groups.put(self.region, &key.origin, &key.channel, reading));
+        groups
+    }
+
     /// Whether alarms about regions begin here: in the first region that is not lost. The others would say the same.
     fn begins_for_regions(&self) -> bool {
         let first = self.regions.iter().find(|(_, is_lost)| !**is_lost);
@@ -236,6 +289,30 @@ mod tests {
         let disagree = Rule { group: Some("cold".into()), when: Some(When::Disagree), ..Rule::default() };
         assert_eq!(seen(disagree.clone(), &torn), one("cold temp", Verdict::Wrong, Some(Cause::Disagree)));
         assert_eq!(seen(disagree, &three(9.0, 1)), one("cold temp", Verdict::Right, None));
+    }
+
+    #[test]
+    fn a_failed_sensor_without_a_unit_does_not_ring_for_a_healthy_group() {
+        let rule = || Rule { group: Some("cold".into()), above: Some(8.0), ..Rule::default() };
+        let mut all = ["gw-1", "gw-2", "gw-3", "gw-4"].map(|node| reading(node, "cold/temp", 4.0, 1));
+        all[3].1 = Reading { value: None, quality: Quality::Bad, ..Reading::new(0.0, NOW) };
+        assert_eq!(seen(rule(), &all), one("cold temp", Verdict::Right, None));
+        assert_eq!(seen(rule(), &all[3..]), one("cold temp", Verdict::Wrong, Some(Cause::CannotTell)));
+    }
+
+    #[test]
+    fn a_value_that_is_back_before_the_next_look_is_found_by_rules_without_delay() {
+        let of_sensor = Rule { name: "s".into(), sensor: Some("door".into()), above: Some(0.5), ..Rule::default() };
+        let of_group = Rule { name: "g".into(), sensor: None, group: Some("main".into()), ..of_sensor.clone() };
+        let delayed = Rule { for_ms: 5000, ..of_sensor.clone() };
+        let checked = [of_sensor, of_group, delayed].map(|rule| rule.check().unwrap());
+        let (region, rules) = (RegionId::new("main").unwrap(), Rules::default());
+        let (gateways, regions) = (&BTreeMap::new(), &BTreeMap::new());
+        let scene = Scene { at: NOW, region: &region, rules: &rules, readings: &[], gateways, regions };
+        let changes = [0.0, 1.0, 0.0].map(|value| reading("gw-1", "door", value, 0));
+        let found = excursions(&checked, &scene, &changes).into_iter();
+        let found: Vec<_> = found.map(|((at, _), finding)| (at, finding.sight.value)).collect();
+        assert_eq!(found, [(0, Some(1.0)), (1, Some(1.0))]);
     }
 
     #[test]

@@ -7,9 +7,12 @@
 //! - [`look`]: what each rule sees at one moment.
 //! - [`judge`]: which alarms wait, ring or are over after that.
 //! - [`post`]: who is told, and by which gateway.
+//! - [`silence`]: times in which nobody is notified.
 
 pub mod about;
 pub mod rule;
 pub mod look;
 pub mod judge;
 pub mod post;
+#[doc(hidden)]
+pub mod silence;

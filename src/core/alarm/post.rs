@@ -19,7 +19,30 @@ const RULES_MAX: usize = 256;
 /// Most messages that other regions are asked to send at a time. Together they are shorter than a value may be.
 pub const ABROAD_MAX: usize = 32;
 /// Most characters that are kept of the reason why a message could not be sent.
-const FAILED_CHARS_MAX: usize = 300;
+pub(crate) const FAILED_CHARS_MAX: usize = 300;
+/// The same in each alarm of a document.
+const FAILED_CHARS_SHOWN: usize = 100;
+
+/// What a gateway reports of its receivers.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+#[doc(hidden)]
+pub struct ReceiverStates {
+    /// Those that it has tried several times in vain, by name.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub failing: BTreeMap<String, SendFailure>,
+    /// Those that get no new alarms at this time of day.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub off_hours: BTreeSet<String>,
+}
+
+/// The last attempt to reach a receiver that fails.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[doc(hidden)]
+pub struct SendFailure {
+    pub at: Wall,
+    pub why: String,
+}
 
 /// `@alarms`: what a gateway's configuration says of alarms.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -127,8 +150,12 @@ impl Mark {
 }
 
 impl Alarms {
-    /// The rules that count: of two with one name that of the gateway which has read its configuration last.
+    /// The rules that count: the agreed ones, and of two others with one name that of the file which was changed last.
     pub fn rules(&self) -> Vec<Checked> {
+        self.counting().into_values().filter_map(|rule| rule.clone().check().ok()).collect()
+    }
+
+    fn counting(&self) -> BTreeMap<&str, &Rule> {
         let mut newest: BTreeMap<&str, (Wall, &Rule)> = BTreeMap::new();
         for (since, rule) in self.said.values().flat_map(|said| said.rules.iter().map(|rule| (said.since, rule))) {
             let held = newest.entry(&rule.name).or_insert((since, rule));
@@ -136,31 +163,65 @@ impl Alarms {
                 *held = (since, rule);
             }
         }
-        let sound = newest.into_values().filter_map(|(_, rule)| rule.clone().check().ok());
-        sound.take(RULES_MAX).collect()
+        let of_files = newest.into_values().map(|(_, rule)| rule).take(RULES_MAX);
+        of_files.chain(&self.agreed).map(|rule| (rule.name.as_str(), rule)).collect()
     }
 
     /// Names a gateway for each message that is to be sent. Only those that are `there` can send, the first of them that
     /// knows how.
     pub fn address(&mut self, there: &[NodeId]) {
-        let rules: BTreeMap<&str, &Rule> =
-            self.said.values().flat_map(|said| &said.rules).map(|rule| (rule.name.as_str(), rule)).collect();
-        let mut senders: BTreeMap<&str, NodeId> = BTreeMap::new();
-        for (node, said) in there.iter().filter_map(|node| self.said.get_key_value(node)) {
-            said.sends.iter().for_each(|name| _ = senders.entry(name).or_insert_with(|| node.clone()));
+        self.address_by(there, &BTreeMap::new());
+    }
+
+    /// Like [`Alarms::address`], by what gateways report of their receivers. One that fails is replaced by one that does not,
+    /// or else by the one that has failed longest ago. A receiver outside its hours gets only the ends of alarms.
+    pub(crate) fn address_by(&mut self, there: &[NodeId], reports: &BTreeMap<NodeId, ReceiverStates>) {
+        let failure = |node: &NodeId, name: &str| reports.get(node)?.failing.get(name);
+        let mut senders: BTreeMap<String, &NodeId> = BTreeMap::new();
+        let mut off_hours = BTreeSet::new();
+        for (node, said) in there.iter().filter_map(|node| Some((node, self.said.get(node)?))) {
+            for name in &said.sends {
+                if reports.get(node).is_some_and(|report| report.off_hours.contains(name)) {
+                    off_hours.insert(name);
+                    continue;
+                }
+                let best = senders.entry(name.clone()).or_insert(node);
+                if failure(node, name).map(|failure| failure.at) < failure(best, name).map(|failure| failure.at) {
+                    *best = node;
+                }
+            }
         }
+        // Gateways may give one receiver different hours. One that is outside them still sends the ends of alarms.
+        off_hours.retain(|name| !senders.contains_key(*name));
+        for name in &off_hours {
+            let has_it = |node: &&NodeId| self.said.get(*node).is_some_and(|said| said.sends.contains(*name));
+            senders.extend(there.iter().find(has_it).map(|node| ((*name).clone(), node)));
+        }
+        // A receiver whose gateways are all away is still to be told.
+        let all: BTreeSet<&String> = self.said.values().flat_map(|said| &said.sends).collect();
+        let receivers = |rule: &Rule| match rule.send.is_empty() {
+            true => all.iter().copied().cloned().collect(),
+            false => rule.send.clone(),
+        };
+        let named: BTreeMap<String, Vec<String>> =
+            self.counting().into_iter().map(|(name, rule)| (name.to_owned(), receivers(rule))).collect();
         for alarm in self.alarms.iter_mut().filter(|alarm| alarm.number.is_some()) {
-            if alarm.state == State::Ringing {
-                let named = rules.get(alarm.rule.as_str()).map(|rule| rule.send.as_slice()).unwrap_or_default();
-                let all = senders.keys().map(|name| (*name).to_owned()).filter(|_| named.is_empty());
-                for name in named.iter().cloned().chain(all) {
-                    alarm.told.entry(name).or_default();
+            if alarm.state == State::Ringing && !alarm.silenced {
+                for name in named.get(&alarm.rule).into_iter().flatten().filter(|name| !off_hours.contains(name)) {
+                    alarm.told.entry(name.clone()).or_default();
                 }
             }
             for (name, told) in alarm.told.iter_mut().filter(|(_, told)| told.news < alarm.news) {
-                if told.by.as_ref().is_none_or(|by| !there.contains(by)) {
-                    told.by = senders.get(name.as_str()).cloned().or(told.by.take());
+                if alarm.state == State::Ringing && off_hours.contains(name) {
+                    (told.by, told.failed) = (None, None);
+                    continue;
                 }
+                let has_it = |by: &NodeId| self.said.get(by).is_some_and(|said| said.sends.contains(name));
+                if told.by.as_ref().is_none_or(|by| !there.contains(by) || !has_it(by) || failure(by, name).is_some()) {
+                    told.by = senders.get(name).copied().cloned().or(told.by.take());
+                }
+                let why = told.by.as_ref().and_then(|by| failure(by, name)).map(|failure| &failure.why);
+                told.failed = why.map(|why| why.chars().take(FAILED_CHARS_SHOWN).collect());
             }
         }
     }
@@ -175,29 +236,41 @@ impl Alarms {
     }
 
     /// The messages that are to be sent. `before` stands before the number of an alarm where people read it.
+    ///
+    /// A receiver gets one message about a thing at a time: that an alarm rang before its end, and its end before the next
+    /// alarm of the same rule about the same thing.
     pub fn letters<'a>(&'a self, before: &'a str) -> impl Iterator<Item = Notification> + 'a {
-        let rung = self.alarms.iter().filter_map(|alarm| Some((alarm, alarm.number?)));
-        rung.flat_map(move |(alarm, number)| {
-            let due = alarm.told.iter().filter(|(_, told)| told.news < alarm.news);
-            due.filter_map(move |(to, told)| {
-                let alarm = Alarm { told: BTreeMap::new(), ..alarm.clone() };
+        let rung = self.alarms.iter().filter(|alarm| !(alarm.silenced && alarm.is_on()));
+        let rung = rung.filter_map(|alarm| Some((alarm, alarm.number?)));
+        let due = rung.flat_map(|(alarm, number)| {
+            alarm
+                .told
+                .iter()
+                .filter(|(_, told)| told.news < alarm.news)
+                .map(move |(to, told)| (alarm, number, to, told))
+        });
+        // Alarms stand in the order in which they began.
+        let mut busy = BTreeSet::new();
+        due.filter(move |(alarm, _, to, _)| busy.insert((&alarm.rule, &alarm.about, *to))).filter_map(
+            move |(alarm, number, to, told)| {
                 Some(Notification {
                     by: told.by.clone()?,
                     region: None,
                     id: format!("{before}{number}"),
                     to: to.clone(),
                     unconfirmed: false,
-                    alarm,
+                    alarm: next_message(alarm, told.news),
                 })
-            })
-        })
+            },
+        )
     }
 
     /// Whether a document that says this lacks something for which others wait: who is to be told what, or was.
     pub fn is_news_to(&self, document: &Self) -> bool {
         let rung = |alarms: &Self| {
             let rung = alarms.alarms.iter().filter(|alarm| alarm.number.is_some());
-            rung.map(|alarm| (alarm.number, alarm.news, alarm.told.clone(), alarm.seen)).collect::<Vec<_>>()
+            rung.map(|alarm| (alarm.number, alarm.news, alarm.told.clone(), alarm.seen, alarm.silenced))
+                .collect::<Vec<_>>()
         };
         rung(self) != rung(document)
     }
@@ -209,6 +282,17 @@ impl Alarms {
             waiting.map(|alarm| (alarm.rule.clone(), alarm.about.clone(), alarm.since)).collect::<BTreeSet<_>>()
         };
         !waiting(self).is_subset(&waiting(document))
+    }
+}
+
+/// An alarm as its next message has it, for a receiver that has had the message `told`.
+fn next_message(alarm: &Alarm, told: u64) -> Alarm {
+    let mut next = Alarm { told: BTreeMap::new(), ..alarm.clone() };
+    match next.last_wrong.take() {
+        Some(sight) if told + 1 < alarm.news => {
+            Alarm { state: State::Ringing, sight, news: alarm.news - 1, over: None, ended: None, ..next }
+        }
+        _ => next,
     }
 }
 
@@ -247,10 +331,10 @@ mod tests {
             seen: None,
             news: 1,
             news_at: Some(at(0)),
-            told: BTreeMap::new(),
+            ..Alarm::default()
         };
         let said = said.map(|(name, said)| (node(name), said)).into();
-        Alarms { last: 1, alarms: vec![alarm], said, omitted: 0 }
+        Alarms { last: 1, alarms: vec![alarm], said, ..Alarms::default() }
     }
 
     #[test]
@@ -284,6 +368,45 @@ mod tests {
         let mut all = both(rule(5.0, &[]));
         all.address(&[node("a"), node("b")]);
         assert_eq!((to(&all, "a"), to(&all, "b")), (vec!["duty".to_owned()], vec!["boss".to_owned()]));
+    }
+
+    #[test]
+    fn the_rule_that_counts_names_the_receivers_and_an_agreed_one_wins() {
+        let both = ["anna", "bert"];
+        let (new, old) = (said(9, vec![rule(5.0, &["bert"])], &both), said(8, vec![rule(5.0, &["anna"])], &both));
+        let to = |agreed: Vec<Rule>| {
+            let mut alarms = Alarms { agreed, ..ringing([("a", new.clone()), ("b", old.clone())]) };
+            alarms.address(&[node("a"), node("b")]);
+            alarms.letters("").map(|letter| letter.to).collect::<Vec<_>>()
+        };
+        assert_eq!(to(Vec::new()), ["bert"]);
+        assert_eq!(to(vec![rule(5.0, &[])]), both);
+    }
+
+    #[test]
+    fn gateways_that_cannot_reach_a_receiver_take_turns() {
+        let mut alarms = ringing([("a", said(1, vec![rule(5.0, &[])], &["duty"])), ("b", said(1, vec![], &["duty"]))]);
+        let mut reports = BTreeMap::new();
+        let mut after_failure = |name: &str, second| {
+            let failing = [("duty".to_owned(), SendFailure { at: at(second), why: name.into() })].into();
+            reports.insert(node(name), ReceiverStates { failing, ..ReceiverStates::default() });
+            alarms.address_by(&[node("a"), node("b")], &reports);
+            let told = &alarms.alarms[0].told["duty"];
+            (told.by.clone().unwrap().to_string(), told.failed.clone())
+        };
+        assert_eq!(after_failure("a", 1), ("b".to_owned(), None));
+        assert_eq!(after_failure("b", 2), ("a".to_owned(), Some("a".to_owned())));
+        assert_eq!(after_failure("a", 3).0, "b");
+    }
+
+    #[test]
+    fn a_receiver_gets_what_still_rings_when_its_hours_begin() {
+        let mut alarms = ringing([("a", said(1, vec![rule(5.0, &[])], &["day"])), ("b", AlarmConfig::default())]);
+        let off = ReceiverStates { off_hours: ["day".to_owned()].into(), ..ReceiverStates::default() };
+        alarms.address_by(&[node("a")], &[(node("a"), off)].into());
+        assert_eq!(alarms.letters("").count(), 0);
+        alarms.address(&[node("a")]);
+        assert_eq!(alarms.letters("").count(), 1);
     }
 
     #[test]

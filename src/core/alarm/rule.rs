@@ -7,7 +7,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::alarm::about::About;
 use crate::fusion::groups::is_meant;
+use crate::fusion::params::Rules;
+use crate::id::RegionId;
 use crate::pattern::{OPTIONS, Pattern};
+use crate::state::entry::Key;
 
 /// Longest name of a rule or of somebody who is told, and longest pattern, in bytes.
 pub const NAME_BYTES_MAX: usize = 100;
@@ -55,6 +58,34 @@ pub struct Rule {
     /// They are told again this often, in milliseconds, until somebody has seen it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub repeat_ms: Option<u64>,
+    /// How urgent it is; a warning if absent.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub severity: Option<Severity>,
+}
+
+/// How urgent an alarm is, from the least.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
+#[serde(rename_all = "lowercase")]
+pub enum Severity {
+    /// Good to know.
+    Info,
+    /// Somebody should look at it.
+    #[default]
+    Warning,
+    /// Somebody must act now.
+    Critical,
+}
+
+impl Severity {
+    /// The word used in files and JSON.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Info => "info",
+            Self::Warning => "warning",
+            Self::Critical => "critical",
+        }
+    }
 }
 
 /// What is wrong without any limit.
@@ -88,6 +119,8 @@ pub struct Checked {
     rule: Rule,
     pub(super) of: Of,
     pub(super) wrong: Wrong,
+    /// Whether what it names must exist in the region that judges. In one region of several it may be in another.
+    pub(super) is_expected: bool,
 }
 
 impl PartialEq for Checked {
@@ -169,7 +202,7 @@ impl Rule {
         if self.repeat_ms.is_some_and(|repeat| repeat < 60_000) {
             return Err(refuse("repeat", "is too short; it must be 1m or more"));
         }
-        Ok(Checked { rule: self, of, wrong })
+        Ok(Checked { rule: self, of, wrong, is_expected: true })
     }
 
     fn check_texts(&self) -> Result<(), RuleError> {
@@ -278,6 +311,32 @@ impl Checked {
                 let is_one = |text: &&String| text.contains(':') && !text.contains(['*', '?', '[']);
                 Some(About { sensor: Some(sensor.as_ref().filter(is_one)?.clone()), ..About::default() })
             }
+        }
+    }
+
+    /// The same rule for one region of several. What it names need not exist there, unless it names a gateway that `is_here`.
+    #[doc(hidden)]
+    pub fn among_regions(self, is_here: impl Fn(&str) -> bool) -> Self {
+        let is_expected = matches!(&self.of, Of::Sensors(pattern) if pattern.only_node().is_some_and(is_here));
+        Self { is_expected, ..self }
+    }
+
+    /// Whether a single reading beyond a limit makes it ring.
+    #[doc(hidden)]
+    pub fn is_instant(&self) -> bool {
+        self.rule.for_ms == 0 && matches!(self.wrong, Wrong::Beyond { .. })
+    }
+
+    /// Whether a sensor's readings can matter to it, where groups are made by `fusion`.
+    #[doc(hidden)]
+    pub fn watches_sensor(&self, region: &RegionId, key: &Key, fusion: &Rules) -> bool {
+        match &self.of {
+            Of::Sensors(pattern) => pattern.matches(region.as_str(), key.origin.as_str(), &key.channel.written()),
+            Of::Groups(names) => {
+                let mut groups = fusion.groups_of(&key.origin, &key.channel);
+                names.one.as_deref() == Some(region.as_str()) || groups.any(|(name, _)| names.matches(&name))
+            }
+            Of::Gateways(_) | Of::Regions(_) => false,
         }
     }
 

@@ -1,7 +1,7 @@
 //! Alarms: every gateway says which it is configured to have; the region's leader judges them, and puts them into
 //! documents; and the gateway that a committed document names tells people (W1 to W5).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,8 +13,11 @@ use crate::cx::Cx;
 use crate::effect::Effect;
 use crate::id::{Index, NodeId};
 use crate::ledger::document::Document;
+use crate::ledger::rules::ALARM;
+use crate::ledger::rules_report::{FLAWS_MAX, Flaws};
 use crate::node::Node;
 use crate::node::alone::Alone;
+use crate::node::receivers::Receivers;
 use crate::state::entry::{Entry, Key, Value};
 use crate::system;
 use crate::time::Mono;
@@ -24,6 +27,8 @@ use crate::work::{Looked, Sights, Work};
 /// The leader looks at everything this often, and more rarely among more readings than these.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 const READINGS_EACH: usize = 10_000;
+/// Readings between two looks that are checked one by one, at most.
+const CHANGES_MAX: usize = 20_000;
 
 /// What this node does about alarms.
 #[derive(Debug, Default)]
@@ -40,12 +45,33 @@ pub(super) struct Alarming {
     marks: Vec<Mark>,
     /// What this node thinks of them while nobody leads.
     pub alone: Option<Alone>,
+    pub receivers: Receivers,
+    /// Rules that cannot do their work, while this node leads.
+    pub flaws: Option<Flaws>,
+    /// The readings since the last look, while this node judges by a rule without delay.
+    changes: Option<Vec<(Key, Entry)>>,
+    /// The readings of the last look, if such a rule watches groups.
+    last_entries: Vec<(Key, Entry)>,
 }
 
 impl Alarming {
     /// Another node leads, or this one anew.
     pub fn on_leadership_changed(&mut self) {
-        (self.judged, self.look_due) = (None, Mono::ZERO);
+        (self.judged, self.look_due, self.flaws) = (None, Mono::ZERO, None);
+        self.stop_following();
+    }
+
+    /// Keeps no readings for the next look.
+    pub fn stop_following(&mut self) {
+        (self.changes, self.last_entries) = (None, Vec::new());
+    }
+
+    /// An entry has changed. A value that is back before the next look may have to ring.
+    #[inline]
+    pub fn on_changed(&mut self, key: &Key, entry: &Entry) {
+        if let Some(changes) = self.changes.as_mut().filter(|all| all.len() < CHANGES_MAX && !key.channel.is_system()) {
+            changes.push((key.clone(), entry.clone()));
+        }
     }
 
     /// What an earlier life of this node has said of messages that it sent is back.
@@ -60,6 +86,7 @@ impl Alarming {
 impl Node {
     /// Does what is due about alarms: called every second, and when a document is committed.
     pub(super) fn mind_alarms(&mut self, cx: &mut Cx<'_>) {
+        self.mind_rules(cx);
         self.say_alarms(cx);
         self.send_letters(cx);
         if self.is_leader() && self.alarming.look_due <= cx.now.mono {
@@ -76,11 +103,20 @@ impl Node {
         self.alarming.judged.as_ref().or_else(alone).or_else(agreed)
     }
 
+    /// The alarm rules that count in this region: the agreed ones, and those of files.
+    #[doc(hidden)]
+    pub fn alarm_rules(&self) -> Vec<Checked> {
+        let said = self.alarms().map(|alarms| alarms.said.clone()).unwrap_or_default();
+        Alarms { said, agreed: self.ruling.alarms.clone(), ..Alarms::default() }.rules()
+    }
+
     /// The alarms for the next document.
     pub(super) fn alarms_to_agree_on(&self) -> Option<Box<Alarms>> {
         let accepted = || self.region.group()?.accepted().header().alarms.clone();
         match &self.alarming.judged {
-            Some(judged) => (*judged != Alarms::default()).then(|| Box::new(judged.clone())),
+            Some(judged) => {
+                Some(Box::new(Alarms { agreed: Vec::new(), ..judged.clone() })).filter(|it| **it != Alarms::default())
+            }
             None => accepted(),
         }
     }
@@ -132,6 +168,12 @@ impl Node {
             }
         });
         self.say_marks(cx);
+        self.send_due(cx, letters);
+    }
+
+    /// Sends these messages, except to receivers that have just failed (W8).
+    pub(super) fn send_due(&mut self, cx: &mut Cx<'_>, mut letters: Vec<Notification>) {
+        letters.retain(|letter| !self.alarming.receivers.is_waiting(&letter.to, cx.now.mono));
         letters.into_iter().for_each(|letter| self.send_letter(cx, letter));
     }
 
@@ -184,9 +226,13 @@ impl Node {
         if regions > 1 { format!("{}:", self.params.region) } else { String::new() }
     }
 
-    /// A message was sent, or given up.
+    /// A message was sent. One that was not stays due, here or on the gateway that the leader names next (W8).
     pub(super) fn on_told(&mut self, cx: &mut Cx<'_>, letter: &Notification, outcome: Result<(), String>) {
         self.alarming.under_way.retain(|sent| sent != letter);
+        self.alarming.receivers.on_outcome(&letter.to, &outcome, cx.now);
+        if outcome.is_err() {
+            return;
+        }
         if letter.unconfirmed {
             return self.on_told_alone(cx, letter, outcome);
         }
@@ -204,6 +250,8 @@ impl Node {
         let is_idle = rules.is_empty() && alarms.alarms.is_empty();
         self.alarming.judged = Some(alarms);
         if is_idle {
+            self.alarming.flaws = None;
+            self.alarming.stop_following();
             self.alarming.look_due = cx.now.mono + LOOK_INTERVAL;
             return;
         }
@@ -219,17 +267,39 @@ impl Node {
         let members = self.sharing.members().filter(|(_, info)| info.region == self.params.region);
         let is_lost = |node: &NodeId| self.sharing.life_of(node) == Some(Liveness::Dead);
         let gateways = members.map(|(node, info)| (node.clone(), !info.left && is_lost(node)));
+        let gateways: BTreeMap<_, _> = gateways.collect();
+        let entries: Vec<_> = held.map(|(key, entry)| (key.to_key(), entry.clone())).collect();
+        let regions = self.regions_lost();
+        let is_here = |name: &str| gateways.keys().any(|node| node.as_str() == name);
+        let placed = |rule: &Checked| match regions.len() > 1 && !self.is_for_this_region(rule) {
+            true => rule.clone().among_regions(is_here),
+            false => rule.clone(),
+        };
+        let rules: Arc<[Checked]> = rules.iter().map(placed).collect();
+        let mut changes = self.alarming.changes.take().unwrap_or_default();
+        changes.retain(|(key, _)| !abroad.contains(&key.origin));
+        self.alarming.changes = rules.iter().any(Checked::is_instant).then(Vec::new);
+        let keeps_entries = rules.iter().any(|rule| rule.is_instant() && rule.watches_groups());
+        let kept = if keeps_entries { entries.clone() } else { Vec::new() };
         let sights = Sights {
             at: cx.now.wall,
             region: self.params.region.clone(),
-            fusion: self.params.fusion.clone(),
-            entries: held.map(|(key, entry)| (key.to_key(), entry.clone())).collect(),
-            gateways: gateways.collect::<BTreeMap<_, _>>(),
-            regions: self.regions_lost(),
+            fusion: (**self.fusion_rules()).clone(),
+            before: std::mem::replace(&mut self.alarming.last_entries, kept),
+            changes,
+            entries,
+            gateways,
+            regions,
             rules,
         };
         self.alarming.look_due = Mono::NEVER;
         cx.fx.push(Effect::Compute { work: Work::Look(Box::new(sights)) });
+    }
+
+    /// Whether a rule is an agreed one that names this region.
+    fn is_for_this_region(&self, rule: &Checked) -> bool {
+        let mut alarms = self.ruling.set.tables.iter().filter(|table| table.kind == ALARM);
+        alarms.any(|table| table.regions.contains(&self.params.region) && table.name() == rule.rule().name)
     }
 
     /// Somebody has seen an alarm. Returns false if none rings with this number.
@@ -246,10 +316,15 @@ impl Node {
     /// Takes over what gateways say of their alarms. What a dead one has said stays until it is forgotten (W1).
     pub(super) fn gather_said(&self, alarms: &mut Alarms) {
         for (node, entry) in self.replica().of_channel(system::ALARMS) {
-            if let Ok(said) = entry.value.read::<AlarmConfig>() {
+            if let Ok(mut said) = entry.value.read::<AlarmConfig>() {
+                // A restart with the same rules is no change, and wins over none.
+                if let Some(held) = alarms.said.get(node).filter(|held| held.rules == said.rules) {
+                    said.since = held.since;
+                }
                 alarms.said.insert(node.clone(), said);
             }
         }
+        alarms.agreed.clone_from(&self.ruling.alarms);
         alarms.said.retain(|node, said| {
             let is_forgotten = || self.replica().of_channel(system::forget_channel(node).as_str()).next().is_some();
             let is_there = self.replica().get(&Key::new(node.clone(), system::channel(system::ALARMS))).is_some();
@@ -266,12 +341,12 @@ impl Node {
             return self.on_looked_alone(cx, looked);
         }
         let Some(mut alarms) = self.alarming.judged.take() else { return };
-        alarms.judge(&looked.rules, looked.found, looked.at);
         self.note_told(&mut alarms, u64::MAX);
         let mut there = self.near(cx);
         let is_there = |node: &NodeId| matches!(self.sharing.life_of(node), Some(Liveness::Alive | Liveness::Suspect));
         there.extend(self.sharing.members_abroad().into_iter().filter(is_there));
-        alarms.address(&there);
+        self.alarming.flaws = Some(self.flaws(&alarms, &looked, &there));
+        self.judge(&mut alarms, looked, &there);
         let alarms = self.alarming.judged.insert(alarms);
         let Some(group) = self.region.group_mut() else { return };
         let accepted = group.accepted().header().alarms.as_deref().cloned().unwrap_or_default();
@@ -281,6 +356,35 @@ impl Node {
             group.quicken(self.params.consensus.checkpoint_interval_min());
         }
     }
+
+    /// Takes the alarms one step further, and names senders among the gateways that are `there`.
+    pub(super) fn judge(&self, alarms: &mut Alarms, looked: Looked, there: &[NodeId]) {
+        let Looked { rules, at, mut found, excursions } = looked;
+        alarms.add_excursions(&rules, &mut found, excursions);
+        alarms.judge(&rules, found, at);
+        alarms.silence(&self.ruling.set.silences, &self.params.region, at);
+        let states = if alarms.alarms.is_empty() { BTreeMap::new() } else { self.receiver_states() };
+        alarms.address_by(there, &states);
+    }
+
+    /// The rules that match nothing, and those whose receivers no gateway has that is `there`.
+    fn flaws(&self, alarms: &Alarms, looked: &Looked, there: &[NodeId]) -> Flaws {
+        let matched: BTreeSet<usize> = looked.found.keys().map(|(at, _)| *at).collect();
+        let reached: BTreeSet<&String> =
+            there.iter().filter_map(|node| alarms.said.get(node)).flat_map(|said| &said.sends).collect();
+        let mut flaws = Flaws::default();
+        for (_, rule) in looked.rules.iter().enumerate().filter(|(at, _)| !matched.contains(at)).take(FLAWS_MAX) {
+            let list = if self.is_for_this_region(rule) { &mut flaws.unmatched_here } else { &mut flaws.unmatched };
+            list.insert(rule.rule().name.clone());
+        }
+        let unreachable = looked.rules.iter().map(Checked::rule).filter_map(|rule| {
+            let missing = rule.send.iter().find(|name| !reached.contains(name)).cloned();
+            Some((rule.name.clone(), missing.or_else(|| reached.is_empty().then(String::new))?))
+        });
+        flaws.unreachable = unreachable.take(FLAWS_MAX).collect();
+        flaws
+    }
+
     /// Notes the messages that gateways say they have sent, of alarms up to this number.
     pub(super) fn note_told(&self, alarms: &mut Alarms, last: u64) {
         let abroad = self.sharing.members_abroad();

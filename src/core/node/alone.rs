@@ -40,7 +40,9 @@ impl Node {
         let is_led = self.region.is_leader() || self.region.leader().is_some_and(lives);
         let agreed = self.agreed_alarms().filter(|_| !is_led && !self.params.alarms.sends.is_empty());
         let Some(agreed) = agreed else {
-            self.alarming.alone = None;
+            if self.alarming.alone.take().is_some() {
+                self.alarming.stop_following();
+            }
             return;
         };
         let now = cx.now.mono;
@@ -65,10 +67,9 @@ impl Node {
     pub(super) fn on_looked_alone(&mut self, cx: &mut Cx<'_>, looked: Looked) {
         let (Some(mut alone), Some(agreed)) = (self.alarming.alone.take(), self.agreed_alarms()) else { return };
         if let Some(alarms) = &mut alone.alarms {
-            alarms.judge(&looked.rules, looked.found, looked.at);
             self.note_told(alarms, agreed.last);
             let there = self.near(cx);
-            alarms.address(&there);
+            self.judge(alarms, looked, &there);
             let before = self.before_number();
             // Those that a document wants of a gateway that lives are sent as always.
             let known: Vec<Notification> =
@@ -89,7 +90,7 @@ impl Node {
                 alarm.number = alarm.number.filter(|number| *number <= agreed.last);
             }
             alone.shown = Some(shown);
-            letters.into_iter().for_each(|letter| self.send_letter(cx, letter));
+            self.send_due(cx, letters);
         }
         self.alarming.alone = Some(alone);
     }

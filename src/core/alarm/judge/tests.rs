@@ -1,5 +1,7 @@
 use super::*;
-use crate::alarm::rule::{Rule, When};
+use crate::alarm::rule::When;
+use crate::alarm::silence::Silence;
+use crate::id::RegionId;
 
 const MINUTE: u64 = 60_000;
 
@@ -98,6 +100,82 @@ fn an_alarm_ends_with_its_rule() {
     alarms.judge(&rules, found(Verdict::Wrong, Some(6.0)), at(10));
     alarms.judge(&[], Findings::new(), at(11));
     assert_eq!(shown(&alarms), Some((State::Over, Some(1))));
+    assert_eq!(alarms.alarms[0].ended, Some(Ending::RuleRemoved));
+}
+
+#[test]
+fn a_new_cause_is_a_message_that_nobody_has_seen_and_a_lost_value_waits_for_the_delay() {
+    let (rules, mut alarms) = (checked(warm()), Alarms::default());
+    let go = |alarms: &mut Alarms, minute, value| {
+        alarms.judge(&rules, found(Verdict::Wrong, value), at(minute));
+        let state = (alarms.alarms[0].news, alarms.alarms[0].seen.is_some());
+        alarms.see(1, at(minute));
+        state
+    };
+    go(&mut alarms, 0, None);
+    assert_eq!(go(&mut alarms, 10, None), (1, false));
+    assert_eq!(go(&mut alarms, 11, Some(13.0)), (2, false));
+    assert_eq!(go(&mut alarms, 12, None), (2, true));
+    assert_eq!(go(&mut alarms, 13, Some(13.0)), (2, true));
+    assert_eq!(go(&mut alarms, 14, None), (2, true));
+    assert_eq!(go(&mut alarms, 24, None), (3, false));
+}
+
+#[test]
+fn in_one_region_of_several_only_what_belongs_there_is_missed() {
+    let of_sensor = |sensor: &str| Rule { group: None, sensor: Some(sensor.into()), name: sensor.into(), ..warm() };
+    let rules = [warm(), of_sensor("here:temp"), of_sensor("there:temp")];
+    let rules = rules.map(|rule| rule.check().unwrap().among_regions(|node| node == "here"));
+    let mut alarms = Alarms::default();
+    alarms.judge(&rules, Findings::new(), at(0));
+    assert_eq!(alarms.alarms.iter().map(|alarm| alarm.rule.as_str()).collect::<Vec<_>>(), ["here:temp"]);
+}
+
+/// Alarms whose one gateway can tell `duty`.
+fn with_receiver(rule: &Rule) -> (Alarms, [NodeId; 1]) {
+    let node = NodeId::new("a").unwrap();
+    let said = AlarmConfig { rules: vec![rule.clone()], sends: ["duty".to_owned()].into(), ..AlarmConfig::default() };
+    (Alarms { said: [(node.clone(), said)].into(), ..Alarms::default() }, [node])
+}
+
+/// Sends all that is due, one message at a time.
+fn deliver(alarms: &mut Alarms) -> Vec<(String, State, Option<f64>)> {
+    let next = || {
+        let mut letters: Vec<_> = alarms.letters("").collect();
+        assert!(letters.len() <= 1, "{letters:?}");
+        let letter = letters.pop()?;
+        alarms.mark(&letter.mark(at(9), Ok(())));
+        Some((letter.id, letter.alarm.state, letter.alarm.sight.value))
+    };
+    std::iter::from_fn(next).collect()
+}
+
+#[test]
+fn a_receiver_that_was_away_gets_the_messages_about_one_thing_in_order() {
+    let rule = Rule { for_ms: 0, ..warm() };
+    let (mut alarms, there) = with_receiver(&rule);
+    for (minute, verdict, value) in [(0, Verdict::Wrong, 9.0), (1, Verdict::Right, 1.0), (2, Verdict::Wrong, 10.0)] {
+        alarms.judge(&checked(rule.clone()), found(verdict, Some(value)), at(minute));
+        alarms.address(&there);
+    }
+    let expected = [("1", State::Ringing, 9.0), ("1", State::Over, 1.0), ("2", State::Ringing, 10.0)];
+    assert_eq!(deliver(&mut alarms), expected.map(|(id, state, value)| (id.to_owned(), state, Some(value))));
+}
+
+#[test]
+fn a_silence_holds_back_messages_and_what_outlasts_it_is_sent() {
+    let rule = Rule { for_ms: 0, ..warm() };
+    let (mut alarms, there) = with_receiver(&rule);
+    let about = Some("co*".into());
+    let silences = [Silence { alarm: "*".into(), about, from: at(0), until: at(5), ..Silence::default() }];
+    let mut go = |minute, verdict| {
+        alarms.judge(&checked(rule.clone()), found(verdict, Some(9.0)), at(minute));
+        alarms.silence(&silences, &RegionId::new("main").unwrap(), at(minute));
+        alarms.address(&there);
+        deliver(&mut alarms).len()
+    };
+    let steps = [(0, Verdict::Wrong), (1, Verdict::Right), (2, Verdict::Wrong), (5, Verdict::Wrong)];
+    assert_eq!(steps.map(|(minute, verdict)| go(minute, verdict)), [0, 0, 0, 1]);
 }
 
 #[test]
@@ -146,15 +224,23 @@ fn a_silence_that_began_long_ago_rings_at_once() {
 }
 
 #[test]
-fn alarms_without_room_are_counted() {
-    let rules = checked(Rule { group: Some("*".into()), for_ms: 0, ..warm() });
+fn alarms_without_room_ring_as_one_and_leave_room_for_other_rules() {
+    let mut rules = checked(Rule { group: Some("*".into()), ..warm() });
+    rules.extend(checked(Rule { name: "boiler".into(), group: Some("b*".into()), for_ms: 0, ..warm() }));
     let sight = Sight { value: Some(6.0), cause: Some(Cause::Above), ..Sight::default() };
     let finding = Finding { verdict: Verdict::Wrong, sight, since: None };
     let about = |n: usize| About { group: Some(format!("cold-{n}")), ..About::default() };
     let many: Findings = (0..ALARMS_MAX + 3).map(|n| ((0, about(n)), finding.clone())).collect();
     let mut alarms = Alarms::default();
-    alarms.judge(&rules, many, at(0));
-    assert_eq!((alarms.alarms.len(), alarms.omitted), (ALARMS_MAX, 3));
+    alarms.judge(&rules, many.clone(), at(0));
+    assert_eq!((alarms.alarms.len(), alarms.omitted), (ALARMS_MAX + 1, 3));
+    let more: Findings = many.into_iter().chain([((1, cold()), finding)]).collect();
+    alarms.judge(&rules, more.clone(), at(1));
+    let ringing = alarms.alarms.iter().filter(|alarm| alarm.state == State::Ringing);
+    assert_eq!(ringing.map(|alarm| alarm.rule.as_str()).collect::<Vec<_>>(), ["boiler"]);
+    alarms.judge(&rules, more, at(10));
+    let overflow = alarms.alarms.iter().find(|alarm| alarm.is_overflow()).unwrap();
+    assert_eq!((overflow.state, overflow.sight.value), (State::Ringing, Some(3.0)));
 }
 
 #[test]

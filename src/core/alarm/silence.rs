@@ -1,0 +1,86 @@
+//! Silences: times in which some alarms ring and nobody is notified, as during maintenance.
+//!
+//! What still rings when its silence ends is sent then.
+
+use serde::{Deserialize, Serialize};
+
+use crate::alarm::judge::{Alarm, Alarms};
+use crate::alarm::rule::{NAME_BYTES_MAX, RuleError};
+use crate::id::RegionId;
+use crate::spelling::written;
+use crate::time::Wall;
+
+/// One silence.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Silence {
+    /// The number of the rule set that it came with.
+    pub id: u64,
+    /// The names of the alarms, as a glob.
+    pub alarm: String,
+    /// Only those about this group, sensor, gateway or lost region, as a glob.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub about: Option<String>,
+    /// Only those of this region.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub region: Option<RegionId>,
+    pub from: Wall,
+    pub until: Wall,
+    /// Why, for people.
+    pub comment: String,
+    /// Who has asked for it.
+    pub by: String,
+}
+
+impl Silence {
+    /// Checks its texts and times.
+    ///
+    /// # Errors
+    /// [`RuleError`] names the first field that is wrong.
+    pub fn check(&self) -> Result<(), RuleError> {
+        let texts = [("alarm", Some(&self.alarm)), ("about", self.about.as_ref()), ("comment", Some(&self.comment))];
+        for (key, text) in texts.into_iter().filter_map(|(key, text)| Some((key, text?))) {
+            if text.len() > NAME_BYTES_MAX || text.chars().any(char::is_control) {
+                return Err(RuleError {
+                    key,
+                    why: format!("must have at most {NAME_BYTES_MAX} bytes, and be one line"),
+                });
+            }
+        }
+        match self.from < self.until {
+            true => Ok(()),
+            false => Err(RuleError { key: "for", why: "must be longer than nothing".into() }),
+        }
+    }
+
+    /// Whether it is meant for alarms of a rule with this name.
+    pub fn names(&self, rule: &str) -> bool {
+        fits(&self.alarm, rule)
+    }
+
+    fn covers(&self, alarm: &Alarm) -> bool {
+        let about = &alarm.about;
+        let channel = about.sensor.as_deref().and_then(|sensor| Some(sensor.split_once(':')?.1));
+        let subjects = [&about.group, &about.sensor, &about.gateway, &about.other_region].map(Option::as_deref);
+        let is_about =
+            |wanted: &String| subjects.iter().chain([&channel]).flatten().any(|it| fits(wanted, &written(it)));
+        self.names(&alarm.rule) && self.about.as_ref().is_none_or(is_about)
+    }
+}
+
+/// Whether a text is the wanted one, or fits it as a glob in which `*` stands for `/` too.
+fn fits(wanted: &str, text: &str) -> bool {
+    wanted == text || glob::Pattern::new(wanted).is_ok_and(|glob| glob.matches(text))
+}
+
+impl Alarms {
+    /// Marks the alarms of a region that these silences cover now.
+    pub(crate) fn silence(&mut self, silences: &[Silence], region: &RegionId, now: Wall) {
+        let is_here = |silence: &&Silence| silence.region.as_ref().is_none_or(|only| only == region);
+        let active: Vec<&Silence> =
+            silences.iter().filter(is_here).filter(|s| (s.from..s.until).contains(&now)).collect();
+        for alarm in self.alarms.iter_mut().filter(|alarm| alarm.is_on()) {
+            alarm.silenced = active.iter().any(|silence| silence.covers(alarm));
+        }
+    }
+}

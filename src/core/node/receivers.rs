@@ -1,0 +1,82 @@
+//! How this gateway's receivers are doing: when one that fails is tried again, and when the others learn of it (W8).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use crate::alarm::post::{FAILED_CHARS_MAX, ReceiverStates, SendFailure};
+use crate::cx::Cx;
+use crate::event::Reply;
+use crate::id::RequestId;
+use crate::node::Node;
+use crate::node::clients::reply;
+use crate::time::{Mono, Now};
+
+/// The wait after the first failure. It doubles up to the longest.
+const RETRY_MIN: Duration = Duration::from_secs(1);
+const RETRY_MAX: Duration = Duration::from_secs(30);
+/// A receiver counts as failing after this many attempts in a row.
+const REPORTED_AFTER: u32 = 3;
+/// And no longer when nothing was sent to it for this long.
+const FORGOTTEN_AFTER: Duration = Duration::from_secs(15 * 60);
+/// Failing receivers that a report lists.
+const REPORTED_MAX: usize = 16;
+
+/// The receivers of this gateway that cannot be sent to.
+#[derive(Debug, Default)]
+pub(super) struct Receivers {
+    failing: BTreeMap<String, Failing>,
+    /// Those outside their hours, as the driver has said.
+    off_hours: BTreeSet<String>,
+}
+
+#[derive(Debug)]
+struct Failing {
+    attempts: u32,
+    retry_due: Mono,
+    last: SendFailure,
+}
+
+impl Receivers {
+    /// A message was sent, or not.
+    pub fn on_outcome(&mut self, name: &str, outcome: &Result<(), String>, now: Now) {
+        let Err(why) = outcome else {
+            self.failing.remove(name);
+            return;
+        };
+        // Messages that were under way together are one attempt.
+        if self.is_waiting(name, now.mono) {
+            return;
+        }
+        let attempts = self.failing.get(name).map_or(0, |failing| failing.attempts).saturating_add(1);
+        let retry_due = now.mono + (RETRY_MIN * 2u32.pow(attempts.min(10) - 1)).min(RETRY_MAX);
+        let last = SendFailure { at: now.wall, why: why.chars().take(FAILED_CHARS_MAX).collect() };
+        self.failing.insert(name.to_owned(), Failing { attempts, retry_due, last });
+    }
+
+    /// Whether it is too early for another attempt.
+    pub fn is_waiting(&self, name: &str, now: Mono) -> bool {
+        self.failing.get(name).is_some_and(|failing| now < failing.retry_due)
+    }
+
+    /// What the other gateways are to know.
+    pub fn states(&mut self, now: Mono) -> ReceiverStates {
+        self.failing.retain(|_, failing| now < failing.retry_due + FORGOTTEN_AFTER);
+        let lasting = self.failing.iter().filter(|(_, failing)| failing.attempts >= REPORTED_AFTER).take(REPORTED_MAX);
+        let failing = lasting.map(|(name, failing)| (name.clone(), failing.last.clone())).collect();
+        ReceiverStates { failing, off_hours: self.off_hours.clone() }
+    }
+}
+
+impl Node {
+    pub(super) fn on_off_hours(&mut self, cx: &mut Cx<'_>, request: RequestId, receivers: BTreeSet<String>) {
+        self.alarming.receivers.off_hours = receivers;
+        self.mind_rules(cx);
+        reply(cx, request, Reply::Done);
+    }
+
+    pub(super) fn on_receiver_works(&mut self, cx: &mut Cx<'_>, request: RequestId, name: &str) {
+        self.alarming.receivers.on_outcome(name, &Ok(()), cx.now);
+        self.mind_rules(cx);
+        reply(cx, request, Reply::Done);
+    }
+}
