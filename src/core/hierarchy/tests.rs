@@ -107,7 +107,7 @@ impl Leader {
         let time = Hlc::new(Wall::from_millis(1_700_000_000_000 + 5_000 * ahead), 2);
         let taken_at = Stamp { time, node: voter(0, 0).node };
         let contents = Contents::Regions { regions: all.collect(), fused: None };
-        let snapshot = Snapshot { taken_at, counts: Counts::default(), contents };
+        let snapshot = Snapshot { taken_at, counts: Counts::default(), contents, rules: None };
         self.act(|top, archive, cx| top.group_mut(cx, LEADS).propose(cx, archive, snapshot));
     }
 

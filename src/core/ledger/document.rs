@@ -11,6 +11,7 @@ use crate::alarm::judge::Alarms;
 use crate::fusion::document::Fused;
 use crate::hlc::{Hlc, Stamp};
 use crate::id::{GroupId, Hash, Index, NodeId, RegionId, StoreId, Voter};
+use crate::ledger::rules::RuleSet;
 use crate::ledger::shared::Shared;
 use crate::time::Wall;
 use crate::voters::{Voters, VotersError};
@@ -64,6 +65,9 @@ pub struct Header {
     /// Only in a region's document: its alarms, if somebody has asked for any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub alarms: Option<Box<Alarms>>,
+    /// The agreed rules, if the cluster has any. Its estimates were computed with them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rules: Option<Arc<RuleSet>>,
     /// Only in a genesis: what makes this cluster this cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub genesis: Option<Genesis>,
@@ -240,6 +244,7 @@ impl Document {
             removed: BTreeSet::new(),
             history: Vec::new(),
             alarms: None,
+            rules: from.and_then(|from| from.header().rules.clone()),
             genesis: Some(Genesis { name: name.to_owned(), protocol: PROTOCOL_VERSION }),
         }))
     }

@@ -6,3 +6,7 @@ pub mod body;
 pub mod difference;
 pub mod document;
 mod shared;
+#[doc(hidden)]
+pub mod rules;
+#[doc(hidden)]
+pub mod rules_report;

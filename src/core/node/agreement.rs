@@ -54,10 +54,7 @@ impl Node {
                 let held = self.region.group().map(Group::newest);
                 self.archive.fetch(cx, content, hash, held, from);
             }
-            consensus::Fact::WantCheckpoint => {
-                let top = self.top_level();
-                self.region.make_checkpoint(cx, &mut self.sharing, top);
-            }
+            consensus::Fact::WantCheckpoint => self.make_checkpoint(cx),
             consensus::Fact::Committed { position, document } => self.on_committed(cx, position, &document),
             consensus::Fact::LeadershipChanged => self.on_leadership_changed(cx),
             consensus::Fact::ReadReady { request, latest } => reply(cx, request, Reply::Latest { latest }),
@@ -147,6 +144,11 @@ impl Node {
         }
     }
 
+    fn make_checkpoint(&mut self, cx: &mut Cx<'_>) {
+        let (top, rules) = (self.top_level(), self.rules_for_document(false));
+        self.region.make_checkpoint(cx, &mut self.sharing, top, rules);
+    }
+
     fn top_level(&self) -> TopLevel {
         match &self.hierarchy {
             Some(_) => TopLevel::There,
@@ -161,7 +163,9 @@ impl Node {
             Done::Checkpoint(made) => {
                 let top = self.top_level();
                 let alarms = self.alarms_to_agree_on();
-                self.region.on_checkpoint_made(cx, made, &mut self.sharing, &mut self.archive, top, alarms);
+                if self.region.on_checkpoint_made(cx, made, &mut self.sharing, &mut self.archive, top, alarms) {
+                    self.make_checkpoint(cx);
+                }
             }
             Done::Body { hash, body } => {
                 let is_sound = body.is_ok();
@@ -212,6 +216,7 @@ impl Node {
         self.answer_voting(cx);
         self.grow_with(cx, document);
         self.sharing.republish_self(cx, self.region.part());
+        self.use_rules_of(document);
         self.mind_alarms(cx);
         if self.is_leader() {
             self.keep_pace();
@@ -254,6 +259,7 @@ impl Node {
 
     fn on_leadership_changed(&mut self, cx: &mut Cx<'_>) {
         self.alarming.on_leadership_changed();
+        self.mind_rules(cx);
         let Some(claim) = self.region.on_leadership_changed(cx.now.mono) else {
             self.answer_voting(cx);
             return self.clients.give_up_growing(cx);

@@ -16,6 +16,7 @@ use crate::hierarchy::Lead;
 use crate::hlc::Stamp;
 use crate::id::{Channel, GroupId, Hash, Index, NodeId, RegionId, Term, Voter};
 use crate::ledger::document::Document;
+use crate::node::rules::DocumentRules;
 use crate::node::sharing::{Part, Sharing};
 use crate::params::Params;
 use crate::state::entry::Value;
@@ -44,6 +45,8 @@ pub(super) struct Region {
     outposts: BTreeSet<NodeId>,
     plan_due: Mono,
     making: Making,
+    /// The rules with which it is made.
+    rules: Option<DocumentRules>,
     /// The summary for other regions of the proposed checkpoint, until that is committed.
     summary: Option<Summary>,
     /// The chains of sealed readings that this node has named as the region's leader.
@@ -83,6 +86,7 @@ impl Region {
             outposts: BTreeSet::new(),
             plan_due: Mono::ZERO,
             making: Making::default(),
+            rules: None,
             summary: None,
             named: Named::default(),
             said_voters: None,
@@ -235,7 +239,7 @@ impl Region {
 
     /// Starts to make a checkpoint from the readings in the replica, unless one is being made. With a top level,
     /// readings of other regions are left out, since those regions have checkpoints of their own.
-    pub fn make_checkpoint(&mut self, cx: &mut Cx<'_>, sharing: &mut Sharing, top: TopLevel) {
+    pub fn make_checkpoint(&mut self, cx: &mut Cx<'_>, sharing: &mut Sharing, top: TopLevel, rules: DocumentRules) {
         if self.making != Making::Nothing {
             return;
         }
@@ -251,10 +255,10 @@ impl Region {
             taken_at,
             entries: held.map(|(key, entry)| (key.to_key(), entry.clone())).collect(),
             region: self.params.region.clone(),
-            rules: self.params.estimates.then(|| self.params.fusion.clone()),
+            rules: self.params.estimates.then(|| (*rules.fusion).clone()),
             summarized: sharing.has_other_regions(),
         };
-        self.making = Making::Readings;
+        (self.making, self.rules) = (Making::Readings, Some(rules));
         cx.fx.push(Effect::Compute { work: Work::Checkpoint(Box::new(readings)) });
     }
 
@@ -265,8 +269,8 @@ impl Region {
         }
     }
 
-    /// Proposes the checkpoint that was made. If it no longer follows the last accepted one, makes another. If a top
-    /// level is wanted, the cluster gets it by this checkpoint.
+    /// Proposes the checkpoint that was made. If it no longer follows the last accepted one, returns true: another
+    /// must be made. If a top level is wanted, the cluster gets it by this checkpoint.
     pub fn on_checkpoint_made(
         &mut self,
         cx: &mut Cx<'_>,
@@ -275,13 +279,14 @@ impl Region {
         archive: &mut Archive,
         top: TopLevel,
         alarms: Option<Box<Alarms>>,
-    ) {
+    ) -> bool {
+        let rules = self.rules.take().and_then(|rules| rules.set);
         let removed = self.removed(sharing);
         let is_true = std::mem::take(&mut self.making) == Making::Readings;
         let (members, unwanted) = self.candidates(sharing, cx.now.mono);
-        let Some(group) = self.group.as_mut().filter(|group| group.is_settled()) else { return };
+        let Some(group) = self.group.as_mut().filter(|group| group.is_settled()) else { return false };
         if group.accepted().hash() != made.parent || !is_true {
-            return self.make_checkpoint(cx, sharing, top);
+            return true;
         }
         group.reconsider(cx.now.mono, &members, &unwanted);
         let hash = made.body.hash();
@@ -292,7 +297,8 @@ impl Region {
         let anchor = group.accepted().next_anchor(group.id(), group.hard().accepted.index);
         let history = self.named.next(anchor, made.taken_at.wall(), naming::newest(sharing.chains_of_region()));
         let contents = Contents::Readings { body: hash, fused: made.fused, founds_top, removed, history, alarms };
-        group.propose(cx, archive, Snapshot { taken_at, counts: made.counts, contents });
+        group.propose(cx, archive, Snapshot { taken_at, counts: made.counts, contents, rules });
+        false
     }
 
     /// Takes the summary of a committed checkpoint, to publish it. There is none if another checkpoint was proposed

@@ -128,8 +128,9 @@ impl Node {
         let counts = hierarchy::total(&regions);
         let taken_at = Stamp { time, node: self.me.node.clone() };
         let present = parent.header().voters.regions().keys().cloned().collect();
-        let fused = self.sharing.fuse_regions(&present, &regions, taken_at.time.wall());
-        let snapshot = Snapshot { taken_at, counts, contents: Contents::Regions { regions, fused } };
+        let rules = self.rules_for_document(true);
+        let fused = self.sharing.fuse_regions(&present, &regions, &rules.fusion, taken_at.time.wall());
+        let snapshot = Snapshot { taken_at, counts, contents: Contents::Regions { regions, fused }, rules: rules.set };
         let Some(hierarchy) = &mut self.hierarchy else { return };
         hierarchy.group_mut(cx, self.region.lead()).propose(cx, &mut self.archive, snapshot);
     }
@@ -142,6 +143,8 @@ impl Node {
         self.publish_top(cx);
         self.answer_regions(cx);
         self.seek_region(cx);
+        self.note_rules(document);
+        self.mind_rules(cx);
     }
 
     fn on_top_leadership(&mut self, cx: &mut Cx<'_>) {
@@ -151,6 +154,7 @@ impl Node {
         }
         self.publish_top(cx);
         self.answer_regions(cx);
+        self.mind_rules(cx);
     }
 
     /// Answers the requests for regions and for a top level that are done.

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::fusion::document::{Fused, Summary, fuse_global};
+use crate::fusion::params::Rules;
 use crate::id::RegionId;
 use crate::ledger::document::RegionCheckpoint;
 use crate::node::sharing::Sharing;
@@ -18,6 +19,7 @@ impl Sharing {
         &self,
         regions: &BTreeSet<RegionId>,
         named: &BTreeMap<RegionId, RegionCheckpoint>,
+        rules: &Rules,
         at: Wall,
     ) -> Option<Box<Fused>> {
         if !self.params.estimates {
@@ -25,7 +27,7 @@ impl Sharing {
         }
         let mut summaries = self.summaries();
         summaries.retain(|summary| regions.contains(&summary.region));
-        let mut fused = fuse_global(&summaries, &self.params.fusion, at);
+        let mut fused = fuse_global(&summaries, rules, at);
         let of = |region: &RegionId| summaries.iter().find(|summary| summary.region == *region).map(|s| s.index);
         let others = regions.iter().map(|region| (region, of(region)));
         let others = others.filter(|(region, of)| *of != named.get(*region).map(|checkpoint| checkpoint.index));

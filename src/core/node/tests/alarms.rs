@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::alarm::rule::{Rule, When};
+use crate::ledger::rules::{ALARM, GROUP, RuleSet, Table};
 use crate::params::AlarmParams;
 
 /// Regions of one node each. The first has the rules, and can tell `duty`.
@@ -119,4 +120,60 @@ fn of_more_messages_than_an_entry_can_name_each_is_sent_once_and_noted() {
     };
     world.run_until(SECONDS(120), is_noted);
     assert_eq!(world.told.len(), 900);
+}
+
+#[test]
+fn a_value_that_is_back_within_a_second_rings_and_is_over() {
+    let rule = Rule { name: "open".into(), sensor: Some("door".into()), above: Some(0.5), ..Rule::default() };
+    let mut world = regions(&["a"], rule);
+    let later = world.now.mono + SECONDS(3);
+    world.run_until(SECONDS(60), |w| w.now.mono >= later);
+    for value in [1.0, 0.0] {
+        let readings = vec![(Channel::new("door").unwrap(), Reading::new(value, world.now.wall))];
+        world.ask("a", Command::Put { readings, ack: Ack::Memory });
+    }
+    world.run_until(SECONDS(60), |w| w.told.len() == 2);
+    let values: Vec<_> = world.told.iter().map(|(_, letter)| letter.alarm.sight.value).collect();
+    assert_eq!(values, [Some(1.0), Some(0.0)]);
+}
+
+#[test]
+fn agreed_rules_reach_a_region_that_was_away_and_ring_only_where_their_group_is() {
+    let names = ["a", "b", "c"];
+    let old = Rule { name: "warm".into(), group: Some("cold".into()), above: Some(99.0), ..Rule::default() };
+    let mut world = regions(&names, old);
+    let voters = names.iter().map(|home| (RegionId::new(home).unwrap(), vec![name(home)])).collect();
+    let leader = |w: &World| names.into_iter().find(|node| w.nodes[*node].top().is_some_and(|top| top.is_settled()));
+    world.run_until(SECONDS(60), |w| leader(w).is_some());
+    let leader = leader(&world).unwrap();
+    let away = if leader == "c" { "b" } else { "c" };
+    world.kill(away);
+    let table = |kind: &str, keys: &str| Table {
+        kind: kind.into(),
+        regions: Default::default(),
+        keys: serde_json::from_str(keys).unwrap(),
+    };
+    let tables = vec![
+        table(GROUP, r#"{"name":"cold","channels":["temp"]}"#),
+        table(ALARM, r#"{"name":"warm","group":"cold","above":5}"#),
+    ];
+    let set = std::sync::Arc::new(RuleSet::default().next(tables, world.now.wall, String::new(), String::new()));
+    for _ in 0..2 {
+        world.ask(leader, Command::ApplyRules { set: set.clone() });
+    }
+    world.run_until(SECONDS(15), |w| w.nodes.values().all(|node| node.rules_in_use().number == 1));
+    let replies: Vec<&Reply> = world.replies.iter().map(|(.., reply)| reply).collect();
+    assert!(replies.contains(&&Reply::Done));
+    assert!(replies.contains(&&Reply::Refused { why: RefusedCommand::RulesChanged }));
+
+    world.restart_in(away, away, &voters);
+    world.run_until(SECONDS(60), |w| w.nodes[away].rules_in_use().number == 1);
+    world.kill(away);
+    world.restart_in(away, away, &voters);
+    assert!(world.nodes[away].fusion_rules().rule_of("cold").is_some(), "from its disk, before anything is heard");
+    let readings = vec![(Channel::new("temp").unwrap(), Reading::new(9.0, world.now.wall))];
+    world.ask("a", Command::Put { readings, ack: Ack::Memory });
+    let later = world.now.mono + SECONDS(20);
+    world.run_until(SECONDS(60), |w| w.now.mono >= later);
+    assert_eq!(told(&world), [("a:1".to_owned(), 1)]);
 }

@@ -1,0 +1,271 @@
+//! Agreed rules: the fusion groups, sensor settings and alarms of a whole cluster, as its documents carry them.
+//!
+//! Tables are kept as JSON, so that a gateway accepts a document even if it does not know all their keys. They hold no
+//! command and no secret: only the kinds named here are ever read.
+//!
+//! Invariant: each change has the next number, and a number means one set in a cluster.
+
+use std::collections::BTreeSet;
+
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+
+use crate::alarm::rule::Rule;
+use crate::alarm::silence::Silence;
+use crate::fusion::params::{GroupRule, Rules, SensorRule};
+use crate::id::{NodeId, RegionId};
+use crate::pattern::{OPTIONS, Pattern};
+use crate::time::Wall;
+
+/// Kinds of tables, as files name them.
+pub const GROUP: &str = "fusion.group";
+pub const SENSOR: &str = "fusion.sensor";
+pub const ALARM: &str = "alarm";
+
+/// The history has at most this many changes, and the newest ones that fit into these bytes.
+const CHANGES_MAX: usize = 20;
+const HISTORY_BYTES_MAX: usize = 16 * 1024;
+/// A pattern that no gateway's name matches.
+const NO_GATEWAY: &str = "@none";
+
+/// One version of the agreed rules. The default, number 0, is that of a cluster that has none.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RuleSet {
+    pub number: u64,
+    pub tables: Vec<Table>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub silences: Vec<Silence>,
+    /// The last changes, oldest first. The last one has made this set.
+    pub history: Vec<Change>,
+}
+
+/// One rule.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Table {
+    pub kind: String,
+    /// Where it applies; everywhere if empty.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub regions: BTreeSet<RegionId>,
+    /// A [`GroupRule`], a [`SensorRule`] or a [`Rule`].
+    pub keys: Map<String, Value>,
+}
+
+/// Who has changed the rules, when and how.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Change {
+    /// The number of the set that it made.
+    pub number: u64,
+    pub at: Wall,
+    pub by: String,
+    /// What was changed, for people.
+    pub what: String,
+    /// The tables before it, in terms of those after it. Absent if it has changed none, or has been undone, or is an undo.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub before: Option<Vec<Piece>>,
+}
+
+/// A part of an earlier list of tables.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Piece {
+    /// The tables of the later list from the first place up to the second.
+    Kept(usize, usize),
+    /// One that the later list lacks.
+    Table(Table),
+}
+
+impl Table {
+    /// The key by which it is known among those of its kind.
+    pub fn name_key(&self) -> &'static str {
+        if self.kind == SENSOR { "sensors" } else { "name" }
+    }
+
+    /// The value of that key.
+    pub fn name(&self) -> &str {
+        self.keys.get(self.name_key()).and_then(Value::as_str).unwrap_or_default()
+    }
+
+    /// Whether it applies in this region.
+    pub fn applies_in(&self, region: &RegionId) -> bool {
+        self.regions.is_empty() || self.regions.contains(region)
+    }
+
+    fn read<T: DeserializeOwned>(&self) -> Result<T, String> {
+        let read = serde_json::from_value(Value::Object(self.keys.clone()));
+        read.map_err(|error| format!("{} {:?}: {error}", self.kind, self.name()))
+    }
+}
+
+impl RuleSet {
+    /// The set after this one, with these tables. Silences that are over are left out.
+    #[must_use]
+    pub fn next(&self, tables: Vec<Table>, at: Wall, by: String, what: String) -> Self {
+        let number = self.number + 1;
+        let before = (tables != self.tables).then(|| pieces(&self.tables, &tables));
+        let mut history = self.history.clone();
+        history.push(Change { number, at, by, what, before });
+        let bytes = |history: &[Change]| serde_json::to_string(history).map_or(0, |text| text.len());
+        while history.len() > CHANGES_MAX || (history.len() > 1 && bytes(&history) > HISTORY_BYTES_MAX) {
+            history.remove(0);
+        }
+        let silences = self.silences.iter().filter(|silence| at < silence.until).cloned().collect();
+        Self { number, tables, silences, history }
+    }
+
+    /// The set that takes back the newest change of tables that is not undone yet. `None` if the history has none.
+    pub fn undo(&self, at: Wall, by: String) -> Option<Self> {
+        let mut base = self.clone();
+        let change = base.history.iter_mut().rev().find(|change| change.before.is_some())?;
+        let what = format!("undid change {}", change.number);
+        let mut tables = Vec::new();
+        for piece in change.before.take()? {
+            match piece {
+                Piece::Kept(from, to) => tables.extend_from_slice(self.tables.get(from..to)?),
+                Piece::Table(table) => tables.push(table),
+            }
+        }
+        base.tables.clone_from(&tables);
+        Some(base.next(tables, at, by, what))
+    }
+
+    /// Whether it has a table of this kind and name.
+    pub fn has(&self, kind: &str, name: &str, region: &RegionId) -> bool {
+        let counts = |table: &Table| kind == GROUP || table.applies_in(region);
+        self.tables.iter().any(|table| table.kind == kind && table.name() == name && counts(table))
+    }
+
+    /// Whether its fusion rules depend on which gateways a region has.
+    pub fn needs_members(&self) -> bool {
+        self.tables.iter().any(|table| table.kind == GROUP && !table.regions.is_empty())
+    }
+
+    /// The alarms of a region.
+    ///
+    /// # Errors
+    /// If one cannot be read.
+    pub fn alarms(&self, region: &RegionId) -> Result<Vec<Rule>, String> {
+        self.tables.iter().filter(|table| table.kind == ALARM && table.applies_in(region)).map(Table::read).collect()
+    }
+
+    /// The fusion rules of a gateway whose file says `local`. Agreed rules come first, and replace those of the same name.
+    ///
+    /// Every gateway estimates the groups of all regions. So a rule for some regions is narrowed to their `members`.
+    ///
+    /// # Errors
+    /// If a table is of a newer version, or the rules are refused.
+    pub fn fusion(&self, local: &Rules, members: &[(NodeId, RegionId)]) -> Result<Rules, String> {
+        let (mut groups, mut sensors) = (Vec::<GroupRule>::new(), Vec::<SensorRule>::new());
+        for table in &self.tables {
+            match table.kind.as_str() {
+                GROUP => groups.push(narrowed_group(table.read()?, &table.regions, members)),
+                SENSOR => sensors.extend(narrowed_sensors(table.read()?, &table.regions)),
+                ALARM => {}
+                other => return Err(format!("this version knows no [[{other}]]")),
+            }
+        }
+        let mut params = local.params().clone();
+        params.groups.retain(|own| groups.iter().all(|agreed| agreed.name != own.name));
+        params.sensors.retain(|own| sensors.iter().all(|agreed| agreed.sensors != own.sensors));
+        params.groups.splice(..0, groups);
+        params.sensors.splice(..0, sensors);
+        Rules::new(params).map_err(|error| error.to_string())
+    }
+}
+
+fn narrowed_group(mut rule: GroupRule, regions: &BTreeSet<RegionId>, members: &[(NodeId, RegionId)]) -> GroupRule {
+    if regions.is_empty() {
+        return rule;
+    }
+    let globs: Vec<_> = rule.nodes.iter().filter_map(|text| glob::Pattern::new(text).ok()).collect();
+    let is_named =
+        |node: &NodeId| globs.is_empty() || globs.iter().any(|glob| glob.matches_with(node.as_str(), OPTIONS));
+    let named = members.iter().filter(|(node, region)| regions.contains(region) && is_named(node));
+    rule.nodes = named.map(|(node, _)| node.to_string()).collect();
+    if rule.nodes.is_empty() {
+        rule.nodes.push(NO_GATEWAY.to_owned());
+    }
+    rule
+}
+
+fn narrowed_sensors(rule: SensorRule, regions: &BTreeSet<RegionId>) -> Vec<SensorRule> {
+    let Some(pattern) = Pattern::parse(&rule.sensors).ok().filter(|_| !regions.is_empty()) else { return vec![rule] };
+    let matching = regions.iter().filter(|region| pattern.matches_region(region.as_str()));
+    matching.map(|region| SensorRule { sensors: pattern.for_region(region.as_str()), ..rule.clone() }).collect()
+}
+
+/// The tables `before` in terms of those `after`.
+fn pieces(before: &[Table], after: &[Table]) -> Vec<Piece> {
+    let mut pieces = Vec::new();
+    for table in before {
+        match (after.iter().position(|later| later == table), pieces.last_mut()) {
+            (Some(at), Some(Piece::Kept(_, end))) if *end == at => *end += 1,
+            (Some(at), _) => pieces.push(Piece::Kept(at, at + 1)),
+            (None, _) => pieces.push(Piece::Table(table.clone())),
+        }
+    }
+    pieces
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::fusion::params::FusionParams;
+    use crate::id::Channel;
+
+    fn table(kind: &str, regions: &[&str], keys: Value) -> Table {
+        let regions = regions.iter().map(|name| RegionId::new(name).unwrap()).collect();
+        Table { kind: kind.into(), regions, keys: keys.as_object().unwrap().clone() }
+    }
+
+    fn next(set: &RuleSet, tables: &[Table]) -> RuleSet {
+        set.next(tables.to_vec(), Wall::default(), "the owner".into(), "changed".into())
+    }
+
+    #[test]
+    fn each_undo_goes_one_change_further_back() {
+        let [a, b, c] = ["a", "b", "c"].map(|name| table(ALARM, &[], json!({ "name": name })));
+        let versions = [vec![], vec![a.clone(), b.clone()], vec![c.clone(), a, b.clone()], vec![b, c]];
+        let mut set = versions[1..].iter().fold(RuleSet::default(), |set, tables| next(&set, tables));
+        set = next(&set, &versions[3]);
+        for (tables, number) in versions[..3].iter().rev().zip(5..) {
+            set = set.undo(Wall::default(), String::new()).unwrap();
+            assert_eq!((&set.tables, set.number), (tables, number));
+        }
+        assert_eq!(set.undo(Wall::default(), String::new()), None);
+    }
+
+    #[test]
+    fn the_history_is_bounded_and_the_last_change_can_always_be_undone() {
+        let large = |n: u64| table(ALARM, &[], json!({ "name": n.to_string().repeat(HISTORY_BYTES_MAX) }));
+        let set = (0..9).fold(RuleSet::default(), |set, n| next(&set, &[large(n)]));
+        assert_eq!(set.history.len(), 1);
+        assert_eq!(set.undo(Wall::default(), String::new()).unwrap().tables, [large(7)]);
+        assert_eq!((0..50).fold(RuleSet::default(), |set, _| next(&set, &[])).history.len(), CHANGES_MAX);
+    }
+
+    #[test]
+    fn agreed_rules_replace_those_of_a_file_and_keep_to_their_regions() {
+        let group =
+            |name: &str| GroupRule { name: name.into(), channels: vec!["old/*".into()], ..GroupRule::default() };
+        let local = Rules::new(FusionParams { groups: vec![group("cold"), group("own")], ..FusionParams::default() });
+        let tables = [
+            table(GROUP, &["eu"], json!({ "name": "cold", "channels": ["new/*"] })),
+            table(SENSOR, &["us"], json!({ "sensors": "new/*", "sigma": 0.5 })),
+        ];
+        let members = [("a", "eu"), ("b", "us")].map(|(n, r)| (NodeId::new(n).unwrap(), RegionId::new(r).unwrap()));
+        let rules = next(&RuleSet::default(), &tables).fusion(&local.unwrap(), &members).unwrap();
+        let of = |at: usize, channel: &str| {
+            let ((node, region), channel) = (&members[at], Channel::new(channel).unwrap());
+            let groups: Vec<String> = rules.groups_of(node, &channel).map(|(name, _)| name.into_owned()).collect();
+            (groups.join(" "), rules.sensor(region, node, &channel).and_then(|rule| rule.sigma))
+        };
+        assert_eq!(of(0, "new/temp"), ("cold".to_owned(), None));
+        assert_eq!(of(1, "new/temp"), (String::new(), Some(0.5)));
+        assert_eq!(of(0, "old/temp").0, "own");
+    }
+}

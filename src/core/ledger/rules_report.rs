@@ -1,0 +1,83 @@
+//! `@rules`: which rules a gateway uses and how its receivers are doing, so that every other gateway can tell.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use crate::alarm::post::ReceiverStates;
+use crate::alarm::rule::{NAME_BYTES_MAX, Rule};
+use crate::fusion::params::{FusionParams, Rules};
+use crate::id::{Hash, RegionId};
+use crate::ledger::rules::{ALARM, GROUP, RuleSet, SENSOR};
+
+/// The channel of [`RulesReport`].
+pub const CHANNEL: &str = "@rules";
+/// The name under which the settings of `[fusion]` are listed among the rules of a file.
+pub const SETTINGS: &str = "[fusion]";
+/// Rules of a file that are listed one by one, so that a report fits into a value. Others count among the settings.
+const LISTED_MAX: usize = 200;
+/// Rules that a leader lists as matching nothing, and as reaching nobody.
+pub const FLAWS_MAX: usize = 16;
+/// Rules that it lists as ringing.
+pub const RINGING_MAX: usize = 128;
+
+/// What a gateway reports. One that has no rules of any kind publishes none.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RulesReport {
+    /// The number of the agreed rules that it uses.
+    pub number: u64,
+    /// Why it cannot use newer ones.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub refused: Option<String>,
+    /// A digest of each rule of its file that no agreed rule replaces, by kind and name: `alarm too warm`.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub file: BTreeMap<String, String>,
+    #[serde(flatten)]
+    pub receivers: ReceiverStates,
+    /// Only from a region's leader.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub flaws: Option<Flaws>,
+    /// Only from a region's leader: how many alarms ring there, by rule.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub ringing: BTreeMap<String, u64>,
+}
+
+/// Alarm rules that cannot do their work in a region.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Flaws {
+    /// Those that match nothing there, and apply in all regions.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub unmatched: BTreeSet<String>,
+    /// Those that match nothing there, although they name the region.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub unmatched_here: BTreeSet<String>,
+    /// Those with a receiver that no running gateway has, and its name. That is empty if there is no receiver at all.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub unreachable: BTreeMap<String, String>,
+}
+
+/// The digests of [`RulesReport::file`].
+pub fn digests(fusion: &Rules, alarms: &[Rule], agreed: &RuleSet, region: &RegionId) -> BTreeMap<String, String> {
+    let params = fusion.params();
+    let groups = params.groups.iter().map(|rule| (GROUP, &rule.name, digest(rule)));
+    let sensors = params.sensors.iter().map(|rule| (SENSOR, &rule.sensors, digest(rule)));
+    let all = alarms.iter().map(|rule| (ALARM, &rule.name, digest(rule))).chain(groups).chain(sensors);
+    let mut counting = all.filter(|(kind, name, _)| !agreed.has(kind, name, region));
+    let short =
+        |name: &str| name.char_indices().take_while(|(at, _)| *at < NAME_BYTES_MAX).map(|(_, c)| c).collect::<String>();
+    let listed =
+        counting.by_ref().take(LISTED_MAX).map(|(kind, name, digest)| (format!("{kind} {}", short(name)), digest));
+    let mut digests: BTreeMap<String, String> = listed.collect();
+    let others: Vec<_> = counting.collect();
+    let settings = FusionParams { groups: Vec::new(), sensors: Vec::new(), ..params.clone() };
+    if settings != FusionParams::default() || !others.is_empty() {
+        digests.insert(SETTINGS.to_owned(), digest(&(settings, others)));
+    }
+    digests
+}
+
+fn digest(rule: &impl Serialize) -> String {
+    Hash::of(serde_json::to_string(rule).expect("a rule is JSON").as_bytes()).short().to_string()
+}

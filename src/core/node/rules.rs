@@ -1,0 +1,275 @@
+//! Agreed rules: how a change gets into documents, and when a gateway uses it (N1 to N4).
+//!
+//! The top decides, or the only region of a flat cluster. The leader of each region puts what the top has committed into its
+//! next document.
+//!
+//! Invariant: a gateway uses a set only when a committed document of its region that has it is on its disk, and never one with
+//! a lower number after that.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use crate::alarm::judge::State;
+use crate::alarm::post::ReceiverStates;
+use crate::alarm::rule::Rule;
+use crate::consensus::Group;
+use crate::cx::Cx;
+use crate::event::{RefusedCommand, Reply};
+use crate::fusion::params::Rules;
+use crate::id::{NodeId, RegionId, RequestId};
+use crate::ledger::document::Document;
+use crate::ledger::rules::RuleSet;
+use crate::ledger::rules_report::{self, RulesReport};
+use crate::node::Node;
+use crate::node::clients::{refuse, reply};
+use crate::params::Params;
+use crate::state::entry::{Key, Value};
+use crate::system;
+
+/// The rules of this node.
+#[derive(Debug)]
+pub(super) struct Ruling {
+    /// The set in use.
+    pub set: Arc<RuleSet>,
+    /// Its fusion rules with those of the file, and the gateways that they were made for.
+    fusion: Arc<Rules>,
+    members: Vec<(NodeId, RegionId)>,
+    /// Its alarms for this region.
+    pub alarms: Vec<Rule>,
+    /// Digests of the rules of the file that still count.
+    file: BTreeMap<String, String>,
+    /// The newest set that is known to be committed, here or at the top.
+    newest: Arc<RuleSet>,
+    /// The number of a set that this gateway cannot use, and why.
+    refused: Option<(u64, String)>,
+    /// A change that waits until it is committed.
+    pending: Option<(RequestId, Arc<RuleSet>)>,
+}
+
+/// The rules of a document that is being made.
+#[derive(Clone, Debug)]
+pub(super) struct DocumentRules {
+    pub set: Option<Arc<RuleSet>>,
+    pub fusion: Arc<Rules>,
+}
+
+impl Ruling {
+    /// The rules of the file alone.
+    pub fn new(params: &Params) -> Self {
+        let set = Arc::<RuleSet>::default();
+        Self {
+            fusion: Arc::new(params.fusion.clone()),
+            members: Vec::new(),
+            alarms: Vec::new(),
+            file: rules_report::digests(&params.fusion, &params.alarms.rules, &set, &params.region),
+            newest: set.clone(),
+            refused: None,
+            pending: None,
+            set,
+        }
+    }
+}
+
+impl Node {
+    /// The fusion rules in effect: the agreed ones, and those of the file. A change makes a new `Arc`.
+    #[doc(hidden)]
+    pub fn fusion_rules(&self) -> &Arc<Rules> {
+        &self.ruling.fusion
+    }
+
+    /// The agreed rules in effect.
+    #[doc(hidden)]
+    pub fn rules_in_use(&self) -> &Arc<RuleSet> {
+        &self.ruling.set
+    }
+
+    /// The newest agreed rules that this node knows of. They are in effect a moment later.
+    #[doc(hidden)]
+    pub fn newest_rules(&self) -> &Arc<RuleSet> {
+        &self.ruling.newest
+    }
+
+    /// Takes the rules of the documents on disk, at a start.
+    pub(super) fn recover_rules(&mut self) {
+        let on_disk = |group: &Group| {
+            // The genesis of a recovered cluster has the rules of the old one.
+            group.committed().or(Some(group.accepted()).filter(|first| first.header().genesis.is_some())).cloned()
+        };
+        if let Some(document) = self.top().and_then(on_disk) {
+            self.note_rules(&document);
+        }
+        if let Some(document) = self.group().and_then(on_disk) {
+            self.use_rules_of(&document);
+        }
+    }
+
+    /// A document of the region or the top is committed.
+    pub(super) fn note_rules(&mut self, document: &Document) {
+        if let Some(set) = document.header().rules.as_ref().filter(|set| set.number > self.ruling.newest.number) {
+            self.ruling.newest = set.clone();
+        }
+    }
+
+    /// A document of the region is committed, and on disk (N3).
+    pub(super) fn use_rules_of(&mut self, document: &Document) {
+        self.note_rules(document);
+        if let Some(set) = document.header().rules.clone().filter(|set| set.number > self.ruling.set.number) {
+            self.use_rules(set);
+        }
+    }
+
+    fn use_rules(&mut self, set: Arc<RuleSet>) {
+        let members = self.members_for(&set);
+        let Some((fusion, alarms)) = self.compile(&set, &members) else { return };
+        let (ruling, params) = (&mut self.ruling, &self.params);
+        ruling.file = rules_report::digests(&params.fusion, &params.alarms.rules, &set, &params.region);
+        if fusion != *ruling.fusion {
+            ruling.fusion = Arc::new(fusion);
+        }
+        ruling.refused.take_if(|(number, _)| *number <= set.number);
+        (ruling.set, ruling.members, ruling.alarms) = (set, members, alarms);
+    }
+
+    /// The fusion rules and alarms of a set. If it cannot be used, notes why.
+    fn compile(&mut self, set: &RuleSet, members: &[(NodeId, RegionId)]) -> Option<(Rules, Vec<Rule>)> {
+        if self.ruling.refused.as_ref().is_some_and(|(number, _)| *number == set.number) {
+            return None;
+        }
+        let fusion = set.fusion(&self.params.fusion, members);
+        let both = fusion.and_then(|fusion| Ok((fusion, set.alarms(&self.params.region)?)));
+        both.map_err(|why| self.ruling.refused = Some((set.number, why.chars().take(300).collect()))).ok()
+    }
+
+    fn members_for(&self, set: &RuleSet) -> Vec<(NodeId, RegionId)> {
+        match set.needs_members() {
+            true => self.sharing.members().map(|(node, info)| (node.clone(), info.region)).collect(),
+            false => Vec::new(),
+        }
+    }
+
+    /// The group that decides on rules. `None` while this node has not joined it.
+    fn deciding_group(&self) -> Option<&Group> {
+        self.top().or_else(|| self.group().filter(|group| group.accepted().header().top.is_none()))
+    }
+
+    /// The rules for the next document of the region, or of the top: the newest that it may have (N2).
+    pub(super) fn rules_for_document(&mut self, is_top: bool) -> DocumentRules {
+        let group = if is_top { self.top() } else { self.group() };
+        let decides = group.map(Group::id) == self.deciding_group().map(Group::id);
+        let accepted = group.and_then(|group| group.accepted().header().rules.clone());
+        let pending = self.ruling.pending.as_ref().filter(|_| decides).map(|(_, set)| set.clone());
+        let known = [pending, Some(self.ruling.newest.clone()), accepted.clone()];
+        // Of two with one number the last is taken, which is the committed one.
+        let set = known.into_iter().flatten().max_by_key(|set| set.number).filter(|set| set.number > 0);
+        let in_use = self.ruling.fusion.clone();
+        let Some(newer) = set.clone().filter(|set| set.number != self.ruling.set.number) else {
+            return DocumentRules { set, fusion: in_use };
+        };
+        match self.compile(&newer, &self.members_for(&newer)) {
+            Some((fusion, _)) => DocumentRules { set, fusion: Arc::new(fusion) },
+            None => DocumentRules { set: accepted, fusion: in_use },
+        }
+    }
+
+    /// Puts a change into the next document, if it follows the newest set, and answers when that is committed (N1).
+    pub(super) fn on_apply_rules(&mut self, cx: &mut Cx<'_>, request: RequestId, set: Arc<RuleSet>) {
+        let Some(group) = self.deciding_group().filter(|group| group.is_leader()) else {
+            let leader = if self.top().is_some() { self.top_leader() } else { self.region.leader() };
+            return match leader.filter(|leader| **leader != self.me.node).cloned() {
+                Some(leader) => reply(cx, request, Reply::Redirect { leader }),
+                None => refuse(cx, request, RefusedCommand::NoLeader),
+            };
+        };
+        let accepted = group.accepted().header().rules.as_ref().map_or(0, |set| set.number);
+        if self.ruling.pending.is_some() || set.number != accepted.max(self.ruling.newest.number) + 1 {
+            return refuse(cx, request, RefusedCommand::RulesChanged);
+        }
+        if let Err(why) = set.fusion(&self.params.fusion, &self.members_for(&set)).and(set.alarms(&self.params.region))
+        {
+            return refuse(cx, request, RefusedCommand::Rules(why));
+        }
+        self.ruling.pending = Some((request, set));
+        self.mind_rules(cx);
+    }
+
+    /// Does what is due about rules: called every second, and when a document is committed or a leader changes.
+    pub(super) fn mind_rules(&mut self, cx: &mut Cx<'_>) {
+        self.answer_pending(cx);
+        if self.ruling.set.needs_members() && self.members_for(&self.ruling.set) != self.ruling.members {
+            self.use_rules(self.ruling.set.clone());
+        }
+        let ruling = &self.ruling;
+        let is_behind = |group: &Group, number: u64| {
+            let is_usable = ruling.refused.as_ref().is_none_or(|(refused, _)| *refused != number);
+            is_usable && group.accepted().header().rules.as_ref().map_or(0, |set| set.number) < number
+        };
+        let wanted = ruling.pending.as_ref().map_or(ruling.newest.number, |(_, set)| set.number);
+        let of_region = if self.hierarchy.is_some() { ruling.newest.number } else { wanted };
+        if let Some(group) = self.region.group_mut().filter(|group| is_behind(group, of_region)) {
+            group.hasten(cx);
+        }
+        if let Some(hierarchy) = self.hierarchy.as_mut().filter(|hierarchy| is_behind(hierarchy.group(), wanted)) {
+            hierarchy.group_mut(cx, self.region.lead()).hasten(cx);
+        }
+        self.report_rules(cx);
+    }
+
+    fn answer_pending(&mut self, cx: &mut Cx<'_>) {
+        let Some((request, set)) = self.ruling.pending.clone() else { return };
+        if self.ruling.newest == set {
+            reply(cx, request, Reply::Done);
+        } else if self.ruling.newest.number >= set.number {
+            refuse(cx, request, RefusedCommand::RulesChanged);
+        } else if self.deciding_group().is_some_and(Group::is_leader) {
+            return;
+        } else {
+            refuse(cx, request, RefusedCommand::Deposed);
+        }
+        self.ruling.pending = None;
+    }
+
+    /// Publishes `@rules` if it has changed, or before it expires (N4).
+    fn report_rules(&mut self, cx: &mut Cx<'_>) {
+        if self.sharing.start().is_none() {
+            return;
+        }
+        let report = RulesReport {
+            number: self.ruling.set.number,
+            refused: self.ruling.refused.as_ref().map(|(_, why)| why.clone()),
+            file: self.ruling.file.clone(),
+            receivers: self.alarming.receivers.states(cx.now.mono),
+            flaws: self.alarming.flaws.clone(),
+            ringing: self.ringing_by_rule(),
+        };
+        let key = Key::new(self.me.node.clone(), system::channel(rules_report::CHANNEL));
+        let is_due = match self.replica().get(&key) {
+            None => report != RulesReport::default(),
+            Some(held) => held.value != Value::of(&report) || held.stamp.wall() + self.params.retain / 3 < cx.now.wall,
+        };
+        if is_due {
+            self.sharing.publish(cx, key.channel, Value::of(&report));
+        }
+    }
+
+    fn ringing_by_rule(&self) -> BTreeMap<String, u64> {
+        let mut ringing = BTreeMap::new();
+        let alarms = self.alarms().filter(|_| self.is_leader()).into_iter().flat_map(|alarms| &alarms.alarms);
+        for alarm in alarms.filter(|alarm| alarm.state == State::Ringing) {
+            *ringing.entry(alarm.rule.clone()).or_default() += 1;
+        }
+        ringing.into_iter().take(rules_report::RINGING_MAX).collect()
+    }
+
+    /// What all gateways report of their rules, unread.
+    pub(super) fn rules_reports(&self) -> BTreeMap<NodeId, Value> {
+        self.replica()
+            .of_channel(rules_report::CHANNEL)
+            .map(|(node, entry)| (node.clone(), entry.value.clone()))
+            .collect()
+    }
+
+    /// What all gateways report of their receivers.
+    pub(super) fn receiver_states(&self) -> BTreeMap<NodeId, ReceiverStates> {
+        self.rules_reports().into_iter().filter_map(|(node, value)| Some((node, value.read().ok()?))).collect()
+    }
+}
