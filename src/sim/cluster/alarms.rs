@@ -1,4 +1,5 @@
-//! Alarms: sensors that are too warm from time to time, and people who are told of it.
+//! Alarms: sensors that are too warm from time to time, people who are told of it, and an operator who changes the
+//! agreed rules meanwhile.
 
 use crate::cluster::state::{Cluster, Phase, exponential};
 use crate::fault::Fault;
@@ -6,8 +7,9 @@ use crate::queue::SimEvent;
 use sensorctl_core::alarm::judge::State;
 use sensorctl_core::alarm::post::Notification;
 use sensorctl_core::alarm::rule::Rule;
-use sensorctl_core::event::Event;
+use sensorctl_core::event::{Command, Event};
 use sensorctl_core::id::{Channel, NodeId};
+use sensorctl_core::ledger::rules::{SENSOR, Table};
 use sensorctl_core::node::Node;
 use sensorctl_core::params::AlarmParams;
 use sensorctl_core::state::entry::Key;
@@ -23,6 +25,8 @@ const TURN_US: u64 = 8_000_000;
 const SENDING_US: f64 = 100_000.0;
 /// Every region has a leader again after this time, in microseconds.
 const LED_WITHIN_US: u64 = 30_000_000;
+/// How likely the operator changes the rules after a message.
+const CHANGE_CHANCE: f64 = 0.3;
 
 /// The first gateway has the rules, and three can tell somebody: two of them the same one. All of these are in the first
 /// region, if there are several.
@@ -63,6 +67,13 @@ impl Cluster {
         if self.members[m].life != life || self.members[m].node.is_none() {
             return;
         }
+        // In every other run the first sender lives and never reaches its receiver.
+        if self.plan.seed % 2 == 1 && self.members[m].id.as_str().ends_with("gw-1") {
+            return self.step(m, Event::Told { letter, outcome: Err("no route".to_owned()) });
+        }
+        if self.rng.chance(CHANGE_CHANCE) {
+            self.change_rules();
+        }
         if letter.unconfirmed {
             // Once all is well, somebody leads soon.
             let is_led = self.phase == Phase::Healed && self.queue.now() > self.goal.begun + LED_WITHIN_US;
@@ -83,6 +94,25 @@ impl Cluster {
         self.queue.after(wait, SimEvent::Told { member: m, life, letter });
     }
 
+    /// The operator asks some gateway for rules that no other change has, after the newest that it knows.
+    fn change_rules(&mut self) {
+        let (m, id) = (self.rng.below(self.members.len()), self.request());
+        let Some(node) = &self.members[m].node else { return };
+        let keys =
+            [("sensors".to_owned(), "**".into()), ("sigma".to_owned(), (id as f64).into())].into_iter().collect();
+        let table = Table { kind: SENSOR.to_owned(), regions: Default::default(), keys };
+        let set =
+            node.newest_rules().next(vec![table], Default::default(), "the operator".into(), String::new()).into();
+        self.queue.after(1_000, SimEvent::Operate { at: Some(m), command: Command::ApplyRules { set } });
+    }
+
+    /// Checks the rules that a gateway uses after a step.
+    pub(super) fn judge_rules(&mut self, m: usize) {
+        let Some(node) = self.members[m].node.as_ref().filter(|_| self.plan.scenario.alarms) else { return };
+        let answer = self.oracles.alarms.rules.in_use(node.identity(), node.rules_in_use());
+        self.check("N3 rules", answer);
+    }
+
     pub(super) fn on_told(&mut self, m: usize, life: u32, letter: Box<Notification>) {
         if self.members[m].life == life {
             self.step(m, Event::Told { letter, outcome: Ok(()) });
@@ -94,9 +124,18 @@ impl Cluster {
         if !self.plan.scenario.alarms {
             return None;
         }
-        let wrong = self.oracles.alarms.untold().or_else(|| self.misjudged());
+        let wrong = self.oracles.alarms.untold().or_else(|| self.misjudged()).or_else(|| self.behind());
         let nothing = || (self.oracles.alarms.rang() == 0).then(|| "no alarm has ever rung".to_owned());
         wrong.or_else(nothing).map(|why| ("alarms", why))
+    }
+
+    /// A gateway that does not use the newest rules.
+    fn behind(&self) -> Option<String> {
+        let newest = self.oracles.alarms.rules.newest();
+        let mut running = self.members.iter().filter_map(|member| member.node.as_ref());
+        running
+            .find(|node| node.rules_in_use().number != newest)
+            .map(|node| format!("{} lacks rules {newest}", node.params().node))
     }
 
     fn misjudged(&self) -> Option<String> {

@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::oracles::OracleResult;
+use crate::oracles::rules::AgreedRules;
 use sensorctl_core::alarm::about::About;
 use sensorctl_core::alarm::post::Notification;
 use sensorctl_core::id::{GroupId, Index, RegionId};
@@ -28,6 +29,8 @@ pub struct Alarms {
     sent: BTreeMap<(Number, String, u64), Process>,
     /// Alarms and those who were told something of them.
     told: BTreeSet<(Number, String)>,
+    /// The agreed rules, which change while alarms ring.
+    pub rules: AgreedRules,
 }
 
 impl Alarms {
@@ -36,6 +39,9 @@ impl Alarms {
     /// # Errors
     /// If a number means another alarm than before, or a message that was sent is to be sent again.
     pub fn committed(&mut self, document: &Document) -> OracleResult {
+        if document.header().rules.is_some() || self.rules.newest() > 0 {
+            self.rules.committed(document)?;
+        }
         let (GroupId::Region(region), Some(alarms)) = (&document.header().group, &document.header().alarms) else {
             return Ok(());
         };
@@ -117,6 +123,7 @@ mod tests {
             news: 1,
             news_at: None,
             told: BTreeMap::from([("duty".into(), Delivery { news: told, ..Delivery::default() })]),
+            ..Alarm::default()
         }
     }
 

@@ -1,0 +1,91 @@
+//! Agreed rules: a number means one set, a checkpoint is made with the set that it names, and nobody goes back to an older one.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use crate::oracles::OracleResult;
+use sensorctl_core::fusion::params::Rules;
+use sensorctl_core::id::{GroupId, Index, Voter};
+use sensorctl_core::ledger::document::Document;
+use sensorctl_core::ledger::rules::RuleSet;
+
+/// What committed documents say of rules, and what gateways have used.
+#[derive(Debug, Default)]
+pub struct AgreedRules {
+    sets: BTreeMap<u64, Arc<RuleSet>>,
+    /// The number in the newest document of each ledger.
+    newest: BTreeMap<GroupId, (Index, u64)>,
+    /// The highest number that each store has used.
+    used: BTreeMap<Voter, u64>,
+}
+
+impl AgreedRules {
+    /// A document is committed. No gateway has fusion rules of its own.
+    ///
+    /// # Errors
+    /// If its number means another set elsewhere or has fallen, or its estimates were made with other rules.
+    pub fn committed(&mut self, document: &Document) -> OracleResult {
+        let header = document.header();
+        let (set, at) =
+            (header.rules.clone().unwrap_or_default(), format!("document {} of {}", header.index, header.group));
+        if *self.sets.entry(set.number).or_insert_with(|| set.clone()) != set {
+            return Err(format!("{at} has other rules {} than an earlier one", set.number));
+        }
+        let newest = self.newest.entry(header.group.clone()).or_insert((header.index, set.number));
+        if header.index > newest.0 && set.number < newest.1 {
+            return Err(format!("{at} has rules {} after {}", set.number, newest.1));
+        }
+        *newest = (*newest).max((header.index, set.number));
+        let meant = set.fusion(&Rules::default(), &[])?;
+        match header.fused.as_ref().filter(|fused| fused.params.sensors != meant.params().sensors) {
+            Some(_) => Err(format!("{at} names rules {}, and its estimates were made with others", set.number)),
+            None => Ok(()),
+        }
+    }
+
+    /// A gateway uses this set.
+    ///
+    /// # Errors
+    /// If that is not committed, or its store has used a newer one, in this life or an earlier one.
+    pub fn in_use(&mut self, store: &Voter, set: &RuleSet) -> OracleResult {
+        let highest = self.used.get(store).copied().unwrap_or_default();
+        if set.number < highest {
+            return Err(format!("{} uses rules {} after {highest}", store.node, set.number));
+        }
+        if set.number > highest {
+            self.used.insert(store.clone(), set.number);
+            if self.sets.get(&set.number).is_none_or(|committed| **committed != *set) {
+                return Err(format!("{} uses rules {} that are not committed", store.node, set.number));
+            }
+        }
+        Ok(())
+    }
+
+    /// The number of the newest committed set.
+    pub fn newest(&self) -> u64 {
+        self.sets.keys().next_back().copied().unwrap_or_default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::oracles::samples::document;
+    use sensorctl_core::id::{NodeId, StoreId};
+    use sensorctl_core::ledger::document::Header;
+    use sensorctl_core::time::Wall;
+
+    #[test]
+    fn two_sets_of_one_number_and_a_way_back_are_seen() {
+        let set = |by: &str| RuleSet::default().next(Vec::new(), Wall::default(), by.into(), String::new());
+        let with = |index, set: RuleSet| {
+            Document::seal(Header { rules: Some(set.into()), ..document(index, None, "a").header().clone() })
+        };
+        let (mut rules, store) = (AgreedRules::default(), Voter { node: NodeId::new("a").unwrap(), store: StoreId(1) });
+        assert_eq!(rules.committed(&with(1, set("x"))), Ok(()));
+        assert!(rules.committed(&with(2, set("y"))).unwrap_err().contains("other rules"));
+        assert!(rules.committed(&with(2, RuleSet::default())).unwrap_err().contains("0 after 1"));
+        assert_eq!(rules.in_use(&store, &set("x")), Ok(()));
+        assert!(rules.in_use(&store, &RuleSet::default()).is_err());
+    }
+}
