@@ -1,212 +1,122 @@
-//! Notifications of alarms: posts a message to an address, or gives it to a program.
+//! Notifications of alarms: each receiver has a queue, and gets one request at a time.
+//!
+//! The node decides what is sent and when a failed message is tried again. Here messages are worded, bundled and sent.
 
+mod bundle;
+mod command;
+mod heartbeat;
+mod hours;
+mod mail;
+mod message;
 mod names;
+mod queue;
+mod services;
+#[cfg(test)]
+mod tests;
 mod web;
 
-use std::process::Stdio;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use serde::Serialize;
-use tokio::io::AsyncWriteExt as _;
-use tokio::process::Command;
-use tokio::sync::OnceCell;
-use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
 
-use crate::api::rfc3339;
 use crate::config::SendConfig;
-use crate::connect::http;
-use sensorctl_core::alarm::about::{About, Cause};
-use sensorctl_core::alarm::judge::{Alarm, State};
 use sensorctl_core::alarm::post::Notification;
-use sensorctl_core::time::Wall;
-use sensorctl_runtime::backoff::Backoff;
-use sensorctl_runtime::runner::Notify;
+use sensorctl_runtime::runner::{LiveRules, NodeHandle, Notify};
+use sensorctl_runtime::task;
 
+use message::Message;
+use queue::Receiver;
+
+pub use message::sentence;
 pub use names::Names;
 
-/// A message is tried again for this long.
-const TRIED_FOR: Duration = Duration::from_secs(3600);
-/// First wait before the next try, and the longest.
-const RETRY_MIN: Duration = Duration::from_secs(1);
-const RETRY_MAX: Duration = Duration::from_secs(60);
-/// How long one try may take.
+/// How long one attempt may take.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Sends notifications to this gateway's receivers.
+/// Why a receiver did not take a message.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Refusal {
+    /// For people, without secrets.
+    why: String,
+    /// For how long it wants no request.
+    retry_after: Option<Duration>,
+}
+
+impl From<String> for Refusal {
+    fn from(why: String) -> Self {
+        Self { why, retry_after: None }
+    }
+}
+
+/// Sends notifications to this gateway's receivers. Cheap to clone.
+#[derive(Clone, Default)]
+pub struct Notifier(Arc<Shared>);
+
 #[derive(Default)]
-pub struct Notifier {
+struct Shared {
     receivers: Vec<Receiver>,
     names: Names,
+    /// The rules in effect, for the labels of groups.
+    rules: OnceLock<LiveRules>,
     page: Option<String>,
-}
-
-/// A webhook or program that gets notifications.
-struct Receiver {
-    send: SendConfig,
-    /// Made for the first message: hardly any gateway sends one.
-    client: OnceCell<reqwest::Client>,
-}
-
-/// What people are sent. Fields are added and never taken away.
-#[derive(Serialize)]
-struct Message<'a> {
-    schema: &'static str,
-    /// What commands call it. An alarm that no document knows has no id and no number.
-    id: Option<&'a str>,
-    number: Option<u64>,
-    /// Whether the region has no leader, so that other gateways may see it differently.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    unconfirmed: bool,
-    /// Counts the messages of one alarm, from 1. One that comes twice has the same count.
-    message: u64,
-    name: &'a str,
-    state: State,
-    /// All in a sentence.
-    text: String,
-    region: &'a str,
-    /// What people call the region, and the group.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    region_label: Option<&'a str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    label: Option<String>,
-    #[serde(flatten)]
-    about: &'a About,
-    cause: Option<Cause>,
-    value: Option<f64>,
-    sigma: Option<f64>,
-    unit: Option<&'a str>,
-    limit: Option<f64>,
-    since: String,
-    rang: Option<String>,
-    over: Option<String>,
-    page: Option<&'a str>,
-}
-
-impl Receiver {
-    async fn attempt(&self, body: &str) -> Result<(), String> {
-        match self.send.command.split_first() {
-            Some((program, args)) => run(program, args, body).await,
-            None => {
-                let client = self
-                    .client
-                    .get_or_try_init(|| async { http::client(&self.send.webhook, &self.send.ca_file, TIMEOUT) })
-                    .await?;
-                web::post(client, &self.send.webhook, body).await
-            }
-        }
-    }
 }
 
 impl Notifier {
     /// For a gateway whose page people find at `page`.
     pub fn new(receivers: Vec<SendConfig>, names: Names, page: Option<String>) -> Self {
-        let receivers = receivers.into_iter().map(|send| Receiver { send, client: OnceCell::new() }).collect();
-        Self { receivers, names, page }
+        let receivers = receivers.into_iter().map(Receiver::new).collect();
+        Self(Arc::new(Shared { receivers, names, rules: OnceLock::new(), page }))
     }
 
-    /// Sends a notification, and tries again for an hour if that fails.
+    /// Follows a node until it stops: takes labels from its rules, tells it the hours of receivers, and sends heartbeats.
+    /// `on_heartbeat` gets the name of the watcher and the outcome of each.
+    pub(crate) fn follow(
+        &self,
+        node: &NodeHandle,
+        on_heartbeat: impl Fn(&str, Result<(), String>) + Clone + Send + Sync + 'static,
+    ) {
+        self.0.rules.get_or_init(|| node.rules().clone());
+        let sends = || self.0.receivers.iter().map(|receiver| &receiver.send);
+        let limited: Vec<_> = sends().filter_map(|send| Some((send.name.clone(), send.active_hours()?))).collect();
+        if !limited.is_empty() {
+            task::spawn(hours::follow(node.clone(), limited));
+        }
+        for (send, every) in sends().filter_map(|send| Some((send, send.heartbeat?))) {
+            task::spawn(heartbeat::run(node.clone(), send.clone(), every.0, on_heartbeat.clone()));
+        }
+    }
+
+    /// Sends a notification once, after those that wait for the same receiver or together with them.
+    ///
+    /// # Errors
+    /// Why the receiver did not get it.
     pub async fn send(&self, notification: &Notification) -> Result<(), String> {
         let (alarm, to) = (notification.id.as_str(), notification.to.as_str());
-        let Some(receiver) = self.receivers.iter().find(|receiver| receiver.send.name == notification.to) else {
-            return Err(format!("this gateway has no [[send]] called {to:?}"));
-        };
-        let message = self.message(notification);
-        let body = serde_json::to_string(&message).expect("a message is JSON");
-        let began = Instant::now();
-        let mut backoff = Backoff::new(RETRY_MIN, RETRY_MAX);
-        loop {
-            let why = match receiver.attempt(&body).await {
-                Ok(()) => {
-                    info!(alarm, to, "{}", message.text);
-                    return Ok(());
-                }
-                Err(why) => why,
-            };
-            let wait = backoff.next_delay();
-            if began.elapsed() + wait > TRIED_FOR {
-                warn!(alarm, to, err = %why, "nobody could be told of an alarm");
-                return Err(why);
-            }
-            warn!(alarm, to, err = %why, "an alarm could not be sent and is tried again");
-            sleep(wait).await;
-        }
+        let receiver = self.receiver(to).ok_or_else(|| format!("this gateway has no [[send]] called {to:?}"))?;
+        let Shared { names, rules, page, .. } = &*self.0;
+        let names = rules.get().map_or_else(|| names.clone(), |rules| names.with_rules(rules.get()));
+        let message = Message::of(notification, &names, page.as_deref());
+        let text = message.text.clone();
+        receiver.send(message).await.inspect(|()| info!(alarm, to, "{text}"))
     }
 
-    fn message<'a>(&'a self, notification: &'a Notification) -> Message<'a> {
-        let alarm = &notification.alarm;
-        let id = (!notification.id.is_empty()).then_some(notification.id.as_str());
-        let region = notification.region.as_ref().map_or(self.names.own_region(), |region| region.as_str());
-        let (sight, text) = (&alarm.sight, sentence(&notification.id, region, alarm, &self.names));
-        let time = |wall: Option<Wall>| wall.map(rfc3339);
-        Message {
-            schema: "sensorctl/alarm/v1",
-            id,
-            number: alarm.number.filter(|_| id.is_some()),
-            unconfirmed: notification.unconfirmed,
-            message: alarm.news,
-            name: &alarm.rule,
-            state: alarm.state,
-            text: if notification.unconfirmed { format!("unconfirmed: {text}") } else { text },
-            region,
-            region_label: self.names.region(region),
-            label: self.names.group(region, &alarm.about),
-            about: &alarm.about,
-            cause: sight.cause,
-            value: sight.value,
-            sigma: sight.sigma,
-            unit: sight.unit.as_deref(),
-            limit: sight.limit,
-            since: rfc3339(alarm.since),
-            rang: time(alarm.rang),
-            over: time(alarm.over),
-            page: self.page.as_deref(),
-        }
+    /// Sends a test message to a receiver, or a heartbeat to a watcher. `None` if this gateway has none of that name.
+    pub(crate) async fn test(&self, name: &str, gateway: &str) -> Option<Result<(), String>> {
+        let receiver = self.receiver(name)?;
+        let message = Message::test(name, gateway, self.0.names.own_region(), self.0.page.as_deref());
+        let outcome = receiver.attempt(&[&message]).await.map_err(|refusal| refusal.why);
+        Some(outcome.inspect_err(|why| warn!(to = name, err = %why, "a test message could not be sent")))
+    }
+
+    fn receiver(&self, name: &str) -> Option<&Receiver> {
+        self.0.receivers.iter().find(|receiver| receiver.send.name == name)
     }
 }
 
 impl Notify for Notifier {
     fn notify<'a>(&'a self, notification: &'a Notification) -> BoxFuture<'a, Result<(), String>> {
         Box::pin(self.send(notification))
-    }
-}
-
-/// `alarm 17 rings: cold store too warm, hamburg cold-store temp, 5.31 °C above 5`.
-pub fn sentence(id: &str, region: &str, alarm: &Alarm, names: &Names) -> String {
-    let verb = if alarm.state == State::Over { "is over" } else { "rings" };
-    let id = if id.is_empty() { String::new() } else { format!(" {id}") };
-    format!("alarm{id} {verb}: {}, {}{}", alarm.rule, names.place(region, &alarm.about), because(alarm))
-}
-
-/// What is known, behind a comma: `, 5.31 °C above 5`.
-fn because(alarm: &Alarm) -> String {
-    let sight = &alarm.sight;
-    let unit = sight.unit.iter().map(|unit| format!(" {unit}")).collect::<String>();
-    let value = sight.value.map(|value| format!("{}{unit}", (value * 1000.0).round() / 1000.0));
-    let limit = sight.limit.map(|limit| format!(" {limit}")).unwrap_or_default();
-    let cause = sight.cause.map(|cause| format!("{}{limit}", cause.as_str()));
-    let words: Vec<String> = value.into_iter().chain(cause).collect();
-    if words.is_empty() { String::new() } else { format!(", {}", words.join(" ")) }
-}
-
-/// Gives a program the message on its standard input, and waits until it has ended well.
-async fn run(program: &str, args: &[String], body: &str) -> Result<(), String> {
-    let mut command = Command::new(program);
-    command.args(args).stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).kill_on_drop(true);
-    let mut child = command.spawn().map_err(|error| format!("{program} cannot be started: {error}"))?;
-    let stdin = child.stdin.take();
-    let written = async {
-        if let Some(mut stdin) = stdin {
-            // Whoever does not read it all may have seen enough.
-            let _ = stdin.write_all(format!("{body}\n").as_bytes()).await;
-        }
-        child.wait().await
-    };
-    match timeout(TIMEOUT, written).await {
-        Err(_) => Err(format!("{program} took longer than {} s", TIMEOUT.as_secs())),
-        Ok(Err(error)) => Err(error.to_string()),
-        Ok(Ok(status)) if status.success() => Ok(()),
-        Ok(Ok(status)) => Err(format!("{program} ended with {status}")),
     }
 }

@@ -1,5 +1,7 @@
 //! What people call the places that alarms are about.
 
+use std::sync::Arc;
+
 use sensorctl_core::alarm::about::About;
 use sensorctl_core::fusion::params::Rules;
 use sensorctl_core::params::Params;
@@ -10,14 +12,19 @@ use sensorctl_core::spelling::written;
 pub struct Names {
     own_region: String,
     region_label: Option<String>,
-    rules: Rules,
+    rules: Arc<Rules>,
 }
 
 impl Names {
     /// The labels that a gateway's configuration says.
     pub fn of(params: &Params) -> Self {
         let (own_region, region_label) = (params.region.to_string(), params.region_label.clone());
-        Self { own_region, region_label, rules: params.fusion.clone() }
+        Self { own_region, region_label, rules: Arc::new(params.fusion.clone()) }
+    }
+
+    /// The same with the labels of other rules.
+    pub(crate) fn with_rules(&self, rules: Arc<Rules>) -> Self {
+        Self { rules, ..self.clone() }
     }
 
     /// The name of the gateway's own region.
@@ -68,7 +75,7 @@ mod tests {
             ..GroupRule::default()
         };
         let rules = Rules::new(FusionParams { groups: vec![group], ..FusionParams::default() }).unwrap();
-        let names = Names { own_region: "hh".into(), region_label: Some("Hamburg".into()), rules };
+        let names = Names { own_region: "hh".into(), region_label: Some("Hamburg".into()), rules: rules.into() };
         let group =
             |group: &str| About { group: Some(group.into()), quantity: Some("temp".into()), ..About::default() };
         assert_eq!(names.place("hh", &group("cold-store")), "Hamburg Kühlhaus temp");

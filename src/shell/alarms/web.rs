@@ -1,20 +1,133 @@
-//! Posts messages to webhooks.
+//! Requests to webhooks and chat services.
+//!
+//! Invariant: a refusal repeats no secret, since every gateway shows it.
 
-use reqwest::Client;
+use std::time::Duration;
 
+use reqwest::header::{HeaderMap, HeaderName, HeaderValue};
+use reqwest::{Client, Method, Response, StatusCode, Url};
+use serde_json::Value;
+use tokio::sync::Mutex;
+
+use crate::alarms::message::{Message, one_line};
+use crate::alarms::{Refusal, TIMEOUT, services};
+use crate::config::SendConfig;
+use crate::config::receivers::{Service, is_web_address, read_secret};
+use crate::connect::http;
+use crate::connect::web::retry_after;
+use crate::formats::body_template;
 use crate::tls::ca_file::explain;
 
-/// Posts a message.
-///
-/// # Errors
-/// Why the webhook did not take the message. The address may hold a secret, and is not repeated.
-pub(super) async fn post(client: &Client, url: &str, body: &str) -> Result<(), String> {
-    let request = client.post(url).header("content-type", "application/json").body(body.to_owned());
-    let answer = request.send().await.map_err(|error| explain(&error.without_url()))?;
-    match answer.status().is_success() {
-        true => Ok(()),
-        false => Err(format!("the webhook answers {}", answer.status())),
+const TELEGRAM: &str = "https://api.telegram.org";
+/// Bytes of a refusal that are read, and characters that are repeated.
+const READ_MAX: usize = 4096;
+const SHOWN_MAX: usize = 200;
+/// The wait after a rate limit that names none.
+const RETRY_AFTER_DEFAULT: Duration = Duration::from_secs(10);
+/// Shorter parts of an address are taken for no secrets.
+const SECRET_BYTES_MIN: usize = 6;
+
+/// The client of one receiver, and whether it speaks TLS. It is made for the first request: hardly any gateway makes one.
+#[derive(Default)]
+pub(super) struct WebClient(Mutex<Option<(bool, Client)>>);
+
+impl WebClient {
+    /// Posts messages.
+    pub async fn post(&self, send: &SendConfig, messages: &[&Message]) -> Result<(), Refusal> {
+        self.request(send, Some(messages)).await
     }
+
+    /// Sends a heartbeat.
+    pub async fn get(&self, send: &SendConfig) -> Result<(), Refusal> {
+        self.request(send, None).await
+    }
+
+    async fn request(&self, send: &SendConfig, messages: Option<&[&Message]>) -> Result<(), Refusal> {
+        let token = Some(&send.token_file).filter(|file| !file.is_empty()).map(|file| read_secret(file)).transpose()?;
+        let url = address(send, token.as_deref())?;
+        let mut secrets: Vec<String> =
+            url.as_str().split(['/', '?', '&', '=', '@', ':']).skip(4).map(str::to_owned).collect();
+        let method = if messages.is_some() { Method::POST } else { Method::GET };
+        let mut request = self.client(send, &url).await?.request(method, url);
+        if let Some(body) = messages.map(|messages| services::body(send, messages, token.as_deref())) {
+            request =
+                body.headers.into_iter().fold(request.body(body.text), |all, (name, value)| all.header(name, value));
+        }
+        if !send.user.is_empty() {
+            let password = read_secret(&send.password_file)?;
+            request = request.basic_auth(&send.user, Some(&password));
+            secrets.push(password);
+        }
+        let is_elsewhere = send.kind == Some(Service::Telegram) || body_template::has_token(&send.body);
+        if let Some(token) = token.as_ref().filter(|_| !is_elsewhere) {
+            request = request.bearer_auth(token);
+        }
+        let headers = headers(send)?;
+        secrets.extend(headers.values().filter_map(|value| value.to_str().ok()).map(str::to_owned).chain(token));
+        let answer = request.headers(headers).send().await.map_err(|error| explain(&error.without_url()))?;
+        match answer.status().is_success() {
+            true => Ok(()),
+            false => Err(refusal(answer, secrets).await),
+        }
+    }
+
+    async fn client(&self, send: &SendConfig, url: &Url) -> Result<Client, String> {
+        let (mut held, is_secure) = (self.0.lock().await, url.scheme() == "https");
+        if let Some((_, client)) = held.as_ref().filter(|(was_secure, _)| *was_secure == is_secure) {
+            return Ok(client.clone());
+        }
+        Ok(held.insert((is_secure, http::client(url.as_str(), &send.ca_file, TIMEOUT)?)).1.clone())
+    }
+}
+
+fn address(send: &SendConfig, token: Option<&str>) -> Result<Url, String> {
+    let given = if send.webhook_file.is_empty() { send.webhook.clone() } else { read_secret(&send.webhook_file)? };
+    let text = match send.kind {
+        Some(Service::Telegram) => {
+            let server = if given.is_empty() { TELEGRAM } else { given.trim_end_matches('/') };
+            format!("{server}/bot{}/sendMessage", token.unwrap_or_default())
+        }
+        _ => given,
+    };
+    let url = text.parse::<Url>().ok().filter(|_| is_web_address(&text));
+    let mut url =
+        url.ok_or_else(|| format!("{} holds no address; write https://HOST/PATH into it", send.webhook_file))?;
+    if send.kind == Some(Service::Discord) {
+        // Otherwise Discord answers before it has stored the message, and tells of no error.
+        url.query_pairs_mut().append_pair("wait", "true");
+    }
+    Ok(url)
+}
+
+/// The headers of the settings. They replace those that a service gets by default.
+fn headers(send: &SendConfig) -> Result<HeaderMap, String> {
+    let given = send.headers.iter().map(|(name, value)| (name, Ok(value.clone())));
+    let of_files = send.header_files.iter().map(|(name, file)| (name, read_secret(file)));
+    let header = |(name, value): (&String, Result<String, String>)| {
+        let both = name.parse::<HeaderName>().ok().zip(value?.parse::<HeaderValue>().ok());
+        both.ok_or_else(|| format!("the value of the header {name} is not one line of text"))
+    };
+    given.chain(of_files).map(header).collect()
+}
+
+async fn refusal(mut answer: Response, mut secrets: Vec<String>) -> Refusal {
+    let (status, in_header) = (answer.status(), retry_after(answer.headers()));
+    let mut body = Vec::new();
+    while let (true, Ok(Some(part))) = (body.len() < READ_MAX, answer.chunk().await) {
+        body.extend(part);
+    }
+    // Discord and Telegram name the wait in the body, in seconds.
+    let json: Value = serde_json::from_slice(&body).unwrap_or_default();
+    let seconds = json["retry_after"].as_f64().or(json["parameters"]["retry_after"].as_f64());
+    let in_body = seconds.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
+    let by_default = (status == StatusCode::TOO_MANY_REQUESTS).then_some(RETRY_AFTER_DEFAULT);
+    secrets.retain(|secret| secret.len() >= SECRET_BYTES_MIN);
+    secrets.sort_by_key(|secret| std::cmp::Reverse(secret.len()));
+    let said =
+        secrets.iter().fold(String::from_utf8_lossy(&body).into_owned(), |said, secret| said.replace(secret, "…"));
+    let said: String = one_line(said.trim()).chars().take(SHOWN_MAX).collect();
+    let why = format!("the webhook answers {status}{}{said}", if said.is_empty() { "" } else { ": " });
+    Refusal { why, retry_after: in_header.or(in_body).or(by_default) }
 }
 
 #[cfg(test)]
@@ -26,15 +139,10 @@ mod tests {
     use tokio_rustls::TlsAcceptor;
 
     use super::*;
-    use crate::config::SendConfig;
-    use crate::connect::http;
     use crate::tls;
     use sensorctl_runtime::task;
     use std::fs;
     use std::sync::Arc;
-    use std::time::Duration;
-
-    const TIMEOUT: Duration = Duration::from_secs(30);
 
     /// A server with a certificate of its own, which takes every message. Returns its address and that certificate.
     async fn serve() -> (String, String) {
@@ -51,7 +159,7 @@ mod tests {
                 // Clients that do not trust it go away.
                 let Ok(mut stream) = TlsAcceptor::from(Arc::new(config.clone())).accept(stream).await else { continue };
                 let mut heard = Vec::new();
-                while !heard.ends_with(b"{}") {
+                while !heard.ends_with(b"\r\n\r\n") {
                     stream.read_buf(&mut heard).await.unwrap();
                 }
                 stream.write_all(b"HTTP/1.1 204 No Content\r\nconnection: close\r\n\r\n").await.unwrap();
@@ -76,13 +184,9 @@ mod tests {
         let mut other = rcgen::CertificateParams::default();
         other.distinguished_name.push(rcgen::DnType::CommonName, "another authority");
         fs::write(&path, pem(other.self_signed(&rcgen::KeyPair::generate().unwrap()).unwrap().der())).unwrap();
-        let refused =
-            post(&http::client(&send.webhook, &send.ca_file, TIMEOUT).unwrap(), &send.webhook, "{}").await.unwrap_err();
+        let refused = WebClient::default().get(&send).await.unwrap_err().why;
         assert!(refused.contains("certificate in ca_file") && !refused.contains("ring"), "{refused}");
         fs::write(&path, own).unwrap();
-        assert_eq!(
-            post(&http::client(&send.webhook, &send.ca_file, TIMEOUT).unwrap(), &send.webhook, "{}").await,
-            Ok(())
-        );
+        assert_eq!(WebClient::default().get(&send).await, Ok(()));
     }
 }

@@ -1,4 +1,4 @@
-//! `[[alarm]]` and `[[send]]`: what rings, and who is told.
+//! `[[alarm]]`: what rings.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -8,10 +8,11 @@ use serde::{Deserialize, Serialize};
 use crate::config::duration::Span;
 use crate::config::locator::Locator;
 use crate::config::raw::RawNode;
-use crate::config::{ConfigError, error, fusion, paths, text};
-use crate::tls::ca_file;
-use sensorctl_core::alarm::rule::{Checked, NAME_BYTES_MAX, Rule, When};
+use crate::config::{ConfigError, did_you_mean, error, fusion, receivers, text};
+use sensorctl_core::alarm::rule::{Checked, Rule, Severity, When};
 use sensorctl_core::fusion::params::Rules;
+
+pub use crate::config::receivers::SendConfig;
 
 /// Most rules in a file: they spread in one message.
 const RULES_MAX: usize = 64;
@@ -45,32 +46,82 @@ pub struct RawAlarm {
     pub send: Vec<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub repeat: Option<Span>,
-}
-
-/// Somebody who is told of alarms, and how. One of `webhook` and `command` is there.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-pub struct SendConfig {
-    /// The name that `send` of an alarm uses.
-    pub name: String,
-    /// A message is posted to this address.
-    #[serde(skip_serializing_if = "String::is_empty")]
-    pub webhook: String,
-    /// Authorities that know its server, as a PEM file; without it, those that the machine trusts.
-    #[serde(skip_serializing_if = "String::is_empty")]
-    pub ca_file: String,
-    /// Or this program gets it on its standard input.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub command: Vec<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub severity: Option<Severity>,
 }
 
 impl RawAlarm {
-    fn rule(&self) -> Rule {
-        let Self { name, group, sensor, gateway, region, quantity, above, below, until, when, delay, send, repeat } =
-            self.clone();
+    pub(super) fn rule(&self) -> Rule {
+        let Self {
+            name,
+            group,
+            sensor,
+            gateway,
+            region,
+            quantity,
+            above,
+            below,
+            until,
+            when,
+            delay,
+            send,
+            repeat,
+            severity,
+        } = self.clone();
         let ms = |span: Span| u64::try_from(span.0.as_millis()).unwrap_or(u64::MAX);
         let (for_ms, repeat_ms) = (ms(delay), repeat.map(ms));
-        Rule { name, group, sensor, gateway, region, quantity, above, below, until, when, for_ms, send, repeat_ms }
+        Rule {
+            name,
+            group,
+            sensor,
+            gateway,
+            region,
+            quantity,
+            above,
+            below,
+            until,
+            when,
+            for_ms,
+            send,
+            repeat_ms,
+            severity,
+        }
+    }
+
+    pub(super) fn of(rule: Rule) -> Self {
+        let Rule {
+            name,
+            group,
+            sensor,
+            gateway,
+            region,
+            quantity,
+            above,
+            below,
+            until,
+            when,
+            for_ms,
+            send,
+            repeat_ms,
+            severity,
+        } = rule;
+        let (delay, repeat) = (Span::millis(for_ms), repeat_ms.map(Span::millis));
+        Self {
+            name,
+            group,
+            sensor,
+            gateway,
+            region,
+            quantity,
+            above,
+            below,
+            until,
+            when,
+            delay,
+            send,
+            repeat,
+            severity,
+        }
     }
 }
 
@@ -96,49 +147,33 @@ pub(super) fn check(
     if raw.alarm.len() > RULES_MAX {
         add(&["alarm"], format!("stands there {} times; at most {RULES_MAX} are allowed", raw.alarm.len()));
     }
-    (rules, check_sends(raw, folder, add))
+    (rules, receivers::check(&raw.send, folder, add))
 }
 
-fn check_sends(raw: &RawNode, folder: &Path, mut add: impl FnMut(&[&str], String)) -> Vec<SendConfig> {
-    let mut names = BTreeSet::new();
-    let mut sends = raw.send.clone();
-    for (place, send) in sends.iter_mut().enumerate() {
-        let place = place.to_string();
-        let mut add = |key: &str, why: &str| add(&["send", &place, key], why.to_owned());
-        match send.name.trim() {
-            "" => add("name", "is missing; alarms name those whom they tell"),
-            name if name.len() > NAME_BYTES_MAX || name.chars().any(char::is_control) => {
-                add("name", "is too long, or more than one line");
-            }
-            _ if !names.insert(send.name.clone()) => add("name", "stands there twice; give each a name of its own"),
-            _ => {}
+/// What is allowed and probably not meant: receivers that cannot work, and alarms that may reach nobody.
+pub(super) fn doubts(raw: &RawNode, sends: &[SendConfig], mut add: impl FnMut(&[&str], String)) {
+    receivers::doubts(sends, &mut add);
+    for (place, alarm) in raw.alarm.iter().enumerate() {
+        for why in alarm.send.iter().filter_map(|name| receivers::unknown(name, sends)) {
+            add(&["alarm", &place.to_string(), "send"], why);
         }
-        match (send.webhook.as_str(), send.command.first().map(String::as_str)) {
-            ("", None) => add("webhook", "is missing; write an address, or a command"),
-            ("", Some("")) => add("command", "begins with an empty word; write the program first"),
-            ("", Some(_)) => {}
-            (url, None) => {
-                let is_web = |url: reqwest::Url| matches!(url.scheme(), "http" | "https") && url.has_host();
-                if !url.parse().is_ok_and(is_web) {
-                    add("webhook", "is no address; write http://HOST/PATH or https://HOST/PATH");
-                }
-            }
-            _ => add("command", "cannot stand beside webhook; write two entries with a name each"),
-        }
-        if send.ca_file.is_empty() {
-            continue;
-        }
-        if !send.webhook.parse().is_ok_and(|url: reqwest::Url| url.scheme() == "https") {
-            add("ca_file", "belongs to a webhook that begins with https://");
-            continue;
-        }
-        let found = paths::of_source(&send.ca_file, folder);
-        match found.and_then(|path| ca_file::read(&path).map(|_| path)) {
-            Ok(path) => send.ca_file = path.display().to_string(),
-            Err(why) => add("ca_file", &why),
+        if let Some(why) = alarm.group.as_deref().and_then(|group| unknown_group(group, raw)) {
+            add(&["alarm", &place.to_string(), "group"], why);
         }
     }
-    sends
+}
+
+/// Why an alarm on this group may match nothing.
+fn unknown_group(group: &str, raw: &RawNode) -> Option<String> {
+    let known: Vec<&str> = raw.fusion.group.iter().map(|rule| rule.name.as_str()).collect();
+    let is_templated =
+        |name: &&str| name.contains('{') || group.strip_prefix(*name).is_some_and(|it| it.starts_with('/'));
+    let is_region = group == raw.node.region || raw.cluster.voters.contains_key(group);
+    let may_match =
+        group.contains(['*', '?', '[']) || is_region || known.contains(&group) || known.iter().any(is_templated);
+    let hint = did_you_mean(group, &known);
+    (!may_match)
+        .then(|| format!("is {group:?}, which is no group in this file: it must be among the agreed rules{hint}"))
 }
 
 /// Reads the alarms of a file that need not say anything else, and how it fuses, if it says that.

@@ -1,0 +1,49 @@
+//! Gives a message to a program.
+
+use std::process::Stdio;
+
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::process::Command;
+use tokio::time::timeout;
+
+use crate::alarms::TIMEOUT;
+use crate::alarms::message::one_line;
+
+/// Bytes at the end of a program's standard error that are repeated.
+const SHOWN_MAX: usize = 200;
+
+/// Gives a program the message on its standard input, and waits until it has ended well.
+pub(super) async fn run(program: &str, args: &[String], body: &str) -> Result<(), String> {
+    let mut command = Command::new(program);
+    command.args(args).stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped()).kill_on_drop(true);
+    let mut child = command.spawn().map_err(|error| format!("{program} cannot be started: {error}"))?;
+    let (stdin, stderr) = (child.stdin.take(), child.stderr.take());
+    let ended = async {
+        if let Some(mut stdin) = stdin {
+            // Whoever does not read it all may have seen enough.
+            let _ = stdin.write_all(format!("{body}\n").as_bytes()).await;
+        }
+        child.wait().await
+    };
+    // The program may leave a child behind that keeps writing, so its standard error is read for as long as it is open.
+    let (tail, mut said) = tokio::sync::watch::channel(Vec::new());
+    sensorctl_runtime::task::spawn(async move {
+        let (Some(mut stderr), mut part) = (stderr, [0; 1024]) else { return };
+        while let Ok(read @ 1..) = stderr.read(&mut part).await {
+            tail.send_modify(|tail| {
+                tail.extend(&part[..read]);
+                tail.drain(..tail.len().saturating_sub(SHOWN_MAX));
+            });
+        }
+    });
+    match timeout(TIMEOUT, ended).await {
+        Err(_) => Err(format!("{program} took longer than {} s", TIMEOUT.as_secs())),
+        Ok(Err(error)) => Err(error.to_string()),
+        Ok(Ok(status)) if status.success() => Ok(()),
+        Ok(Ok(status)) => {
+            let _ = timeout(TIMEOUT / 10, async { while said.changed().await.is_ok() {} }).await;
+            let said = one_line(String::from_utf8_lossy(&said.borrow()).trim());
+            Err(format!("{program} ended with {status}{}{said}", if said.is_empty() { "" } else { ": " }))
+        }
+    }
+}

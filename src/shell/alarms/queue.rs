@@ -1,0 +1,142 @@
+//! One receiver: the messages that wait for it, and the pace of requests.
+//!
+//! Invariant: one request is under way at a time, and none is made before a `Retry-After` has passed.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use tokio::sync::{Mutex as AsyncMutex, oneshot};
+use tokio::time::{Instant, sleep, sleep_until};
+use tracing::warn;
+
+use crate::alarms::message::Message;
+use crate::alarms::web::WebClient;
+use crate::alarms::{Refusal, bundle, command, mail, services};
+use crate::config::SendConfig;
+use crate::config::receivers::Service;
+
+/// Messages that become due together arrive within this time.
+const GATHERING: Duration = Duration::from_millis(100);
+/// Time between requests to a chat, and to whoever has asked to slow down.
+const PACE: Duration = Duration::from_secs(1);
+/// Messages wait for a rate limit this long, this often in a row. Otherwise they fail, so that `status` shows it and another
+/// gateway tries.
+const WAIT_MAX: Duration = Duration::from_secs(60);
+const WAITS_MAX: u32 = 3;
+/// A longer `Retry-After` counts as this.
+const RETRY_AFTER_MAX: Duration = Duration::from_secs(3600);
+/// Refused messages that are remembered.
+const FAILURES_MAX: usize = 4096;
+
+type Waiting = (Message, oneshot::Sender<Result<(), String>>);
+
+pub(super) struct Receiver {
+    pub send: SendConfig,
+    client: WebClient,
+    waiting: Mutex<Vec<Waiting>>,
+    /// Held by whoever makes the next request.
+    pace: AsyncMutex<Pace>,
+}
+
+#[derive(Default)]
+struct Pace {
+    not_before: Option<Instant>,
+    /// Requests in a row that were answered with a rate limit, and the last answer.
+    limited: u32,
+    why: String,
+    /// Whether there was a rate limit since the queue was last empty.
+    is_slowed: bool,
+    /// How often each message was refused, by its text.
+    failures: BTreeMap<String, u32>,
+}
+
+impl Receiver {
+    pub fn new(send: SendConfig) -> Self {
+        Self { send, client: WebClient::default(), waiting: Mutex::default(), pace: AsyncMutex::default() }
+    }
+
+    /// Queues a message, and makes requests until it is sent or has failed, unless another caller does.
+    pub async fn send(&self, message: Message) -> Result<(), String> {
+        let (done, mut outcome) = oneshot::channel();
+        self.waiting().push((message, done));
+        loop {
+            tokio::select! {
+                biased;
+                outcome = &mut outcome => return outcome.unwrap_or_else(|_| Err("the gateway is stopping".to_owned())),
+                mut pace = self.pace.lock() => self.send_next(&mut pace).await,
+            }
+        }
+    }
+
+    async fn send_next(&self, pace: &mut Pace) {
+        match pace.not_before {
+            Some(until) if until > Instant::now() + WAIT_MAX => return self.fail_all(Vec::new(), &pace.why),
+            Some(until) => sleep_until(until).await,
+            None => {}
+        }
+        if bundle::is_bundled(&self.send) {
+            sleep(GATHERING).await;
+        }
+        let batch = self.take_batch(pace);
+        if batch.is_empty() {
+            return;
+        }
+        let outcome = self.attempt(&batch.iter().map(|(message, _)| message).collect::<Vec<_>>()).await;
+        let Err(Refusal { why, retry_after }) = outcome else {
+            (pace.limited, pace.is_slowed) = (0, pace.is_slowed && !self.waiting().is_empty());
+            pace.not_before = (pace.is_slowed || self.send.kind.is_some()).then(|| Instant::now() + PACE);
+            for (message, done) in batch {
+                pace.failures.remove(&message.text);
+                let _ = done.send(Ok(()));
+            }
+            return;
+        };
+        warn!(to = self.send.name, err = %why, "an alarm could not be sent and is tried again");
+        pace.not_before = retry_after.map(|wait| Instant::now() + wait.clamp(PACE, RETRY_AFTER_MAX));
+        if retry_after.is_some() {
+            (pace.limited, pace.is_slowed, pace.why) = (pace.limited.saturating_add(1), true, why.clone());
+            if pace.limited <= WAITS_MAX {
+                return drop(self.waiting().splice(..0, batch));
+            }
+        }
+        if pace.failures.len() > FAILURES_MAX {
+            pace.failures.clear();
+        }
+        batch.iter().for_each(|(message, _)| *pace.failures.entry(message.text.clone()).or_default() += 1);
+        self.fail_all(batch, &why);
+    }
+
+    fn take_batch(&self, pace: &Pace) -> Vec<Waiting> {
+        let mut waiting = self.waiting();
+        let failures = |message: &Message| pace.failures.get(&message.text).copied().unwrap_or_default();
+        let places =
+            bundle::next(&self.send, &waiting.iter().map(|(message, _)| message).collect::<Vec<_>>(), failures);
+        let mut all: Vec<Option<Waiting>> = waiting.drain(..).map(Some).collect();
+        let batch = places.into_iter().filter_map(|at| all[at].take()).collect();
+        waiting.extend(all.into_iter().flatten());
+        batch
+    }
+
+    /// One failed request stands for all that wait: a receiver that is away gets one request for each round of retries.
+    fn fail_all(&self, batch: Vec<Waiting>, why: &str) {
+        batch.into_iter().chain(self.waiting().drain(..)).for_each(|(_, done)| drop(done.send(Err(why.to_owned()))));
+    }
+
+    /// Makes one request with these messages, of which there is at least one.
+    pub async fn attempt(&self, messages: &[&Message]) -> Result<(), Refusal> {
+        let send = &self.send;
+        match (send.kind, send.command.split_first()) {
+            (Some(Service::Email), _) => Ok(mail::send(send, messages).await?),
+            (_, Some((program, args))) => {
+                Ok(command::run(program, args, &services::fields(send, messages).to_string()).await?)
+            }
+            _ if send.heartbeat.is_some() => self.client.get(send).await,
+            _ => self.client.post(send, messages).await,
+        }
+    }
+
+    fn waiting(&self) -> MutexGuard<'_, Vec<Waiting>> {
+        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

@@ -1,0 +1,361 @@
+//! `[[send]]`: who is notified of alarms, and how.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+use std::time::Duration;
+
+use lettre::message::Mailbox;
+use reqwest::Url;
+use reqwest::header::{HeaderName, HeaderValue};
+use serde::{Deserialize, Serialize};
+
+use crate::config::duration::Span;
+use crate::config::hours::Hours;
+use crate::config::{did_you_mean, paths};
+use crate::formats::body_template;
+use crate::tls::ca_file;
+use sensorctl_core::alarm::rule::NAME_BYTES_MAX;
+
+/// What `config show` prints in place of a secret.
+const HIDDEN: &str = "(hidden)";
+const HEARTBEAT_MIN: Duration = Duration::from_secs(1);
+const HEARTBEAT_MAX: Duration = Duration::from_secs(24 * 3600);
+
+/// Somebody who is notified of alarms, and how. Secrets are read from their files for each message.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct SendConfig {
+    /// The name that `send` of an alarm uses.
+    pub name: String,
+    /// The service, if the receiver is not a plain webhook or a command.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub kind: Option<Service>,
+    /// A message is posted to this address.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub webhook: String,
+    /// Or to the one in this file.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub webhook_file: String,
+    /// Authorities that know its server, as a PEM file; without it, those that the machine trusts.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub ca_file: String,
+    /// Or this program gets it on its standard input.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub command: Vec<String>,
+    /// A file with a bearer token, or with the token of a Telegram bot.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub token_file: String,
+    /// The id of a Telegram chat.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub chat: String,
+    /// The body of a plain webhook, with `{{field}}` for the fields of a message.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub body: String,
+    /// Whether a plain webhook or a command gets messages that are due together as one.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub bundle: bool,
+    /// The mail server: `smtps://HOST`, `smtp://HOST` for STARTTLS, or `smtp+plain://HOST` without TLS.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub server: String,
+    /// The sender and the recipients of mail.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub from: String,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub to: Vec<String>,
+    /// The login at the mail server or the webhook.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub user: String,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub password_file: String,
+    /// It gets new alarms only at this time of day, on these days, in this time zone.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub hours: String,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub days: Vec<String>,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub time_zone: String,
+    /// It gets no alarms, but a request this often while alarms are judged.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub heartbeat: Option<Span>,
+    /// Headers of each request, and those whose values are in files.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub headers: BTreeMap<String, String>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub header_files: BTreeMap<String, String>,
+}
+
+/// A service whose format is built in.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Service {
+    Ntfy,
+    Slack,
+    Discord,
+    Telegram,
+    Teams,
+    Email,
+}
+
+impl SendConfig {
+    /// The times in which it gets new alarms, if they are limited.
+    pub(crate) fn active_hours(&self) -> Option<Hours> {
+        let is_limited = !self.hours.is_empty() || !self.days.is_empty();
+        is_limited.then(|| Hours::parse(&self.hours, &self.days, &self.time_zone).ok()).flatten()
+    }
+
+    /// The same without what may be a secret: the values of headers, and all of an address but its server.
+    pub(super) fn without_secrets(mut self) -> Self {
+        if let Ok(url) = self.webhook.parse::<Url>() {
+            let server = url.origin().ascii_serialization();
+            if url.as_str().trim_end_matches('/') != server {
+                self.webhook = format!("{server}/{HIDDEN}");
+            }
+        }
+        let secret = self.headers.iter_mut().filter(|(name, _)| !name.eq_ignore_ascii_case("content-type"));
+        secret.for_each(|(_, value)| HIDDEN.clone_into(value));
+        self
+    }
+
+    /// The settings that it has, beside those that every receiver may have.
+    fn given(&self) -> impl Iterator<Item = String> {
+        let table = toml::Table::try_from(self).unwrap_or_default();
+        table.into_iter().map(|(key, _)| key).filter(|key| !["name", "kind"].contains(&key.as_str()))
+    }
+
+    /// What kind of receiver it is, in words, and the settings that such a one may have.
+    fn allowed(&self) -> (&'static str, Vec<&'static str>) {
+        const WEB: &[&str] =
+            &["webhook", "webhook_file", "ca_file", "token_file", "user", "password_file", "headers", "header_files"];
+        const HOURS: &[&str] = &["hours", "days", "time_zone"];
+        let (what, keys): (_, &[&[&str]]) = match self.kind {
+            Some(Service::Email) => ("e-mail", &[HOURS, &["server", "from", "to", "user", "password_file", "ca_file"]]),
+            Some(Service::Telegram) => ("Telegram", &[HOURS, &["webhook", "ca_file", "token_file", "chat"]]),
+            Some(_) => ("this service", &[WEB, HOURS]),
+            None if self.heartbeat.is_some() => ("a heartbeat", &[WEB, &["heartbeat"]]),
+            None if !self.command.is_empty() => ("a command", &[HOURS, &["command", "bundle"]]),
+            None => ("a plain webhook", &[WEB, HOURS, &["body", "bundle"]]),
+        };
+        (what, keys.concat())
+    }
+}
+
+/// Whether an address is one that messages can be posted to.
+pub(crate) fn is_web_address(text: &str) -> bool {
+    text.parse().is_ok_and(|url: Url| matches!(url.scheme(), "http" | "https") && url.has_host())
+}
+
+/// Checks all receivers, with paths that lead on from `folder`. What is wrong is given to `add` with the way to it.
+pub(super) fn check(sends: &[SendConfig], folder: &Path, mut add: impl FnMut(&[&str], String)) -> Vec<SendConfig> {
+    let mut names = BTreeSet::new();
+    let mut sends = sends.to_vec();
+    for (place, send) in sends.iter_mut().enumerate() {
+        let place = place.to_string();
+        let mut add = |key: &str, why: &str| add(&["send", &place, key], why.to_owned());
+        match send.name.trim() {
+            "" => add("name", "is missing; alarms name those whom they tell"),
+            name if name.len() > NAME_BYTES_MAX || name.chars().any(char::is_control) => {
+                add("name", "is too long, or more than one line");
+            }
+            _ if !names.insert(send.name.clone()) => add("name", "stands there twice; give each a name of its own"),
+            _ => {}
+        }
+        let (what, allowed) = send.allowed();
+        for key in send.given().filter(|key| !allowed.contains(&key.as_str())) {
+            match key.as_str() {
+                "webhook" if send.kind.is_none() => {
+                    add("command", "cannot stand beside webhook; write two entries with a name each");
+                }
+                "ca_file" => add("ca_file", "belongs to a webhook that begins with https://"),
+                _ => add(&key, &format!("is not for {what}; leave it out, or write another kind")),
+            }
+        }
+        match (send.kind, send.command.first()) {
+            (Some(Service::Email), _) => check_mail(send, &mut add),
+            (None, Some(program)) if program.is_empty() => {
+                add("command", "begins with an empty word; write the program first");
+            }
+            (None, Some(_)) => {}
+            _ => check_web(send, &mut add),
+        }
+        if send.user.is_empty() != send.password_file.is_empty() {
+            add("user", "and password_file belong together; write both or none");
+        }
+        if let Err((key, why)) = Hours::parse(&send.hours, &send.days, &send.time_zone) {
+            add(key, &why);
+        }
+        find_files(send, folder, &mut add);
+    }
+    sends
+}
+
+fn check_web(send: &SendConfig, add: &mut impl FnMut(&str, &str)) {
+    let is_telegram = send.kind == Some(Service::Telegram);
+    match (send.webhook.as_str(), send.webhook_file.as_str()) {
+        ("", "") if !is_telegram => add("webhook", "is missing; write an address, a webhook_file, or a command"),
+        ("", _) => {}
+        (url, "") if !is_web_address(url) => {
+            add("webhook", "is no address; write http://HOST/PATH or https://HOST/PATH")
+        }
+        (url, "") if !send.ca_file.is_empty() && !url.parse().is_ok_and(|url: Url| url.scheme() == "https") => {
+            add("ca_file", "belongs to a webhook that begins with https://");
+        }
+        (_, "") => {}
+        _ => add("webhook_file", "cannot stand beside webhook; write one of them"),
+    }
+    for (key, _) in [("token_file", &send.token_file), ("chat", &send.chat)].iter().filter(|(_, it)| it.is_empty()) {
+        if is_telegram {
+            add(key, "is missing; Telegram needs the bot's token in a token_file, and the id of a chat");
+        }
+    }
+    for (key, headers) in [("headers", &send.headers), ("header_files", &send.header_files)] {
+        for (name, value) in headers {
+            if name.parse::<HeaderName>().is_err() || (key == "headers" && value.parse::<HeaderValue>().is_err()) {
+                add(key, &format!("has {name:?}, whose name or value cannot be sent as a header"));
+            }
+        }
+    }
+    if let Err(why) = body_template::check(&send.body) {
+        add("body", &why);
+    }
+    if body_template::has_token(&send.body) && send.token_file.is_empty() {
+        add("body", "has {{token}}, which needs a token_file");
+    }
+    if send.heartbeat.is_some_and(|every| !(HEARTBEAT_MIN..=HEARTBEAT_MAX).contains(&every.0)) {
+        add("heartbeat", &format!("must lie between {} and {}", Span(HEARTBEAT_MIN), Span(HEARTBEAT_MAX)));
+    }
+}
+
+fn check_mail(send: &SendConfig, add: &mut impl FnMut(&str, &str)) {
+    let server = send.server.parse::<Url>().ok().filter(Url::has_host);
+    match server.as_ref().map(|url| (url.scheme(), url.username().is_empty() && url.password().is_none())) {
+        Some((_, false)) => add("server", "has a login in it; write user and password_file"),
+        Some(("smtp+plain", _)) if !send.user.is_empty() => {
+            add("server", "has no TLS, and the password would be sent in the clear; write smtp:// or smtps://");
+        }
+        Some(("smtp" | "smtps" | "smtp+plain", _)) => {}
+        _ => add("server", "must be smtps://HOST, smtp://HOST for STARTTLS, or smtp+plain://HOST without TLS"),
+    }
+    if send.from.parse::<Mailbox>().is_err() {
+        add("from", "must be an e-mail address, such as \"sensors@example.org\"");
+    }
+    if send.to.is_empty() || send.to.iter().any(|to| to.parse::<Mailbox>().is_err()) {
+        add("to", "must be a list of e-mail addresses, such as [\"duty@example.org\"]");
+    }
+}
+
+/// Makes the paths of a receiver whole.
+fn find_files(send: &mut SendConfig, folder: &Path, add: &mut impl FnMut(&str, &str)) {
+    let single = [
+        ("ca_file", &mut send.ca_file),
+        ("webhook_file", &mut send.webhook_file),
+        ("token_file", &mut send.token_file),
+        ("password_file", &mut send.password_file),
+    ];
+    let of_headers = send.header_files.values_mut().map(|file| ("header_files", file));
+    for (key, file) in single.into_iter().chain(of_headers).filter(|(_, file)| !file.is_empty()) {
+        let found = if key == "ca_file" { paths::of_source(file, folder) } else { paths::resolve(file, folder) };
+        match found.and_then(|path| if key == "ca_file" { ca_file::read(&path).map(|_| path) } else { Ok(path) }) {
+            Ok(path) => *file = path.display().to_string(),
+            Err(why) => add(key, &why),
+        }
+    }
+}
+
+/// Reads a file that holds one secret.
+///
+/// # Errors
+/// If it cannot be read, or is empty.
+pub(crate) fn read_secret(file: &str) -> Result<String, String> {
+    let text = std::fs::read_to_string(file).map_err(|error| format!("{file} cannot be read: {error}"))?;
+    Some(text.trim().to_owned()).filter(|text| !text.is_empty()).ok_or_else(|| format!("{file} is empty"))
+}
+
+/// Programs and files that checked receivers name and that are not there. The gateway starts all the same.
+pub(super) fn doubts(sends: &[SendConfig], mut add: impl FnMut(&[&str], String)) {
+    for (place, send) in sends.iter().enumerate() {
+        let place = place.to_string();
+        if let Some(program) = send.command.first().filter(|program| !is_installed(program)) {
+            add(&["send", &place, "command"], format!("begins with {program:?}, and there is no such program"));
+        }
+        let single = [
+            ("webhook_file", &send.webhook_file),
+            ("token_file", &send.token_file),
+            ("password_file", &send.password_file),
+        ];
+        let files = single.into_iter().chain(send.header_files.values().map(|file| ("header_files", file)));
+        for (key, file) in files.filter(|(_, file)| !file.is_empty()) {
+            match read_secret(file) {
+                Err(why) => add(&["send", &place, key], format!("is of no use: {why}")),
+                Ok(url) if key == "webhook_file" && !is_web_address(&url) => {
+                    add(&["send", &place, key], "holds no address; write https://HOST/PATH into it".to_owned());
+                }
+                Ok(_) => {}
+            }
+        }
+    }
+}
+
+fn is_installed(program: &str) -> bool {
+    let folders = std::env::var_os("PATH").filter(|_| !program.contains('/'));
+    let mut folders = folders.iter().flat_map(std::env::split_paths);
+    folders.any(|folder| folder.join(program).is_file()) || Path::new(program).is_file()
+}
+
+/// Why an alarm that names this receiver may reach nobody.
+pub(super) fn unknown(name: &str, sends: &[SendConfig]) -> Option<String> {
+    let known: Vec<&str> =
+        sends.iter().filter(|send| send.heartbeat.is_none()).map(|send| send.name.as_str()).collect();
+    (!known.contains(&name)).then(|| {
+        let hint = did_you_mean(name, &known);
+        format!(
+            "names {name:?}, which is no receiver in this file: nobody is notified unless another gateway has it{hint}"
+        )
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn send(text: &str) -> SendConfig {
+        toml::from_str(&format!("name = 'n'\n{text}")).unwrap()
+    }
+
+    #[test]
+    fn each_kind_of_receiver_takes_its_own_settings_and_needs_them() {
+        let mail = "kind = 'email'\nfrom = 'a@example.org'\nto = ['b@example.org']\n";
+        let cases = [
+            ("kind = 'slack'\nwebhook_file = 'slack'".to_owned(), ""),
+            ("kind = 'slack'\nwebhook = 'https://h/x'\nbody = 'x'".to_owned(), "body"),
+            ("kind = 'telegram'\nchat = '1'".to_owned(), "token_file"),
+            ("webhook = 'http://h'\nbody = '{{txet}}'".to_owned(), "body"),
+            ("webhook = 'http://h'\nheaders = { 'a b' = 'c' }".to_owned(), "headers"),
+            ("webhook = 'http://h'\nheartbeat = '0s'".to_owned(), "heartbeat"),
+            (format!("{mail}server = 'smtps://h'"), ""),
+            (format!("{mail}server = 'smtps://u:p@h'"), "server"),
+            (format!("{mail}server = 'smtp+plain://h'\nuser = 'u'\npassword_file = 'p'"), "server"),
+        ];
+        for (text, expected) in cases {
+            let mut wrong = String::new();
+            check(&[send(&text)], Path::new(""), |path, _| wrong.push_str(path[2]));
+            assert_eq!(wrong, expected, "{text}");
+        }
+    }
+
+    #[test]
+    fn missing_programs_files_and_names_are_doubted() {
+        let sends =
+            [send("command = ['/no/such/ring']"), send("command = ['sh']"), send("token_file = '/no/such/token'")];
+        let mut doubted = Vec::new();
+        doubts(&sends, |path, _| doubted.push(path.join(".")));
+        assert_eq!(doubted, ["send.0.command", "send.2.token_file"]);
+        assert!(unknown("m", &sends).is_some() && unknown("n", &sends).is_none());
+    }
+
+    #[test]
+    fn what_is_shown_has_no_secret() {
+        let shown =
+            send("webhook = 'https://u:secret@h:8/secret?t=secret'\nheaders = { x-key = 'secret' }").without_secrets();
+        assert_eq!((shown.webhook.as_str(), shown.headers["x-key"].as_str()), ("https://h:8/(hidden)", HIDDEN));
+    }
+}
