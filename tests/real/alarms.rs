@@ -1,4 +1,4 @@
-//! Alarms ring, people are told once, and a dead leader changes nothing about that.
+//! Alarms ring, people are told once, and a dead leader changes nothing about that. Agreed rules need no restart.
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpListener;
@@ -98,4 +98,51 @@ fn without_a_majority_somebody_is_told_all_the_same_and_again_when_all_agree() {
     assert_eq!(told("one gateway tells alone", 1), [json!("ringing"), json!(true), Value::Null]);
     c.ok(&["cluster", "restart", "gw-2"]);
     assert_eq!(told("two agree on it", 2), [json!("ringing"), Value::Null, json!(1)]);
+}
+
+#[test]
+fn agreed_rules_win_over_files_outlast_a_restart_and_can_be_undone() {
+    let (url, heard) = webhook();
+    let c = watched(&url);
+    let leader = c.leader();
+    let other = ["gw-1", "gw-2", "gw-3"].into_iter().find(|node| *node != leader).unwrap();
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("rules.toml").display().to_string();
+    let rules = "[[fusion.group]]\nname = \"store\"\nchannels = [\"cold/*\"]\n\n\
+                 [[alarm]]\nname = \"too warm\"\ngroup = \"store\"\nabove = 2.0\n";
+    std::fs::write(&file, format!("{rules}[[send]]\nname = 'x'\ncommand = ['sh']")).unwrap();
+    assert!(c.fails(78, &["rules", "apply", &file]).contains("rules.toml:9"));
+    std::fs::write(&file, rules).unwrap();
+    c.ok(&["put", "cold/temp", "3.0", "--sigma", "0.1", "--ack", "checkpoint", "--node", other]);
+    assert!(c.ok(&["rules", "diff", &file]).contains("+ above = 2.0"));
+    assert_eq!(c.json(&["rules", "apply", &file, "--node", other])["number"], 1);
+    assert_eq!(c.json(&["rules", "show", "--node", &leader])["text"], rules);
+    c.until("the agreed limit rings", || heard.lock().unwrap().iter().any(|one| one["group"] == "store").then_some(()));
+
+    c.ok(&["cluster", "restart", other]);
+    c.until("the group is there", || {
+        let fused = c.run(&["fuse", "--group", "store", "--node", other]);
+        (fused.status.success() && String::from_utf8_lossy(&fused.stdout).contains("store")).then_some(())
+    });
+    assert_eq!(c.json(&["alarms", "silence", "too warm", "--for", "1h", "--node", other])["number"], 2);
+    c.until("it is silenced", || c.run(&["alarms", "--node", other]).status.success().then_some(()));
+    c.ok(&["rules", "undo", "--node", other]);
+    let now = c.json(&["rules", "history", "--node", other]);
+    assert_eq!([&now["text"], &now["history"][0]["what"]], ["", "undid change 1"]);
+    assert!(now["history"][2]["by"].as_str().unwrap().ends_with(&format!(" on {other}")), "{now}");
+    c.until("the audit trail has it", || c.ok(&["events"]).contains("rules 1: added fusion.group").then_some(()));
+}
+
+#[test]
+fn a_receiver_that_cannot_be_reached_fails_its_test_and_is_named_in_status() {
+    // It accepts connections and closes them.
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let c = watched(&format!("http://{}/ring", listener.local_addr().unwrap()));
+    thread::spawn(move || listener.incoming().for_each(drop));
+    assert!(c.fails(1, &["alarms", "test", "duty"]).contains("failed"));
+    assert!(c.fails(1, &["alarms", "test", "dutty"]).contains("no gateway has"));
+    c.ok(&["put", "cold/temp", "6.5"]);
+    c.until("status names it", || {
+        String::from_utf8_lossy(&c.run(&["status"]).stdout).contains("cannot send alarms to \"duty\"").then_some(())
+    });
 }

@@ -3,8 +3,10 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::api::rules::SilenceRow;
 use sensorctl_core::alarm::about::{About, Sight};
-use sensorctl_core::alarm::judge::State as Ring;
+use sensorctl_core::alarm::judge::{Ending, State as Ring};
+use sensorctl_core::alarm::rule::Severity;
 
 /// `GET /v1/alarms`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -23,6 +25,9 @@ pub struct AlarmList {
     /// Regions of which nobody answers.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub silent: Vec<String>,
+    /// Silences that are active, or begin later.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub silences: Vec<SilenceRow>,
 }
 
 /// One alarm.
@@ -54,6 +59,15 @@ pub struct AlarmRow {
     pub seen: Option<String>,
     /// The receivers of its notifications.
     pub told: Vec<ToldRow>,
+    /// `info`, `warning` or `critical`.
+    #[serde(default)]
+    pub severity: Severity,
+    /// Whether a silence holds back its notifications.
+    #[serde(default)]
+    pub silenced: bool,
+    /// Why it is over, if not because all is well.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ended: Option<Ending>,
 }
 
 /// Somebody who is told of an alarm.

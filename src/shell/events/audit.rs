@@ -1,6 +1,6 @@
-//! The audit trail: an event for each change of the roster, with who made it and when.
+//! The audit trail: an event for each change of the roster and of the agreed rules, with who made it and when.
 //!
-//! It follows from the roster, so every gateway has the same trail, also of the time before it joined or while it was off.
+//! It follows from the roster and the history of the rules, so every gateway has the same trail, also of the time before it joined or while it was off.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -13,6 +13,7 @@ use crate::api::rfc3339;
 use crate::events::Events;
 use crate::events::log::EVENTS_MAX;
 use sensorctl_core::id::{Hash, NodeId};
+use sensorctl_core::ledger::rules::RuleSet;
 use sensorctl_core::roster::{Action, Closed, Grant, Line, Roster};
 use sensorctl_core::time::Wall;
 
@@ -21,7 +22,7 @@ const ACTOR_TIMEOUT: Duration = Duration::from_secs(2);
 /// Stands between what happened and who did it.
 const BY: &str = ", by ";
 
-/// Notes each change of the roster once.
+/// Notes each change once.
 pub struct Audit {
     events: Events,
     state: Mutex<State>,
@@ -82,6 +83,21 @@ impl Audit {
             info!(kind, "{text}");
             let gateway = gateway.map(ToString::to_string);
             self.events.note(Event { level: "info".into(), kind: kind.into(), gateway, text, ..Event::default() }, at);
+        }
+    }
+
+    /// Notes the changes that are new in the history of these rules.
+    pub fn note_rules(&self, rules: &RuleSet) {
+        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        for change in &rules.history {
+            let (time, what) =
+                (rfc3339(change.at), format!("rules {}: {}", change.number, change.what).replace(BY, " by "));
+            if time >= state.since && state.noted.insert((time, what.clone())) {
+                let (kind, text) = ("rules_changed", format!("{what}{BY}{}", change.by));
+                info!(kind, "{text}");
+                self.events
+                    .note(Event { level: "info".into(), kind: kind.into(), text, ..Event::default() }, change.at);
+            }
         }
     }
 }
@@ -149,6 +165,21 @@ fn changes(roster: &Roster) -> Vec<Change<'_>> {
 mod tests {
     use super::*;
     use sensorctl_core::roster::Role;
+
+    #[test]
+    fn each_change_of_rules_is_noted_once_also_after_a_restart() {
+        let next =
+            |set: &RuleSet, ms| set.next(Vec::new(), Wall::from_millis(ms), "token a on gw-1".into(), "added x".into());
+        let (first, events) = (next(&RuleSet::default(), 1000), Events::default());
+        Audit::new(events.clone()).note_rules(&first);
+        Audit::new(events.clone()).note_rules(&next(&first, 2000));
+        let noted: Vec<String> =
+            events.list(|_| true).iter().map(|event| format!("{} {}", &event.time[17..], event.text)).collect();
+        assert_eq!(
+            noted,
+            ["01.000Z rules 1: added x, by token a on gw-1", "02.000Z rules 2: added x, by token a on gw-1"]
+        );
+    }
 
     #[test]
     fn each_change_is_noted_once_with_who_and_when_also_after_a_restart() {

@@ -1,9 +1,10 @@
-//! Events of alarms: one when an alarm begins to ring, when somebody has seen it, and when it is over.
+//! Events of alarms: one when an alarm begins to ring or has a new cause, when somebody has seen it, and when it is over.
 
 use std::collections::BTreeMap;
 
 use crate::alarms::{Names, sentence};
 use crate::api::events::Event;
+use sensorctl_core::alarm::about::Cause;
 use sensorctl_core::alarm::judge::{Alarm, Alarms, State};
 use sensorctl_core::spelling::written;
 
@@ -11,15 +12,15 @@ const RINGS: &str = "alarm_rings";
 const SEEN: &str = "alarm_seen";
 const OVER: &str = "alarm_over";
 
-/// The newest event of each alarm, by its number.
+/// The newest event of each alarm, by its number, and the cause for which it rings.
 #[derive(Debug, Default)]
-pub(super) struct Rings(BTreeMap<u64, Event>);
+pub(super) struct Rings(BTreeMap<u64, Event>, BTreeMap<u64, Cause>);
 
 impl Rings {
     /// One that has said all this, by events in order.
     pub fn after<'a>(events: impl Iterator<Item = &'a Event>) -> Self {
         let numbered = events.filter_map(|event| Some((event.alarm.as_deref().and_then(number)?, event.clone())));
-        Self(numbered.collect())
+        Self(numbered.collect(), BTreeMap::new())
     }
 
     /// Takes the alarms of a region as its gateways have agreed on them, and returns what is to be said. `before` stands
@@ -34,11 +35,21 @@ impl Rings {
                 said.push(begun.clone());
                 begun
             });
+            let id = known.alarm.clone().unwrap_or_default();
+            let cause = alarm.sight.cause.filter(|_| alarm.state == State::Ringing && alarm.unsure.is_none());
+            let before = cause.and_then(|cause| self.1.insert(*number, cause));
+            if before.is_some_and(|before| Some(before) != cause) {
+                *known = begun(&id, region, alarm, names);
+                said.push(known.clone());
+            }
             if alarm.seen.is_some() && known.kind == RINGS {
                 said.push(next(known, SEEN));
             }
             if alarm.state == State::Over && known.kind != OVER {
-                said.push(next(known, OVER));
+                next(known, OVER);
+                known.text = sentence(&id, region, alarm, names);
+                known.level = if alarm.ended.is_some() { "warn" } else { "good" }.into();
+                said.push(known.clone());
             }
         }
         self.0.retain(|number, known| {
@@ -48,6 +59,7 @@ impl Rings {
             }
             is_there
         });
+        self.1.retain(|number, _| rung.contains_key(number));
         said
     }
 }
@@ -58,7 +70,7 @@ fn number(id: &str) -> Option<u64> {
 }
 
 fn begun(id: &str, region: &str, alarm: &Alarm, names: &Names) -> Event {
-    let about = &alarm.about;
+    let (about, sight) = (&alarm.about, alarm.last_wrong.as_ref().unwrap_or(&alarm.sight).clone());
     let sensor = about.sensor.as_ref().and_then(|sensor| sensor.split_once(':'));
     Event {
         level: "bad".into(),
@@ -68,14 +80,15 @@ fn begun(id: &str, region: &str, alarm: &Alarm, names: &Names) -> Event {
         gateway: about.gateway.clone().or(sensor.map(|(gateway, _)| gateway.to_owned())),
         channel: sensor.map(|(_, channel)| written(channel).into_owned()),
         alarm: Some(id.to_owned()),
-        text: sentence(id, region, &Alarm { state: State::Ringing, ..alarm.clone() }, names),
+        text: sentence(id, region, &Alarm { state: State::Ringing, sight, ..alarm.clone() }, names),
         ..Event::default()
     }
 }
 
 /// Goes on to the next event of an alarm. It says what the alarm was about, as the one before did.
 fn next(known: &mut Event, kind: &str) -> Event {
-    let (level, what) = if kind == SEEN { ("info", "was seen") } else { ("good", "is over") };
+    // Of an alarm that is no longer listed nobody knows here how it has ended.
+    let (level, what) = if kind == SEEN { ("info", "was seen") } else { ("good", "is over, and had rung for") };
     let about = known.text.split_once(": ").map_or("", |(_, about)| about);
     let text = format!("alarm {} {what}: {about}", known.alarm.as_deref().unwrap_or_default());
     *known = Event { level: level.into(), kind: kind.into(), text, ..known.clone() };
@@ -85,7 +98,7 @@ fn next(known: &mut Event, kind: &str) -> Event {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use sensorctl_core::alarm::about::{About, Cause, Sight};
+    use sensorctl_core::alarm::about::{About, Sight};
     use sensorctl_core::time::Wall;
 
     fn alarm(state: State, seen: bool) -> Alarms {
@@ -101,7 +114,7 @@ mod tests {
             seen: seen.then(Wall::default),
             news: 1,
             news_at: None,
-            told: BTreeMap::new(),
+            ..Alarm::default()
         };
         Alarms { last: 7, alarms: vec![alarm], ..Alarms::default() }
     }
@@ -136,7 +149,7 @@ mod tests {
         let mut rings = Rings::after(before.iter());
         assert_eq!(rings.look("main", "main:", &alarm(State::Ringing, false), &Names::default()), []);
         let over = rings.look("main", "main:", &Alarms::default(), &Names::default()).remove(0);
-        assert!(over.text.starts_with("alarm main:7 is over: too warm"), "{}", over.text);
+        assert!(over.text.starts_with("alarm main:7 is over, and had rung for: too warm"), "{}", over.text);
         let mut rings = Rings::after(before.iter().chain([&over]));
         assert_eq!(rings.look("main", "main:", &Alarms::default(), &Names::default()), []);
     }

@@ -1,15 +1,16 @@
 //! Looks at the node and its estimates every few seconds, and notes what has begun and ended.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::MissedTickBehavior;
 
 use crate::alarms::Names;
 use crate::api::events::Event;
-use crate::events::Events;
 use crate::events::judge::{Judge, Standing};
 use crate::events::rings::Rings;
+use crate::events::{Audit, Events};
 use crate::fusion::{EstimateView, Fuser};
 use crate::offload::offload;
 use crate::status::reasons::stale_after;
@@ -39,7 +40,7 @@ pub async fn watch(node: NodeHandle, fuser: Fuser, events: Events) {
     let before = events.list(|_| true);
     let mut judge = Judge::after(before.iter());
     let mut rings = Rings::after(before.iter());
-    let names = Names::of(node.params());
+    let (names, audit) = (Names::of(node.params()), Arc::new(Audit::new(events.clone())));
     let led = before.into_iter().filter(|event| event.kind == "leader");
     let mut leaders: BTreeMap<String, String> = led.filter_map(|event| Some((event.region?, event.gateway?))).collect();
     let mut turns = tokio::time::interval(INTERVAL);
@@ -47,19 +48,20 @@ pub async fn watch(node: NodeHandle, fuser: Fuser, events: Events) {
     loop {
         turns.tick().await;
         let agreed = |node: &Node| Some(node.group()?.committed()?.header().alarms.as_deref().cloned());
-        let Ok((view, now, alarms)) = node.inspect(move |node, now| (node.view(now), now, agreed(node))).await else {
-            return;
-        };
+        let known = move |node: &Node, now| (node.view(now), now, agreed(node), node.newest_rules().clone());
+        let Ok((view, now, alarms, rule_set)) = node.inspect(known).await else { return };
+        let (rules, audit) = (node.rules().get(), audit.clone());
+        offload(async move { audit.note_rules(&rule_set) }).await;
         let fusing = fuser.clone();
         let Ok(rooms) = offload(async move { all(&fusing).await }).await else { return };
         let mut standing = of_gateways(&view);
         standing.extend(of_saving(&node, &view, now));
-        standing.extend(of_sensors(&view, &node.params().fusion, &rooms));
+        standing.extend(of_sensors(&view, &rules, &rooms));
         let mut changed = new_leaders(&view, &mut leaders);
         if let Some(alarms) = alarms {
             let region = node.params().region.as_str();
             let before = if view.regions.len() > 1 { format!("{region}:") } else { String::new() };
-            changed.extend(rings.look(region, &before, &alarms.unwrap_or_default(), &names));
+            changed.extend(rings.look(region, &before, &alarms.unwrap_or_default(), &names.with_rules(rules)));
         }
         for event in changed.into_iter().chain(judge.judge(now.mono, standing)) {
             // Now and then the file of events is written anew and synced.

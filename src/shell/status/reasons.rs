@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use crate::status::health::Health;
+use crate::status::rules::Reports;
 use crate::text::duration;
 use sensorctl_core::id::Voter;
 use sensorctl_core::roster::{Closed, Roster};
@@ -39,6 +40,7 @@ pub(crate) fn all(node: &NodeHandle, roster: &Roster, health: &Health, view: &Vi
     let mut reasons = of_cluster(node, view, now);
     reasons.extend(health.reasons(&view.condition, now));
     reasons.extend(of_others(node, view));
+    reasons.extend(Reports::of(view).findings().reasons);
     reasons.extend(roster.duplicate_names().into_iter().map(|name| {
         format!(
             "several gateways have joined as {name} while the network was split: `sensorctl remove {name}`, and let each join \
@@ -196,14 +198,14 @@ fn is_gone(view: &View, voter: &Voter) -> bool {
         .is_some_and(|member| member.store != voter.store || matches!(member.liveness, Liveness::Dead | Liveness::Left))
 }
 
-/// Whether the region bears the loss of another voter.
+/// Whether the region bears the loss of another voter, and what is odd about rules.
 pub(crate) fn notes(view: &View) -> Vec<String> {
     let voters = &view.group.voters;
     let there: Vec<&str> =
         voters.iter().filter(|voter| !is_gone(view, voter)).map(|voter| voter.node.as_str()).collect();
     let is_last = voters.len() > 1 && there.len() == voters.len() / 2 + 1;
     let note = || format!("no more voter may fail: without one of {} nothing is checkpointed", there.join(", "));
-    is_last.then(note).into_iter().collect()
+    is_last.then(note).into_iter().chain(Reports::of(view).findings().notes).collect()
 }
 
 /// Whether others than this machine's own programs can change the cluster, and what to do about it.

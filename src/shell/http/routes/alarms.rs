@@ -11,14 +11,18 @@ use serde_json::Value;
 
 use crate::api::alarms::{AlarmList, AlarmRow, ToldRow};
 use crate::api::rfc3339;
+use crate::api::rules::SilenceRow;
 use crate::http::error::Failure;
 use crate::http::remote::{self, regions};
 use crate::http::routes::checkpoints::redirect;
 use crate::http::routes::commands;
 use crate::http::state::Api;
 use sensorctl_core::alarm::judge::{Alarm, Delivery, State as Ring};
+use sensorctl_core::alarm::silence::Silence;
 use sensorctl_core::event::Command;
 use sensorctl_core::id::{NodeId, RegionId};
+use sensorctl_core::node::Node;
+use sensorctl_core::time::Now;
 use sensorctl_core::view::View;
 
 /// Asks a gateway for the alarms of its own region.
@@ -41,14 +45,19 @@ pub(super) async fn list(
     let view = api.node.view().await?;
     let region = api.node.params().region.clone();
     let is_alone = view.regions.len() < 2;
-    let known = api.node.inspect(|node, _| node.alarms().cloned()).await?.unwrap_or_default();
+    let known = |node: &Node, now: Now| {
+        let silences = node.rules_in_use().silences.iter().filter(|silence| now.wall < silence.until).map(silence_row);
+        (node.alarms().cloned().unwrap_or_default(), node.alarm_rules().len(), silences.collect())
+    };
+    let (known, rules, silences) = api.node.inspect(known).await?;
     let mut list = AlarmList {
         schema: "sensorctl/alarms/v1".to_owned(),
         answered_by: api.node.params().node.to_string(),
-        rules: known.rules().len(),
+        rules,
         alarms: known.alarms.iter().map(|alarm| row(alarm, &region, is_alone)).collect(),
         omitted: known.omitted,
         silent: Vec::new(),
+        silences,
     };
     if !here {
         // Only its leader knows how a region's values are at this moment. Otherwise what was agreed on last is shown.
@@ -63,7 +72,7 @@ pub(super) async fn list(
             match answer {
                 Ok((_, theirs)) => {
                     list.alarms.extend(theirs.alarms);
-                    list.omitted += theirs.omitted;
+                    (list.omitted, list.rules) = (list.omitted + theirs.omitted, list.rules.max(theirs.rules));
                 }
                 Err(_) => list.silent.push(other.to_string()),
             }
@@ -98,7 +107,16 @@ fn row(alarm: &Alarm, region: &RegionId, is_alone: bool) -> AlarmRow {
         over: alarm.over.map(rfc3339),
         seen: alarm.seen.map(rfc3339),
         told: alarm.told.iter().map(told).collect(),
+        severity: alarm.severity.unwrap_or_default(),
+        silenced: alarm.silenced,
+        ended: alarm.ended,
     }
+}
+
+fn silence_row(silence: &Silence) -> SilenceRow {
+    let Silence { id, alarm, about, region, from, until, comment, by } = silence.clone();
+    let (region, from, until) = (region.map(|region| region.to_string()), rfc3339(from), rfc3339(until));
+    SilenceRow { id, alarm, about, region, from, until, comment, by }
 }
 
 /// Somebody has seen the alarm `NUMBER` of this region, or `REGION:NUMBER`.

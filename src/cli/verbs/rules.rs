@@ -1,0 +1,177 @@
+//! `sensorctl rules`: the fusion groups, sensor settings and alarms that the cluster has agreed on.
+
+use std::io::Write as _;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+use reqwest::Method;
+use serde_json::{Map, Value};
+use tokio::time::{Instant, sleep};
+
+use crate::client::Client;
+use crate::context::Context;
+use crate::error::{CliError, Kind};
+use crate::print::output::{Column, number, say, text};
+use crate::print::{output, time};
+use sensorctl_core::ledger::rules::SENSOR;
+use sensorctl_shell::api::rules::{AgreedRules, EditRule, ReplaceRules, RuleChange, RuleDifference, RulesApplied};
+use sensorctl_shell::config::rules;
+
+const PATH: &str = "/v1/rules";
+const TIMEOUT: Duration = Duration::from_secs(45);
+/// How long a change waits for all running gateways to use it, and how often it looks.
+const SPREAD_TIMEOUT: Duration = Duration::from_secs(15);
+const LOOK_INTERVAL: Duration = Duration::from_millis(100);
+
+#[derive(Args)]
+pub struct RulesArgs {
+    #[command(subcommand)]
+    verb: Option<RulesVerb>,
+}
+
+#[derive(Subcommand)]
+enum RulesVerb {
+    /// Print the agreed rules as a file
+    Show,
+    /// Replace the agreed rules by those of a file, on all gateways and without a restart
+    Apply(FileArgs),
+    /// Check a file, and show what applying it would change
+    Diff(FileArgs),
+    /// List who has changed the rules, and when
+    History,
+    /// Take back the last change; repeat to go further back
+    Undo,
+}
+
+#[derive(Args)]
+struct FileArgs {
+    /// A file with groups, sensor settings and alarms
+    #[arg(value_name = "FILE")]
+    file: PathBuf,
+}
+
+pub async fn run(cx: &Context, args: RulesArgs) -> Result<(), CliError> {
+    match args.verb.unwrap_or(RulesVerb::Show) {
+        RulesVerb::Show => show(cx).await,
+        RulesVerb::Apply(args) => replace(cx, &args.file, false).await,
+        RulesVerb::Diff(args) => replace(cx, &args.file, true).await,
+        RulesVerb::History => history(cx).await,
+        RulesVerb::Undo => {
+            let client = cx.client()?;
+            let applied = client.command(Method::POST, "/v1/rules/undo", None::<&()>, TIMEOUT).await?;
+            print_differences(cx, &applied)?;
+            wait_until_in_use(&client, &applied).await
+        }
+    }
+}
+
+/// Sets keys of the agreed `[[fusion.sensor]]` whose `sensors` is this text, and waits until the running gateways use it.
+///
+/// Null removes a key, and other keys stay. A new table stands first, and begins with the keys of the rule that was in effect
+/// for the sensor, if `sensors` is one `NODE:CHANNEL`.
+///
+/// # Errors
+/// If the rule is refused, the cluster cannot agree, or a running gateway is still behind after 15 s.
+pub async fn set_sensor_keys(
+    client: &Client,
+    sensors: &str,
+    mut keys: Map<String, Value>,
+) -> Result<RulesApplied, CliError> {
+    keys.insert("sensors".to_owned(), sensors.into());
+    let edit = EditRule { table: SENSOR.to_owned(), keys, create: false };
+    let applied = client.command(Method::PATCH, PATH, Some(&edit), TIMEOUT).await?;
+    wait_until_in_use(client, &applied).await?;
+    Ok(applied)
+}
+
+/// The agreed rules as a gateway knows them.
+async fn agreed(client: &Client) -> Result<AgreedRules, CliError> {
+    let older =
+        || CliError::failed("this gateway runs a version without agreed rules").hint("upgrade all gateways first");
+    client.get_if_known(PATH, TIMEOUT).await?.ok_or_else(older)
+}
+
+async fn show(cx: &Context) -> Result<(), CliError> {
+    let agreed = agreed(&cx.client()?).await?;
+    if !cx.format.is_for_people() {
+        return output::print(cx.format, &agreed, std::slice::from_ref(&agreed), &[]);
+    }
+    std::io::stdout().write_all(agreed.text.as_bytes())?;
+    match agreed.history.first() {
+        None => say("the cluster has no agreed rules: `sensorctl rules apply FILE` gives it some"),
+        Some(last) => say(&format!("rules {}, since {}, by {}", agreed.number, time::date_time(&last.time), last.by)),
+    }
+    if !agreed.behind.is_empty() {
+        say(&format!("not in use yet on {}", agreed.behind.join(", ")));
+    }
+    Ok(())
+}
+
+async fn history(cx: &Context) -> Result<(), CliError> {
+    const COLUMNS: &[Column<RuleChange>] = &[
+        number("no", |change| change.number.to_string()),
+        text("time", |change| time::date_time(&change.time)),
+        text("by", |change| change.by.clone()),
+        text("change", |change| change.what.clone()),
+    ];
+    let agreed = agreed(&cx.client()?).await?;
+    output::print(cx.format, &agreed, &agreed.history, COLUMNS)?;
+    if agreed.history.last().is_some_and(|oldest| oldest.number > 1) {
+        say("`sensorctl events` has earlier changes");
+    }
+    Ok(())
+}
+
+async fn replace(cx: &Context, file: &Path, dry_run: bool) -> Result<(), CliError> {
+    let read = rules::load(file).map_err(|error| CliError::new(Kind::Config, error.to_string()))?;
+    read.doubts.iter().for_each(|doubt| say(doubt));
+    let client = cx.client()?;
+    agreed(&client).await?;
+    let wanted = ReplaceRules { text: rules::render(&read.tables), base: None, dry_run };
+    let applied: RulesApplied = client.command(Method::PUT, PATH, Some(&wanted), TIMEOUT).await?;
+    print_differences(cx, &applied)?;
+    // The doubts that are said above have their lines in the file.
+    applied.warnings.iter().skip(read.doubts.len()).for_each(|warning| say(warning));
+    if dry_run { Ok(()) } else { wait_until_in_use(&client, &applied).await }
+}
+
+fn print_differences(cx: &Context, applied: &RulesApplied) -> Result<(), CliError> {
+    if cx.format.is_for_people() && applied.differences.is_empty() {
+        say(if applied.changed { "only the order of the rules differs" } else { "no rule differs" });
+        return Ok(());
+    }
+    let people = |_| applied.differences.iter().map(lines).collect::<Vec<_>>().join("\n\n");
+    output::print_with(cx.format, applied, &applied.differences, people)
+}
+
+/// A rule with `-` before the lines that go, and `+` before those that come.
+fn lines(difference: &RuleDifference) -> String {
+    let [before, after] = [&difference.before, &difference.after].map(|text| text.iter().flat_map(|text| text.lines()));
+    let (before, after): (Vec<&str>, Vec<&str>) = (before.collect(), after.collect());
+    let old = before.iter().map(|line| format!("{} {line}", if after.contains(line) { ' ' } else { '-' }));
+    let new = after.iter().filter(|line| !before.contains(line)).map(|line| format!("+ {line}"));
+    old.chain(new).collect::<Vec<_>>().join("\n")
+}
+
+/// Waits until all running gateways use the rules of an answer.
+async fn wait_until_in_use(client: &Client, applied: &RulesApplied) -> Result<(), CliError> {
+    let (number, end) = (applied.number, Instant::now() + SPREAD_TIMEOUT);
+    loop {
+        let mut now = agreed(client).await?;
+        if now.number < number {
+            now.behind.push(now.answered_by);
+        }
+        if now.behind.is_empty() {
+            say(&format!("rules {number} are in use on all running gateways"));
+            return Ok(());
+        }
+        if Instant::now() > end {
+            let why = format!("rules {number} are agreed, and not in use yet on {}", now.behind.join(", "));
+            return Err(
+                CliError::unreachable(why).hint("they catch up by themselves; `sensorctl status` shows why not yet")
+            );
+        }
+        sleep(LOOK_INTERVAL).await;
+    }
+}

@@ -1,0 +1,138 @@
+//! The JSON of `/v1/rules` and `/v1/silences`.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+
+/// `GET /v1/rules`.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct AgreedRules {
+    /// `sensorctl/rules/v1`.
+    pub schema: String,
+    /// The gateway that answered.
+    pub answered_by: String,
+    /// Counts the changes. 0 if the cluster has never agreed on rules.
+    pub number: u64,
+    /// The rules as a TOML file.
+    pub text: String,
+    /// The last changes, newest first.
+    pub history: Vec<RuleChange>,
+    /// The running gateways that do not use these rules yet.
+    pub behind: Vec<String>,
+}
+
+/// One change of the agreed rules.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct RuleChange {
+    /// The number of the rules that it made.
+    pub number: u64,
+    pub time: String,
+    /// Who made it, and on which gateway.
+    pub by: String,
+    pub what: String,
+}
+
+/// `PUT /v1/rules`: all agreed rules.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ReplaceRules {
+    /// A TOML file of `[[fusion.group]]`, `[[fusion.sensor]]` and `[[alarm]]`.
+    pub text: String,
+    /// Refuse the change unless the newest rules have this number.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub base: Option<u64>,
+    /// Check and compare, and change nothing.
+    #[serde(default)]
+    pub dry_run: bool,
+}
+
+/// `PATCH /v1/rules`: keys of one rule.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct EditRule {
+    /// `fusion.group`, `fusion.sensor` or `alarm`.
+    pub table: String,
+    /// As in a file. `name`, or `sensors`, and `regions` say which rule is meant; it is made if there is none. Null removes a
+    /// key, and other keys stay.
+    pub keys: Map<String, Value>,
+    /// Refuse the change if there is a rule of that name.
+    #[serde(default)]
+    pub create: bool,
+}
+
+/// The answer to a change of rules or silences.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct RulesApplied {
+    /// `sensorctl/rules-applied/v1`.
+    pub schema: String,
+    /// The number of the newest rules. A new silence has it as its id.
+    pub number: u64,
+    /// Whether the rules differ from those before; in a dry run, whether they would.
+    pub changed: bool,
+    pub differences: Vec<RuleDifference>,
+    /// What is allowed and probably not meant.
+    pub warnings: Vec<String>,
+}
+
+/// A rule that a change adds, changes or removes.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct RuleDifference {
+    /// `added`, `changed` or `removed`.
+    pub change: String,
+    pub table: String,
+    pub name: String,
+    /// The rule as TOML.
+    pub before: Option<String>,
+    pub after: Option<String>,
+}
+
+/// `POST /v1/silences`.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct NewSilence {
+    /// The name of an alarm rule, or a glob.
+    pub alarm: String,
+    /// Only alarms about this group, sensor, gateway or lost region, as a glob.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub about: Option<String>,
+    /// Only alarms of this region.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub region: Option<String>,
+    /// When it begins, in RFC 3339; now if absent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub from: Option<String>,
+    /// How long it lasts.
+    pub for_ms: u64,
+    #[serde(default)]
+    pub comment: String,
+}
+
+/// A silence that is active, or begins later.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct SilenceRow {
+    pub id: u64,
+    pub alarm: String,
+    pub about: Option<String>,
+    pub region: Option<String>,
+    pub from: String,
+    pub until: String,
+    pub comment: String,
+    pub by: String,
+}
+
+/// `POST /v1/receivers/{name}/test`.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct ReceiverTests {
+    /// `sensorctl/receiver-test/v1`.
+    pub schema: String,
+    /// One for each gateway that has the receiver.
+    pub tests: Vec<ReceiverTest>,
+}
+
+/// The test message of one gateway.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct ReceiverTest {
+    pub gateway: String,
+    /// Why it could not be sent; null if it was.
+    pub failed: Option<String>,
+}

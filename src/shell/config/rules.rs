@@ -1,0 +1,295 @@
+//! Agreed rules as people write them: a TOML file of `[[fusion.group]]`, `[[fusion.sensor]]` and `[[alarm]]`.
+//!
+//! The tables are those of a gateway's file and are checked by the same code. Each may also have `regions`.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use serde_json::{Map, Value};
+
+use crate::config::alarms::{self, RawAlarm};
+use crate::config::locator::Locator;
+use crate::config::raw::RawNode;
+use crate::config::{ConfigError, error, fusion, text};
+use sensorctl_core::id::RegionId;
+use sensorctl_core::ledger::rules::{ALARM, Table};
+
+/// Most bytes of the rules as `rules show` prints them. With its quotes escaped that must pass between gateways in one piece.
+pub const TEXT_BYTES_MAX: usize = 48 * 1024;
+/// Most bytes of a file, with comments.
+const FILE_BYTES_MAX: usize = 1024 * 1024;
+const ALARMS_MAX: usize = 256;
+const REGIONS: &str = "regions";
+
+/// The rules of a file.
+#[derive(Clone, Debug)]
+pub struct RulesFile {
+    pub tables: Vec<Table>,
+    /// What is allowed and probably not meant.
+    pub doubts: Vec<String>,
+}
+
+/// Reads and checks a file of rules.
+///
+/// # Errors
+/// [`ConfigError`] names file, line and what is wrong.
+pub fn load(path: &Path) -> Result<RulesFile, ConfigError> {
+    parse(&text::read(path)?, &path.display().to_string())
+}
+
+/// Checks a text of rules, which messages call `file`.
+///
+/// # Errors
+/// [`ConfigError`] names the line and what is wrong.
+pub fn parse(text: &str, file: &str) -> Result<RulesFile, ConfigError> {
+    if text.len() > FILE_BYTES_MAX {
+        return Err(ConfigError::new(format!(
+            "{file}: has {} bytes; at most {FILE_BYTES_MAX} are allowed",
+            text.len()
+        )));
+    }
+    let at = Locator::new(text, file);
+    let mut found = Vec::new();
+    let mut add = |path: &[&str], why: String| found.push(format!("{}: {} {why}", at.place(path), alarms::name(path)));
+    let mut written: toml::Table = error::parse(text, &at)?;
+    let scopes = take_regions(&mut written, &mut add);
+    let raw: RawNode = match error::typed(written) {
+        Ok(raw) => raw,
+        Err((path, why)) => {
+            add(&path.iter().map(String::as_str).collect::<Vec<_>>(), format!("is refused: {}", error::words(&why)));
+            RawNode::default()
+        }
+    };
+    let (rules, _) = fusion::check(&raw, |path, why| add(&[&["fusion"], path].concat(), why));
+    let tables = tables(&raw, scopes);
+    check_alarms(&raw, &tables, &mut add);
+    ConfigError::from_findings(found)?;
+    let bytes = render(&tables).len();
+    if bytes > TEXT_BYTES_MAX {
+        let hint = "let one rule stand for many with `*` or `{room}`";
+        return Err(ConfigError::new(format!(
+            "{file}: the rules have {bytes} bytes, and {TEXT_BYTES_MAX} are allowed; {hint}"
+        )));
+    }
+    let doubt = |(path, why): (Vec<String>, String)| {
+        format!("{}: fusion.{why}", at.place(&[vec!["fusion".into()], path].concat()))
+    };
+    Ok(RulesFile { tables, doubts: fusion::doubts(&raw, &rules).into_iter().map(doubt).collect() })
+}
+
+/// For each kind of table, where each one applies.
+type Scopes = Vec<(String, Vec<BTreeSet<RegionId>>)>;
+
+/// Takes `regions` out of all tables, and everything that is no rule out of the file.
+fn take_regions(written: &mut toml::Table, add: &mut impl FnMut(&[&str], String)) -> Scopes {
+    const LOCAL: &str = "is no rule that a cluster agrees on; leave it in the file of each gateway that needs it";
+    let mut scopes = Scopes::new();
+    let mut take = |path: &[&str], list: &mut toml::Value| {
+        let is_rule = path == [ALARM] || path.len() == 2;
+        let Some(list) = list.as_array_mut().filter(|list| is_rule && list.iter().all(toml::Value::is_table)) else {
+            add(path, LOCAL.to_owned());
+            return false;
+        };
+        let tables = list.iter_mut().filter_map(toml::Value::as_table_mut).enumerate();
+        let regions = tables.map(|(place, table)| {
+            let Some(regions) = table.remove(REGIONS) else { return BTreeSet::new() };
+            let name = |name: &toml::Value| RegionId::new(name.as_str()?).ok();
+            let names = regions.as_array().and_then(|names| names.iter().map(name).collect::<Option<BTreeSet<_>>>());
+            names.filter(|names| !names.is_empty()).unwrap_or_else(|| {
+                let why = "must be a list of names of regions; without it a rule applies in all";
+                add(&[path, &[&place.to_string(), REGIONS]].concat(), why.to_owned());
+                BTreeSet::new()
+            })
+        });
+        scopes.push((path.join("."), regions.collect()));
+        true
+    };
+    written.retain(|key, value| match (key, value) {
+        ("fusion", toml::Value::Table(fusion)) => {
+            fusion.retain(|key, list| take(&["fusion", key], list));
+            true
+        }
+        (key, list) => take(&[key], list),
+    });
+    scopes
+}
+
+/// The tables of all kinds: those of fusion first, each kind in the order of the file.
+fn tables(raw: &RawNode, mut scopes: Scopes) -> Vec<Table> {
+    let fusion = serde_json::to_value(&raw.fusion).unwrap_or_default();
+    let alarms = serde_json::to_value(raw.alarm.iter().map(RawAlarm::rule).collect::<Vec<_>>()).unwrap_or_default();
+    scopes.sort_by_key(|(kind, _)| (kind == ALARM, kind.clone()));
+    let of_kind = |(kind, regions): (String, Vec<BTreeSet<RegionId>>)| {
+        let list = kind.strip_prefix("fusion.").map_or(&alarms, |key| &fusion[key]);
+        let keys = list.as_array().into_iter().flatten().filter_map(Value::as_object);
+        keys.zip(regions)
+            .map(|(keys, regions)| Table { kind: kind.clone(), regions, keys: keys.clone() })
+            .collect::<Vec<_>>()
+    };
+    scopes.into_iter().flat_map(of_kind).collect()
+}
+
+fn check_alarms(raw: &RawNode, tables: &[Table], add: &mut impl FnMut(&[&str], String)) {
+    if raw.alarm.len() > ALARMS_MAX {
+        return add(&[ALARM], format!("stands there {} times; at most {ALARMS_MAX} are allowed", raw.alarm.len()));
+    }
+    let tables: Vec<&Table> = tables.iter().filter(|table| table.kind == ALARM).collect();
+    for (at, (alarm, table)) in raw.alarm.iter().zip(&tables).enumerate() {
+        let overlaps = |other: &&Table| table.regions.is_empty() || table.regions.iter().any(|it| other.applies_in(it));
+        if let Err(error) = alarm.rule().check() {
+            add(&[ALARM, &at.to_string(), error.key], error.why);
+        } else if tables[..at].iter().any(|other| other.name() == table.name() && overlaps(other)) {
+            let why = "is that of another alarm in the same region; give each a name of its own, or other regions";
+            add(&[ALARM, &at.to_string(), "name"], why.to_owned());
+        }
+    }
+}
+
+/// The keys of a table as a file has them, with `regions`.
+pub fn keys_of(table: &Table) -> Map<String, Value> {
+    let alarm = Some(table).filter(|table| table.kind == ALARM);
+    let alarm = alarm.and_then(|table| serde_json::from_value(Value::Object(table.keys.clone())).ok());
+    let written = alarm.and_then(|rule| serde_json::to_value(RawAlarm::of(rule)).ok());
+    let mut keys = written.and_then(|keys| keys.as_object().cloned()).unwrap_or_else(|| table.keys.clone());
+    if table.keys.get("for_ms") == Some(&Value::from(0)) {
+        keys.remove("for");
+    }
+    if !table.regions.is_empty() {
+        keys.insert(REGIONS.to_owned(), table.regions.iter().map(ToString::to_string).collect());
+    }
+    keys
+}
+
+/// A file that has these rules.
+pub fn render(tables: &[Table]) -> String {
+    tables.iter().map(|table| render_keys(&table.kind, &keys_of(table))).collect::<Vec<_>>().join("\n")
+}
+
+/// One table of a file. Keys without a value are left out.
+pub fn render_keys(kind: &str, keys: &Map<String, Value>) -> String {
+    const FIRST: [&str; 10] =
+        ["name", "sensors", "label", REGIONS, "channels", "group", "sensor", "gateway", "region", "quantity"];
+    let mut keys: Vec<_> = keys.iter().filter_map(|(key, value)| Some((key, inline(value)?))).collect();
+    keys.sort_by_key(|(key, _)| FIRST.iter().position(|first| first == key).unwrap_or(FIRST.len()));
+    let lines = keys.into_iter().map(|(key, value)| format!("{} = {value}\n", bare(key)));
+    std::iter::once(format!("[[{kind}]]\n")).chain(lines).collect()
+}
+
+/// A value as TOML on one line.
+fn inline(value: &Value) -> Option<String> {
+    Some(match value {
+        Value::Null => return None,
+        Value::Array(items) => format!("[{}]", items.iter().filter_map(inline).collect::<Vec<_>>().join(", ")),
+        Value::Object(keys) => {
+            let pairs = keys.iter().filter_map(|(key, value)| Some(format!("{} = {}", bare(key), inline(value)?)));
+            format!("{{ {} }}", pairs.collect::<Vec<_>>().join(", "))
+        }
+        // Texts, numbers and truth values of JSON are TOML, but for this character.
+        plain => plain.to_string().replace('\u{7f}', "\\u007f"),
+    })
+}
+
+fn bare(key: &str) -> String {
+    let is_bare = !key.is_empty() && key.chars().all(|c| c.is_ascii_alphanumeric() || c == '_' || c == '-');
+    if is_bare { key.to_owned() } else { Value::from(key).to_string() }
+}
+
+/// One rule that two lists do not have alike.
+#[derive(Clone, Copy, Debug)]
+pub struct Difference<'a> {
+    pub before: Option<&'a Table>,
+    pub after: Option<&'a Table>,
+}
+
+impl Difference<'_> {
+    /// `added`, `removed` or `changed`, and the rule.
+    pub fn describe(&self) -> (&'static str, &Table) {
+        match (self.before, self.after) {
+            (Some(_), Some(table)) => ("changed", table),
+            (None, Some(table)) => ("added", table),
+            (table, None) => ("removed", table.expect("a difference has a table")),
+        }
+    }
+}
+
+/// The rules that were added, changed or removed. There are none if only their order differs.
+pub fn differences<'a>(before: &'a [Table], after: &'a [Table]) -> Vec<Difference<'a>> {
+    let mut gone: Vec<&Table> = before.iter().filter(|table| !after.contains(table)).collect();
+    let mut all = Vec::new();
+    for table in after.iter().filter(|table| !before.contains(table)) {
+        let same = gone.iter().position(|old| old.kind == table.kind && old.name() == table.name());
+        all.push(Difference { before: same.map(|at| gone.remove(at)), after: Some(table) });
+    }
+    all.extend(gone.into_iter().map(|table| Difference { before: Some(table), after: None }));
+    all
+}
+
+/// What a change does, in a short line: `added alarm "too warm", removed fusion.group "cellar"`.
+pub fn summary(before: &[Table], after: &[Table]) -> String {
+    const NAMED_MAX: usize = 4;
+    let all = differences(before, after);
+    let named = all.iter().take(NAMED_MAX).map(Difference::describe);
+    let named = named
+        .map(|(how, table)| format!("{how} {} {:?}", table.kind, table.name().chars().take(60).collect::<String>()));
+    let named = named.collect::<Vec<_>>().join(", ");
+    match all.len() {
+        0 => "changed the order of the rules".to_owned(),
+        1..=NAMED_MAX => named,
+        count => format!("{named}, and {} more", count - NAMED_MAX),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const TEXT: &str = r#"[[fusion.group]]
+name = "cold"
+label = "Kühlhaus \"1\""
+regions = ["eu"]
+channels = ["cold/*/temp"]
+
+[[fusion.sensor]]
+sensors = "**"
+sigma = 1e-7
+
+[[alarm]]
+name = "warm"
+regions = ["eu"]
+group = "cold"
+above = 5.0
+for = "10m"
+severity = "critical"
+
+[[alarm]]
+name = "warm"
+regions = ["us"]
+group = "cold"
+above = 41.0
+"#;
+
+    #[test]
+    fn rules_are_shown_as_a_file_that_has_them() {
+        let tables = parse(TEXT, "rules.toml").unwrap().tables;
+        assert_eq!(render(&tables), TEXT);
+        let other = parse(&TEXT.replace("5.0", "4.0").replace("\"**\"", "\"a\""), "rules.toml").unwrap().tables;
+        let expected = r#"added fusion.sensor "a", changed alarm "warm", removed fusion.sensor "**""#;
+        assert_eq!(summary(&tables, &other), expected);
+    }
+
+    #[test]
+    fn commands_settings_and_mistakes_are_refused_with_their_line() {
+        let refused = [
+            (format!("{TEXT}[[send]]\nname = 'x'\ncommand = ['sh']"), "rules.toml:24", "send is no rule"),
+            (format!("[fusion]\nttl = '1s'\n{TEXT}"), "rules.toml:2", "fusion.ttl is no rule"),
+            (TEXT.replace("[\"us\"]", "[\"eu\"]"), "rules.toml:20", "alarm.name is that of another"),
+            (TEXT.replace("[\"us\"]", "\"us\""), "rules.toml:21", "alarm.regions must be a list"),
+            (TEXT.replace("above = 41.0", "abvoe = 41.0"), "rules.toml:23", "abvoe"),
+            (TEXT.replace("1e-7", "-1"), "rules.toml:", "sigma must not be negative"),
+        ];
+        for (text, place, why) in refused {
+            let said = parse(&text, "rules.toml").unwrap_err().to_string();
+            assert!(said.starts_with(place) && said.contains(why), "{said}");
+        }
+    }
+}

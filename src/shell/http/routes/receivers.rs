@@ -1,0 +1,76 @@
+//! `POST /v1/receivers/{name}/test`: each gateway that has a receiver sends it a test message.
+
+use std::time::Duration;
+
+use axum::body::{Bytes, to_bytes};
+use axum::extract::{Path, State};
+use axum::http::Method;
+use axum::{Extension, Json};
+use futures_util::future::join_all;
+
+use crate::api::rules::{ReceiverTest, ReceiverTests};
+use crate::config::did_you_mean;
+use crate::http::auth::access::Caller;
+use crate::http::error::Failure;
+use crate::http::remote;
+use crate::http::state::Api;
+use sensorctl_core::alarm::post::AlarmConfig;
+use sensorctl_core::event::Command;
+use sensorctl_core::id::NodeId;
+use sensorctl_core::node::Node;
+use sensorctl_core::roster::Role;
+use sensorctl_core::spelling::encode;
+use sensorctl_core::system;
+
+const TIMEOUT: Duration = Duration::from_secs(40);
+const ANSWER_BYTES_MAX: usize = 64 * 1024;
+/// Other gateways that are asked, so that a test in a large cluster is no storm.
+const OTHERS_MAX: usize = 4;
+
+pub(super) async fn test(
+    State(api): State<Api>,
+    Extension(caller): Extension<Caller>,
+    Path(name): Path<String>,
+) -> Result<Json<ReceiverTests>, Failure> {
+    let said = |node: &Node, _| -> Vec<(NodeId, AlarmConfig)> {
+        let entries = node.replica().of_channel(system::ALARMS);
+        entries.filter_map(|(node, entry)| Some((node.clone(), entry.value.read().ok()?))).collect()
+    };
+    let (said, me) = (api.node.inspect(said).await?, &api.node.params().node);
+    let others = said.iter().filter(|(node, said)| node != me && said.sends.contains(&name) && caller.asker.is_none());
+    let others = join_all(others.take(OTHERS_MAX).map(|(node, _)| test_on(&api, node, &name)));
+    let (own, others) = tokio::join!(test_here(&api, &name), others);
+    let tests: Vec<ReceiverTest> = own.into_iter().chain(others).collect();
+    if tests.is_empty() {
+        let known: Vec<&str> = said.iter().flat_map(|(_, said)| &said.sends).map(String::as_str).collect();
+        return Err(Failure::not_found(format!(
+            "no gateway has a [[send]] called {name:?}{}",
+            did_you_mean(&name, &known)
+        )));
+    }
+    Ok(Json(ReceiverTests { schema: "sensorctl/receiver-test/v1".into(), tests }))
+}
+
+async fn test_here(api: &Api, name: &str) -> Option<ReceiverTest> {
+    let gateway = api.node.params().node.to_string();
+    let failed = api.notifier.get()?.test(name, &gateway).await?.err();
+    if failed.is_none() {
+        // A node that has stopped has no failure to forget.
+        let _ = api.node.ask(Command::ReceiverWorks { name: name.to_owned() }, TIMEOUT).await;
+    }
+    Some(ReceiverTest { gateway, failed })
+}
+
+async fn test_on(api: &Api, node: &NodeId, name: &str) -> ReceiverTest {
+    let path = format!("/v1/receivers/{}/test", encode(name).replace('/', "%2F"));
+    let request = remote::Request { method: Method::POST, path, body: Bytes::new(), role: Role::Admin };
+    let failed = |why: String| ReceiverTest { gateway: node.to_string(), failed: Some(why) };
+    let response = match remote::send(api, node, &request, TIMEOUT).await {
+        Ok(response) => response,
+        Err(error) => return failed(error.why),
+    };
+    let status = response.status();
+    let body = to_bytes(response.into_body(), ANSWER_BYTES_MAX).await.unwrap_or_default();
+    let test = serde_json::from_slice(&body).ok().and_then(|mut all: ReceiverTests| all.tests.pop());
+    test.unwrap_or_else(|| failed(format!("the gateway answers {status}")))
+}

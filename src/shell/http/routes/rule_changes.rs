@@ -1,0 +1,156 @@
+//! What all changes of the agreed rules share: who makes them, and the way to the leader that decides.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::body::to_bytes;
+use axum::http::Method;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::api::model::ApiErrorBody;
+use crate::api::rules::{RuleDifference, RulesApplied};
+use crate::config::rules;
+use crate::http::auth::access::Caller;
+use crate::http::error::Failure;
+use crate::http::remote;
+use crate::http::state::Api;
+use sensorctl_core::event::{Command, RefusedCommand, Reply};
+use sensorctl_core::ledger::rules::{RuleSet, Table};
+use sensorctl_core::roster::Role;
+use sensorctl_core::spelling::encode;
+use sensorctl_core::time::Wall;
+use sensorctl_core::view::Liveness;
+
+const TIMEOUT: Duration = Duration::from_secs(30);
+/// An answer waits this long for this gateway to use the new rules, and looks this often.
+const IN_USE_TIMEOUT: Duration = Duration::from_secs(5);
+const LOOK_INTERVAL: Duration = Duration::from_millis(20);
+const ANSWER_BYTES_MAX: usize = 1 << 20;
+const ACTOR_CHARS_MAX: usize = 150;
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct ActorQuery {
+    /// Who has asked the gateway that passes the request on. It counts from gateways alone.
+    by: Option<String>,
+}
+
+/// A change that is being made.
+pub(super) struct Change<'a> {
+    api: &'a Api,
+    /// Whether another gateway has passed it on.
+    is_forwarded: bool,
+    pub base: Arc<RuleSet>,
+    pub at: Wall,
+    pub by: String,
+}
+
+/// The request that makes the same change on the leader: method, path, body and the role of the route.
+pub(super) type Forward<'a, B> = (Method, &'a str, &'a B, Role);
+
+impl<'a> Change<'a> {
+    /// Begins with the newest rules that this gateway knows.
+    pub async fn begin(api: &'a Api, caller: &Caller, query: ActorQuery) -> Result<Self, Failure> {
+        let (base, at) = api.node.inspect(|node, now| (node.newest_rules().clone(), now.wall)).await?;
+        let by = match (&caller.asker, query.by) {
+            (Some(gateway), Some(by)) => {
+                format!("{} on {gateway}", by.chars().take(ACTOR_CHARS_MAX).collect::<String>())
+            }
+            _ => format!("{} on {}", caller.actor(), api.node.params().node),
+        };
+        Ok(Self { api, is_forwarded: caller.asker.is_some(), base, at, by: by.replace(char::is_control, " ") })
+    }
+
+    /// The answer to a change that leads to these tables, and has not been made.
+    pub fn compare(&self, tables: &[Table]) -> RulesApplied {
+        let text = |table: Option<&Table>| table.map(|table| rules::render(std::slice::from_ref(table)));
+        let differences = rules::differences(&self.base.tables, tables).into_iter().map(|difference| {
+            let (change, table) = difference.describe();
+            let (before, after) = (text(difference.before), text(difference.after));
+            RuleDifference {
+                change: change.into(),
+                table: table.kind.clone(),
+                name: table.name().into(),
+                before,
+                after,
+            }
+        });
+        RulesApplied {
+            schema: "sensorctl/rules-applied/v1".into(),
+            number: self.base.number,
+            changed: self.base.tables != tables,
+            differences: differences.collect(),
+            warnings: Vec::new(),
+        }
+    }
+
+    /// Whether this gateway decides on rules, so that `base` is the newest for sure.
+    pub async fn decides(&self) -> Result<bool, Failure> {
+        Ok(self.api.node.inspect(|node, _| node.top().or(node.group()).is_some_and(|group| group.is_leader())).await?)
+    }
+
+    /// Has the cluster agree on `next`. If another gateway decides, that one is sent `forward` in its place.
+    pub async fn commit(
+        &self,
+        next: RuleSet,
+        forward: Forward<'_, impl Serialize + Sync>,
+    ) -> Result<RulesApplied, Failure> {
+        self.refuse_older_versions().await?;
+        let applied = RulesApplied { number: next.number, changed: true, ..self.compare(&next.tables) };
+        let applied = match self.api.node.ask(Command::ApplyRules { set: Arc::new(next) }, TIMEOUT).await? {
+            Reply::Redirect { .. } => self.forward(forward).await?,
+            Reply::Refused { why } => return Err(why.into()),
+            _ => applied,
+        };
+        self.wait_until_in_use(applied.number).await;
+        Ok(applied)
+    }
+
+    /// A leader of an older version would leave the rules out of its documents.
+    async fn refuse_older_versions(&self) -> Result<(), Failure> {
+        let view = self.api.node.view().await?;
+        // Agreed rules came with the same version as queries.
+        let older = view.members.iter().filter(|member| !member.queries && member.liveness != Liveness::Left);
+        let older: Vec<&str> = older.map(|member| member.node.as_str()).collect();
+        if older.is_empty() { Ok(()) } else { Err(RefusedCommand::NotUpgraded(older.join(", ")).into()) }
+    }
+
+    /// Sends the request to the gateway that decides, with the name of who has asked.
+    pub async fn forward(
+        &self,
+        (method, path, body, role): Forward<'_, impl Serialize + Sync>,
+    ) -> Result<RulesApplied, Failure> {
+        let (api, me) = (self.api, &self.api.node.params().node);
+        let view = api.node.view().await?;
+        let leader = view.top.unwrap_or(view.group).leader.filter(|leader| leader != me);
+        let leader = leader.ok_or(RefusedCommand::NoLeader)?;
+        let actor = self.by.strip_suffix(&format!(" on {me}"));
+        // A request goes on once: two gateways may each take the other for the leader.
+        let path = format!("{path}?by={}", encode(actor.ok_or(RefusedCommand::NoLeader)?));
+        let body = serde_json::to_vec(body).expect("a request is JSON").into();
+        let response = remote::send(api, &leader, &remote::Request { method, path, body, role }, TIMEOUT).await?;
+        let status = response.status();
+        let body = to_bytes(response.into_body(), ANSWER_BYTES_MAX).await.unwrap_or_default();
+        serde_json::from_slice(&body).map_err(|_| match serde_json::from_slice(&body) {
+            Ok(ApiErrorBody { error }) => {
+                error.hint.into_iter().fold(Failure::new(status, &error.kind, error.message), Failure::hint)
+            }
+            Err(_) => Failure::busy(format!(
+                "the answer of {leader} has not come; `sensorctl rules history` shows what was done"
+            )),
+        })
+    }
+
+    /// So that the client's next request finds its change.
+    async fn wait_until_in_use(&self, number: u64) {
+        let in_use = async {
+            while self.api.node.inspect(move |node, _| node.rules_in_use().number < number).await.unwrap_or(false) {
+                tokio::time::sleep(LOOK_INTERVAL).await;
+            }
+        };
+        if !self.is_forwarded {
+            let _ = tokio::time::timeout(IN_USE_TIMEOUT, in_use).await;
+        }
+    }
+}

@@ -1,0 +1,185 @@
+//! `/v1/rules`: shows, replaces, edits and takes back the agreed rules.
+
+use axum::extract::rejection::{JsonRejection, QueryRejection};
+use axum::extract::{Query, State};
+use axum::http::{Method, StatusCode};
+use axum::{Extension, Json};
+use serde_json::{Map, Value};
+
+use crate::api::rfc3339;
+use crate::api::rules::{AgreedRules, EditRule, ReplaceRules, RuleChange, RulesApplied};
+use crate::config::did_you_mean;
+use crate::config::rules::{self, RulesFile};
+use crate::http::auth::access::Caller;
+use crate::http::error::Failure;
+use crate::http::routes::rule_changes::{ActorQuery, Change};
+use crate::http::state::Api;
+use crate::status::rules::Reports;
+use sensorctl_core::alarm::post::AlarmConfig;
+use sensorctl_core::event::RefusedCommand;
+use sensorctl_core::id::{Channel, NodeId};
+use sensorctl_core::ledger::rules::{ALARM, GROUP, RuleSet, SENSOR, Table};
+use sensorctl_core::node::Node;
+use sensorctl_core::roster::Role;
+use sensorctl_core::system;
+
+pub(super) async fn show(State(api): State<Api>) -> Result<Json<AgreedRules>, Failure> {
+    let (set, view) = api.node.inspect(|node, now| (node.newest_rules().clone(), node.view(now))).await?;
+    let history = set.history.iter().rev().cloned();
+    let history = history.map(|it| RuleChange { number: it.number, time: rfc3339(it.at), by: it.by, what: it.what });
+    Ok(Json(AgreedRules {
+        schema: "sensorctl/rules/v1".into(),
+        answered_by: api.node.params().node.to_string(),
+        number: set.number,
+        text: rules::render(&set.tables),
+        history: history.collect(),
+        behind: Reports::of(&view).behind().into_iter().map(ToString::to_string).collect(),
+    }))
+}
+
+pub(super) async fn replace(
+    State(api): State<Api>,
+    Extension(caller): Extension<Caller>,
+    query: Result<Query<ActorQuery>, QueryRejection>,
+    body: Result<Json<ReplaceRules>, JsonRejection>,
+) -> Result<Json<RulesApplied>, Failure> {
+    let Query(query) = query.map_err(|error| Failure::bad_request(error.body_text()))?;
+    let Json(wanted) = body.map_err(|error| Failure::bad_request(error.body_text()))?;
+    apply(&api, &Change::begin(&api, &caller, query).await?, wanted).await.map(Json)
+}
+
+async fn apply(api: &Api, change: &Change<'_>, wanted: ReplaceRules) -> Result<RulesApplied, Failure> {
+    let parsed = rules::parse(&wanted.text, "rules").map_err(|error| Failure::bad_request(error.to_string()));
+    let RulesFile { tables, doubts: mut warnings } = parsed?;
+    warnings.extend(unknown_names(api, &tables).await?);
+    check_regions(api, &tables).await?;
+    let same = ReplaceRules { text: rules::render(&tables), ..wanted };
+    let forward = (Method::PUT, "/v1/rules", &same, Role::Admin);
+    let is_stale = same.base.is_some_and(|base| base != change.base.number);
+    let applied = if same.dry_run {
+        change.compare(&tables)
+    } else if !is_stale && tables != change.base.tables {
+        let what = rules::summary(&change.base.tables, &tables);
+        change.commit(change.base.next(tables, change.at, change.by.clone(), what), forward).await?
+    } else if !change.decides().await? {
+        // What this gateway knows may be old.
+        change.forward(forward).await?
+    } else if is_stale {
+        return Err(RefusedCommand::RulesChanged.into());
+    } else {
+        change.compare(&tables)
+    };
+    Ok(RulesApplied { warnings, ..applied })
+}
+
+/// Receivers and groups that alarms name, and that neither these rules nor a file has.
+async fn unknown_names(api: &Api, tables: &[Table]) -> Result<Vec<String>, Failure> {
+    let receivers = |node: &Node, now| {
+        let said =
+            node.replica().of_channel(system::ALARMS).filter_map(|(_, entry)| entry.value.read::<AlarmConfig>().ok());
+        (said.flat_map(|said| said.sends).collect::<Vec<_>>(), node.view(now).regions)
+    };
+    let (receivers, regions) = api.node.inspect(receivers).await?;
+    let set = RuleSet { tables: tables.to_vec(), ..RuleSet::default() };
+    let fusion = set.fusion(&api.node.params().fusion, &[]).map_err(RefusedCommand::Rules)?;
+    let is_group = |name: &str| {
+        name.contains(['*', '?', '['])
+            || fusion.rule_of(name).is_some()
+            || regions.iter().any(|it| it.id.as_str() == name)
+    };
+    let mut warnings = Vec::new();
+    for alarm in regions.iter().flat_map(|region| set.alarms(&region.id).unwrap_or_default()) {
+        let lacking = alarm.send.iter().filter(|name| !receivers.contains(name)).map(|name| ("receiver", name));
+        for (what, name) in lacking.chain(alarm.group.iter().filter(|name| !is_group(name)).map(|name| ("group", name)))
+        {
+            warnings.push(format!("the alarm {:?} names the {what} {name:?}, which is not known", alarm.name));
+        }
+    }
+    warnings.sort();
+    warnings.dedup();
+    Ok(warnings)
+}
+
+async fn check_regions(api: &Api, tables: &[Table]) -> Result<(), Failure> {
+    let view = api.node.view().await?;
+    let known: Vec<&str> = view.regions.iter().map(|region| region.id.as_str()).collect();
+    let mut named = tables.iter().flat_map(|table| table.regions.iter().map(move |region| (table, region.as_str())));
+    let Some((table, region)) = named.find(|(_, region)| !known.contains(region)) else { return Ok(()) };
+    let why = format!("{} {:?} names the region {region:?}, which the cluster does not have", table.kind, table.name());
+    Err(Failure::bad_request(why + &did_you_mean(region, &known)).hint("`sensorctl regions` lists them"))
+}
+
+pub(super) async fn edit(
+    State(api): State<Api>,
+    Extension(caller): Extension<Caller>,
+    query: Result<Query<ActorQuery>, QueryRejection>,
+    body: Result<Json<EditRule>, JsonRejection>,
+) -> Result<Json<RulesApplied>, Failure> {
+    let Query(query) = query.map_err(|error| Failure::bad_request(error.body_text()))?;
+    let Json(EditRule { table: kind, keys, create }) = body.map_err(|error| Failure::bad_request(error.body_text()))?;
+    if ![GROUP, SENSOR, ALARM].contains(&kind.as_str()) {
+        return Err(Failure::bad_request(format!("`table` is {kind:?}; it must be {GROUP}, {SENSOR} or {ALARM}")));
+    }
+    let change = Change::begin(&api, &caller, query).await?;
+    let wanted = Table { kind, regions: Default::default(), keys };
+    let mut all: Vec<_> = change.base.tables.iter().map(|table| (table.kind.as_str(), rules::keys_of(table))).collect();
+    let is_named = |table: &Table| table.kind == wanted.kind && table.name() == wanted.name();
+    let is_meant =
+        |at: &usize| is_named(&change.base.tables[*at]) && all[*at].1.get("regions") == wanted.keys.get("regions");
+    let place = (0..all.len()).find(is_meant);
+    let in_effect = in_effect(&api, &wanted).await?;
+    if create && (in_effect.is_some() || change.base.tables.iter().any(is_named)) {
+        let why = format!("there is a {} {:?} already; choose another name", wanted.kind, wanted.name());
+        return Err(Failure::new(StatusCode::CONFLICT, "refused", why));
+    }
+    let place = place.unwrap_or_else(|| {
+        // The first rule that names a sensor counts.
+        let place = if wanted.kind == SENSOR { 0 } else { all.len() };
+        all.insert(place, (&wanted.kind, in_effect.unwrap_or_default()));
+        place
+    });
+    all[place].1.extend(wanted.keys.clone());
+    let text = all.iter().map(|(kind, keys)| rules::render_keys(kind, keys)).collect();
+    apply(&api, &change, ReplaceRules { text, base: Some(change.base.number), dry_run: false }).await.map(Json)
+}
+
+/// The keys of the rule that a new agreed one takes the place of: one of a file with its name, or whichever is in effect for
+/// the one sensor that it names.
+async fn in_effect(api: &Api, wanted: &Table) -> Result<Option<Map<String, Value>>, Failure> {
+    let (fusion, name) = (api.node.rules().get(), wanted.name());
+    let keys = match wanted.kind.as_str() {
+        GROUP => fusion.params().groups.iter().find(|rule| rule.name == name).map(serde_json::to_value),
+        SENSOR => {
+            let view = api.node.view().await?;
+            let of_one = || {
+                let (origin, channel) = name.split_once(':')?;
+                let node = NodeId::new(origin.rsplit('/').next()?).ok()?;
+                let region = &view.members.iter().find(|member| member.node == node)?.region;
+                fusion.sensor(region, &node, &Channel::new(channel).ok()?)
+            };
+            of_one()
+                .or_else(|| fusion.params().sensors.iter().find(|rule| rule.sensors == name))
+                .map(serde_json::to_value)
+        }
+        _ => {
+            let alarms = api.node.inspect(|node, _| node.alarm_rules()).await?;
+            alarms.iter().find(|rule| rule.rule().name == name).map(|rule| serde_json::to_value(rule.rule()))
+        }
+    };
+    let keys = keys.and_then(|keys| keys.ok()?.as_object().cloned());
+    Ok(keys.map(|keys| rules::keys_of(&Table { keys, ..wanted.clone() })))
+}
+
+pub(super) async fn undo(
+    State(api): State<Api>,
+    Extension(caller): Extension<Caller>,
+    query: Result<Query<ActorQuery>, QueryRejection>,
+) -> Result<Json<RulesApplied>, Failure> {
+    let Query(query) = query.map_err(|error| Failure::bad_request(error.body_text()))?;
+    let change = Change::begin(&api, &caller, query).await?;
+    let next = change.base.undo(change.at, change.by.clone()).ok_or_else(|| {
+        Failure::new(StatusCode::CONFLICT, "refused", "the history has no change left to undo")
+            .hint("`sensorctl rules apply FILE` brings back the rules of a file")
+    })?;
+    change.commit(next, (Method::POST, "/v1/rules/undo", &(), Role::Admin)).await.map(Json)
+}

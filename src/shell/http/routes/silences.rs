@@ -1,0 +1,99 @@
+//! `/v1/silences`: begins and ends silences, which the cluster agrees on together with its rules.
+
+use std::time::Duration;
+
+use axum::extract::rejection::{JsonRejection, QueryRejection};
+use axum::extract::{Path, Query, State};
+use axum::http::Method;
+use axum::{Extension, Json};
+use jiff::Timestamp;
+
+use crate::api::rfc3339;
+use crate::api::rules::{NewSilence, RulesApplied};
+use crate::config::did_you_mean;
+use crate::http::auth::access::Caller;
+use crate::http::error::Failure;
+use crate::http::routes::commands::parse_region;
+use crate::http::routes::rule_changes::{ActorQuery, Change};
+use crate::http::state::Api;
+use sensorctl_core::alarm::silence::Silence;
+use sensorctl_core::ledger::rules::ALARM;
+use sensorctl_core::roster::Role;
+use sensorctl_core::time::Wall;
+
+const SILENCES_MAX: usize = 64;
+/// A silence ends at most this long from now.
+const AHEAD_MAX: Duration = Duration::from_secs(366 * 24 * 3600);
+
+pub(super) async fn begin(
+    State(api): State<Api>,
+    Extension(caller): Extension<Caller>,
+    query: Result<Query<ActorQuery>, QueryRejection>,
+    body: Result<Json<NewSilence>, JsonRejection>,
+) -> Result<Json<RulesApplied>, Failure> {
+    let Query(query) = query.map_err(|error| Failure::bad_request(error.body_text()))?;
+    let Json(wanted) = body.map_err(|error| Failure::bad_request(error.body_text()))?;
+    let change = Change::begin(&api, &caller, query).await?;
+    let silence = silence(&wanted, &change)?;
+    check_names(&api, &silence, &change).await?;
+    let what = format!("silenced {:?} from {} until {}", silence.alarm, rfc3339(silence.from), rfc3339(silence.until));
+    let mut next = change.base.next(change.base.tables.clone(), change.at, change.by.clone(), what);
+    if next.silences.len() >= SILENCES_MAX {
+        let why = format!("there are {SILENCES_MAX} silences, and no more are allowed");
+        return Err(Failure::bad_request(why).hint("end some, or let one stand for many with `*`"));
+    }
+    next.silences.push(silence);
+    change.commit(next, (Method::POST, "/v1/silences", &wanted, Role::Admin)).await.map(Json)
+}
+
+fn silence(wanted: &NewSilence, change: &Change<'_>) -> Result<Silence, Failure> {
+    let NewSilence { alarm, about, region, from, for_ms, comment } = wanted.clone();
+    let from = from.map(|text| {
+        let time = text.parse::<Timestamp>().ok().and_then(|time| u64::try_from(time.as_millisecond()).ok());
+        time.ok_or_else(|| Failure::bad_request(format!("`from` is {text:?}; write a time like 2026-01-31T12:00:00Z")))
+    });
+    let from = from.transpose()?.map_or(change.at, Wall::from_millis);
+    let until = Wall::from_millis(from.as_millis().saturating_add(for_ms));
+    if until <= change.at || until > change.at + AHEAD_MAX {
+        return Err(Failure::bad_request("a silence must end in the future, and within a year"));
+    }
+    let region = region.as_deref().map(parse_region).transpose()?;
+    let silence =
+        Silence { id: change.base.number + 1, alarm, about, region, from, until, comment, by: change.by.clone() };
+    silence.check().map_err(|error| Failure::bad_request(error.to_string()))?;
+    Ok(silence)
+}
+
+/// A silence that names no alarm or no region is a mistake that would show only when people are woken.
+async fn check_names(api: &Api, silence: &Silence, change: &Change<'_>) -> Result<(), Failure> {
+    let (rules, view) = api.node.inspect(|node, now| (node.alarm_rules(), node.view(now))).await?;
+    let agreed = change.base.tables.iter().filter(|table| table.kind == ALARM).map(|table| table.name());
+    let names: Vec<&str> = rules.iter().map(|rule| rule.rule().name.as_str()).chain(agreed).collect();
+    if !names.iter().any(|name| silence.names(name)) {
+        let why = format!("no alarm is called {:?}{}", silence.alarm, did_you_mean(&silence.alarm, &names));
+        return Err(Failure::not_found(why).hint("write the name of an [[alarm]], or '*' for all"));
+    }
+    match silence.region.as_ref().filter(|region| view.regions.iter().all(|known| known.id != **region)) {
+        Some(region) => {
+            Err(Failure::not_found(format!("there is no region {region}")).hint("`sensorctl regions` lists them"))
+        }
+        None => Ok(()),
+    }
+}
+
+pub(super) async fn end(
+    State(api): State<Api>,
+    Extension(caller): Extension<Caller>,
+    Path(id): Path<String>,
+    query: Result<Query<ActorQuery>, QueryRejection>,
+) -> Result<Json<RulesApplied>, Failure> {
+    let Query(query) = query.map_err(|error| Failure::bad_request(error.body_text()))?;
+    let change = Change::begin(&api, &caller, query).await?;
+    let silence = change.base.silences.iter().find(|silence| silence.id.to_string() == id && change.at < silence.until);
+    let missing = || Failure::not_found(format!("there is no silence {id:?}")).hint("`sensorctl alarms` lists them");
+    let Silence { id, alarm, .. } = silence.ok_or_else(missing)?;
+    let what = format!("ended silence {id} of {alarm:?}");
+    let mut next = change.base.next(change.base.tables.clone(), change.at, change.by.clone(), what);
+    next.silences.retain(|silence| silence.id != *id);
+    change.commit(next, (Method::DELETE, &format!("/v1/silences/{id}"), &(), Role::Admin)).await.map(Json)
+}

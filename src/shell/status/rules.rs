@@ -1,0 +1,223 @@
+//! What is wrong with rules and receivers, by what all gateways report of them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use sensorctl_core::id::{NodeId, RegionId};
+use sensorctl_core::ledger::rules::{ALARM, GROUP};
+use sensorctl_core::ledger::rules_report::{Flaws, RulesReport};
+use sensorctl_core::view::{Liveness, View};
+
+/// Names in one sentence, and sentences about differing files.
+const NAMED_MAX: usize = 5;
+
+/// What the running gateways report.
+pub(crate) struct Reports {
+    gateways: Vec<Gateway>,
+    /// The number of the newest agreed rules.
+    newest: u64,
+    /// What the leader of each region reports; `None` if it has none that runs.
+    leaders: Vec<(RegionId, Option<RulesReport>)>,
+}
+
+struct Gateway {
+    node: NodeId,
+    region: RegionId,
+    /// `None` if it runs a version that reports nothing.
+    report: Option<RulesReport>,
+}
+
+/// Sentences for `status`.
+#[derive(Debug, Default, PartialEq)]
+pub(crate) struct Findings {
+    /// These make the cluster unhealthy.
+    pub reasons: Vec<String>,
+    pub notes: Vec<String>,
+}
+
+impl Reports {
+    pub fn of(view: &View) -> Self {
+        let read = |node: &NodeId| view.rules_reports.get(node).and_then(|value| value.read().ok()).unwrap_or_default();
+        // Reports came with the same version as queries.
+        let alive = view.members.iter().filter(|member| member.liveness == Liveness::Alive);
+        let gateway = alive.map(|it| Gateway {
+            node: it.node.clone(),
+            region: it.region.clone(),
+            report: it.queries.then(|| read(&it.node)),
+        });
+        let gateways: Vec<Gateway> = gateway.collect();
+        let of = |leader: &NodeId| gateways.iter().find(|gateway| gateway.node == *leader)?.report.clone();
+        let leaders =
+            view.regions.iter().map(|region| (region.id.clone(), region.leader.as_ref().and_then(of))).collect();
+        let numbers = gateways.iter().filter_map(|gateway| Some(gateway.report.as_ref()?.number));
+        Self { newest: numbers.fold(view.rules, u64::max), gateways, leaders }
+    }
+
+    /// The running gateways that do not use the newest agreed rules.
+    pub fn behind(&self) -> Vec<&NodeId> {
+        let number = |gateway: &Gateway| gateway.report.as_ref().map_or(0, |report| report.number);
+        self.gateways.iter().filter(|gateway| number(gateway) < self.newest).map(|gateway| &gateway.node).collect()
+    }
+
+    /// How many alarms ring, by rule, and whether all regions have said so.
+    pub fn ringing(&self) -> (BTreeMap<&str, u64>, bool) {
+        let mut ringing = BTreeMap::new();
+        for (rule, count) in self.leaders.iter().filter_map(|(_, report)| report.as_ref()).flat_map(|it| &it.ringing) {
+            *ringing.entry(rule.as_str()).or_default() += count;
+        }
+        (ringing, self.leaders.iter().all(|(_, report)| report.is_some()))
+    }
+
+    pub fn findings(&self) -> Findings {
+        let mut found = Findings::default();
+        let behind = self.behind();
+        if !behind.is_empty() {
+            let (all, newest) = (self.gateways.len(), self.newest);
+            found.reasons.push(format!(
+                "rules {newest} are in use on {} of {all} gateways; behind: {}",
+                all - behind.len(),
+                named(behind)
+            ));
+        }
+        for (Gateway { node, .. }, report) in self.reporting() {
+            let refused =
+                report.refused.iter().map(|why| format!("{node} cannot use the agreed rules; upgrade it: {why}"));
+            let failing = report.receivers.failing.iter();
+            found.reasons.extend(refused.chain(failing.map(|(name, failure)| {
+                format!(
+                    "{node} cannot send alarms to {name:?}: {}. `sensorctl alarms test` tries it again",
+                    failure.why
+                )
+            })));
+        }
+        self.add_flaws(&mut found);
+        self.add_differences(&mut found);
+        found
+    }
+
+    fn reporting(&self) -> impl Iterator<Item = (&Gateway, &RulesReport)> {
+        self.gateways.iter().filter_map(|gateway| Some((gateway, gateway.report.as_ref()?)))
+    }
+
+    fn add_flaws(&self, found: &mut Findings) {
+        let flaws: Vec<(&RegionId, Option<&Flaws>)> = self
+            .leaders
+            .iter()
+            .map(|(region, report)| (region, report.as_ref().and_then(|it| it.flaws.as_ref())))
+            .collect();
+        let known = || flaws.iter().filter_map(|(region, flaws)| Some((*region, (*flaws)?)));
+        const CHECK: &str = "check its names, and whether such a sensor has ever sent a reading";
+        let is_nowhere =
+            |rule: &&String| flaws.iter().all(|(_, it)| it.is_some_and(|flaws| flaws.unmatched.contains(*rule)));
+        let nowhere = known().take(1).flat_map(|(_, flaws)| &flaws.unmatched).filter(is_nowhere);
+        found.notes.extend(nowhere.map(|rule| format!("the alarm {rule:?} matches nothing: {CHECK}")));
+        for (region, flaws) in known() {
+            let unmatched = flaws.unmatched_here.iter();
+            found
+                .notes
+                .extend(unmatched.map(|rule| format!("the alarm {rule:?} matches nothing in {region}: {CHECK}")));
+        }
+        let mut by_receiver: BTreeMap<&str, BTreeSet<String>> = BTreeMap::new();
+        for (rule, receiver) in known().flat_map(|(_, flaws)| &flaws.unreachable) {
+            by_receiver.entry(receiver).or_default().insert(format!("{rule:?}"));
+        }
+        for (receiver, rules) in by_receiver {
+            let rules = named(rules);
+            match receiver {
+                "" => found.notes.push(format!("nobody is notified of {rules}: no running gateway has a [[send]]")),
+                _ => found.reasons.push(format!(
+                    "{receiver:?} is not notified of {rules}: no running gateway has a [[send]] of that name"
+                )),
+            }
+        }
+    }
+
+    /// Rules that the files of gateways do not have alike. Alarms are shared by all, and groups by those of a region. Other
+    /// settings may be meant for one gateway.
+    fn add_differences(&self, found: &mut Findings) {
+        let names: BTreeSet<&String> = self.reporting().flat_map(|(_, report)| report.file.keys()).collect();
+        let (mut reasons, mut notes) = (Vec::new(), Vec::new());
+        for name in names {
+            let is_alarm = name.starts_with(ALARM);
+            let mut scopes: BTreeMap<Option<&RegionId>, BTreeMap<Option<&String>, Vec<&NodeId>>> = BTreeMap::new();
+            // A gateway that is behind still has rules of its file that the newest ones replace.
+            for (gateway, report) in self.reporting().filter(|(_, report)| report.number == self.newest) {
+                let digest = report.file.get(name);
+                if digest.is_some() || !is_alarm {
+                    let versions = scopes.entry(Some(&gateway.region).filter(|_| !is_alarm)).or_default();
+                    versions.entry(digest).or_default().push(&gateway.node);
+                }
+            }
+            for versions in scopes.values().filter(|versions| versions.len() > 1) {
+                let side = |(digest, nodes): (&Option<&String>, &Vec<&NodeId>)| {
+                    format!("{}{}", if digest.is_some() { "" } else { "not on " }, named(nodes))
+                };
+                let sides: Vec<String> = versions.iter().take(NAMED_MAX).map(side).collect();
+                let list = if is_alarm || name.starts_with(GROUP) { &mut reasons } else { &mut notes };
+                list.push(format!("the files of gateways differ in the rule `{name}` ({})", sides.join(" | ")));
+            }
+        }
+        for (mut list, to) in [(reasons, &mut found.reasons), (notes, &mut found.notes)] {
+            if let Some(more) = list.len().checked_sub(NAMED_MAX).filter(|more| *more > 0) {
+                list.splice(NAMED_MAX.., [format!("the files of gateways differ in {more} more rules")]);
+            }
+            if let Some(last) = list.last_mut() {
+                last.push_str(": make the files equal, or agree on one set with `sensorctl rules apply`");
+            }
+            to.extend(list);
+        }
+    }
+}
+
+/// The first few of some names.
+fn named<T: ToString>(names: impl IntoIterator<Item = T>) -> String {
+    let names: Vec<String> = names.into_iter().map(|name| name.to_string()).collect();
+    match names.len().saturating_sub(NAMED_MAX) {
+        0 => names.join(", "),
+        more => format!("{} and {more} more", names[..NAMED_MAX].join(", ")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    /// The findings of gateways `gw-1`, `gw-2`, … with these regions and reports. The first of each region leads it.
+    fn found(all: &[(&str, Value)]) -> Findings {
+        let gateway = |(at, (region, report)): (usize, &(&str, Value))| Gateway {
+            node: NodeId::new(&format!("gw-{}", at + 1)).unwrap(),
+            region: RegionId::new(region).unwrap(),
+            report: serde_json::from_value(report.clone()).unwrap(),
+        };
+        let gateways: Vec<Gateway> = all.iter().enumerate().map(gateway).collect();
+        let leaders: BTreeMap<_, _> = gateways.iter().rev().map(|it| (it.region.clone(), it.report.clone())).collect();
+        let newest = all.iter().filter_map(|(_, report)| report["number"].as_u64()).max().unwrap_or_default();
+        Reports { gateways, newest, leaders: leaders.into_iter().collect() }.findings()
+    }
+
+    #[test]
+    fn gateways_that_lag_or_run_an_older_version_are_named() {
+        let all = [("a", json!({ "number": 2 })), ("a", json!({ "number": 1 })), ("a", Value::Null)];
+        assert_eq!(found(&all).reasons, ["rules 2 are in use on 1 of 3 gateways; behind: gw-2, gw-3"]);
+    }
+
+    #[test]
+    fn groups_must_be_equal_in_a_region_and_alarms_everywhere() {
+        let file = |name: &str, digest: &str| json!({ "file": { name: digest } });
+        let (group, alarm) = (|digest| file("fusion.group cold", digest), |digest| file("alarm warm", digest));
+        let reasons = found(&[("a", group("x")), ("a", json!({})), ("a", group("x"))]).reasons;
+        assert!(reasons[0].contains("`fusion.group cold` (not on gw-2 | gw-1, gw-3)"), "{reasons:?}");
+        assert_eq!(found(&[("a", group("x")), ("b", group("y")), ("a", Value::Null)]), Findings::default());
+        assert_eq!(found(&[("a", alarm("x")), ("a", json!({}))]), Findings::default());
+        assert_eq!(found(&[("a", alarm("x")), ("b", alarm("y"))]).reasons.len(), 1);
+    }
+
+    #[test]
+    fn a_rule_that_matches_in_no_region_and_one_that_reaches_nobody_are_shown() {
+        let first = json!({ "flaws": { "unmatched": ["typo", "freezer"], "unreachable": { "freezer": "dutty" } } });
+        let Findings { reasons, notes } = found(&[("a", first), ("b", json!({ "flaws": { "unmatched": ["typo"] } }))]);
+        assert!(notes.len() == 1 && notes[0].starts_with("the alarm \"typo\" matches nothing"), "{notes:?}");
+        assert!(reasons[0].starts_with("\"dutty\" is not notified of \"freezer\""), "{reasons:?}");
+    }
+}
