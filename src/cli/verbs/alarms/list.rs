@@ -10,9 +10,11 @@ use crate::context::Context;
 use crate::error::{CliError, Kind};
 use crate::print::output::{Column, NONE, duration_ms, or_dash, say, text, value_text, wide};
 use crate::print::{output, time};
+use sensorctl_core::alarm::about::Cause;
 use sensorctl_core::alarm::judge::State;
 use sensorctl_core::spelling::encode;
 use sensorctl_shell::api::alarms::{AlarmList, AlarmRow, ToldRow};
+use sensorctl_shell::api::rules::SilenceRow;
 
 const TIMEOUT: Duration = Duration::from_secs(15);
 
@@ -34,13 +36,21 @@ pub async fn run(cx: &Context) -> Result<(), CliError> {
     } else if people && list.alarms.is_empty() && list.silent.is_empty() {
         say("nothing rings");
     }
+    for silence in list.silences.iter().filter(|_| people) {
+        let SilenceRow { id, alarm, comment, by, .. } = silence;
+        let about = silence.about.iter().map(|about| format!(" about {about:?}"));
+        let scope: String = about.chain(silence.region.iter().map(|region| format!(" in {region}"))).collect();
+        let (from, until) = (time::date_time(&silence.from), time::date_time(&silence.until));
+        let comment = if comment.is_empty() { String::new() } else { format!(": {comment}") };
+        say(&format!("silence {id}: {alarm:?}{scope} from {from} until {until}, by {by}{comment}"));
+    }
     if list.omitted > 0 {
         say(&format!("{} more things are wrong", list.omitted));
     }
     if !list.silent.is_empty() {
         say(&format!("missing, because nobody answers there: alarms of {}", list.silent.join(", ")));
     }
-    match list.alarms.iter().any(|alarm| alarm.state == State::Ringing && alarm.seen.is_none()) {
+    match list.alarms.iter().any(|alarm| alarm.state == State::Ringing && alarm.seen.is_none() && !alarm.silenced) {
         true => Err(CliError::silent(Kind::Unhealthy)),
         false if !list.silent.is_empty() => Err(CliError::silent(Kind::Unreachable)),
         false => Ok(()),
@@ -50,7 +60,7 @@ pub async fn run(cx: &Context) -> Result<(), CliError> {
 pub async fn seen(cx: &Context, args: SeenArgs) -> Result<(), CliError> {
     let path = format!("/v1/alarms/{}/seen", encode(&args.id).replace('/', "%2F"));
     let _: serde_json::Value = cx.client()?.command(Method::POST, &path, None::<&()>, TIMEOUT).await?;
-    say(&format!("nobody is told of alarm {} again until it is over", args.id));
+    say(&format!("nobody is told of alarm {} again until it is over or has another cause", args.id));
     Ok(())
 }
 
@@ -63,7 +73,9 @@ const COLUMNS: &[Column<AlarmRow>] = &[
     text("no", |row| or_dash(row.id.clone())),
     text("state", |row| match row.state {
         State::Waiting => "waiting".to_owned(),
+        State::Ringing if row.silenced => "silenced".to_owned(),
         State::Ringing => "ringing".to_owned(),
+        State::Over if row.ended.is_some() => "unwatched".to_owned(),
         State::Over => "over".to_owned(),
         State::Unknown => NONE.to_owned(),
     }),
@@ -72,6 +84,8 @@ const COLUMNS: &[Column<AlarmRow>] = &[
     text("now", |row| {
         let unit = row.sight.unit.iter().map(|unit| format!(" {unit}")).collect::<String>();
         let value = row.sight.value.map(|value| format!("{}{unit}", value_text(value, row.sight.sigma)));
+        let value =
+            value.map(|value| if row.sight.cause == Some(Cause::Overflow) { format!("{value} more") } else { value });
         or_dash(value.or_else(|| row.sight.cause.map(|cause| cause.as_str().to_owned())))
     }),
     text("since", |row| {
@@ -81,11 +95,12 @@ const COLUMNS: &[Column<AlarmRow>] = &[
         )
     }),
     text("sent", |row| match row.told.iter().filter_map(|told| told.at.as_deref()).max() {
-        Some(_) if row.told.iter().any(|told| told.failed.is_some()) => "failed".to_owned(),
+        _ if row.told.iter().any(|told| told.failed.is_some()) => "failed".to_owned(),
         Some(at) => clock(at),
         None => NONE.to_owned(),
     }),
     text("seen", |row| or_dash(row.seen.as_deref().map(clock))),
+    wide(text("severity", |row| row.severity.as_str().to_owned())),
     wide(text("because", |row| {
         let limit = row.sight.limit.map(|limit| format!(" {limit}")).unwrap_or_default();
         or_dash(row.sight.cause.map(|cause| format!("{}{limit}", cause.as_str())))
@@ -94,7 +109,7 @@ const COLUMNS: &[Column<AlarmRow>] = &[
         let one = |told: &ToldRow| match (&told.failed, &told.by) {
             (Some(why), _) => format!("{}: {why}", told.to),
             (None, Some(by)) => format!("{} by {by}", told.to),
-            (None, None) => format!("{}: no gateway that runs can", told.to),
+            (None, None) => format!("{}: no gateway that runs can, or not at this time of day", told.to),
         };
         row.told.iter().map(one).collect::<Vec<_>>().join(", ")
     })),

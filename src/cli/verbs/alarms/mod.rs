@@ -2,7 +2,10 @@
 
 mod list;
 mod past;
+mod receivers;
 mod replay;
+mod silence;
+mod survey;
 
 use clap::{Args, Subcommand};
 
@@ -17,10 +20,16 @@ pub struct AlarmsArgs {
 
 #[derive(Subcommand)]
 enum AlarmsVerb {
-    /// Say that you have seen an alarm: nobody is told of it again until it is over
+    /// Say that you have seen an alarm: nobody is told of it again until it is over or has another cause
     Seen(list::SeenArgs),
     /// Try the alarms of a file on what was measured: when would they have rung?
     Try(past::TryArgs),
+    /// Send a test message to a receiver
+    Test(receivers::TestArgs),
+    /// Notify nobody of some alarms for a while, as during maintenance
+    Silence(silence::SilenceArgs),
+    /// End a silence early
+    Unsilence(silence::UnsilenceArgs),
 }
 
 pub async fn run(cx: &Context, args: AlarmsArgs) -> Result<(), CliError> {
@@ -28,5 +37,8 @@ pub async fn run(cx: &Context, args: AlarmsArgs) -> Result<(), CliError> {
         None => list::run(cx).await,
         Some(AlarmsVerb::Seen(args)) => list::seen(cx, args).await,
         Some(AlarmsVerb::Try(args)) => past::run(cx, args).await,
+        Some(AlarmsVerb::Test(args)) => receivers::test(cx, args).await,
+        Some(AlarmsVerb::Silence(args)) => silence::begin(cx, args).await,
+        Some(AlarmsVerb::Unsilence(args)) => silence::end(cx, args).await,
     }
 }

@@ -1,6 +1,7 @@
 //! `sensorctl alarms try FILE`: fetches what was measured, and shows when the file's alarms would have rung.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -14,24 +15,22 @@ use crate::error::{CliError, Kind};
 use crate::print::output::{Column, duration_ms, say, text, value_text};
 use crate::print::{output, time};
 use crate::verbs::alarms::replay::{Rang, Replay};
+use crate::verbs::alarms::survey::{MINUTE, Survey, joined};
 use crate::verbs::get::history::{Pages, PastArgs};
-use sensorctl_core::alarm::rule::Checked;
+use sensorctl_core::alarm::rule::{Checked, When};
 use sensorctl_core::fusion::params::Rules;
 use sensorctl_core::id::{Channel, NodeId, RegionId};
 use sensorctl_core::ledger::document::Document;
 use sensorctl_core::reading::{Quality, Reading};
 use sensorctl_core::state::entry::Key;
 use sensorctl_core::time::Wall;
-use sensorctl_shell::api::model::{HistoryRow, Latest};
+use sensorctl_shell::api::model::{HistoryRow, Latest, Status};
 use sensorctl_shell::api::rfc3339;
-use sensorctl_shell::config::{Span, alarms};
+use sensorctl_shell::config::{self, Span, alarms};
 
 const TIMEOUT: Duration = Duration::from_secs(15);
-/// The past is looked at in steps of a minute, or of this where it is short.
-const FINE: Duration = Duration::from_secs(10);
-const COARSE: Duration = Duration::from_secs(60);
-/// Up to here it is short.
-const SHORT: Duration = Duration::from_secs(6 * 3600);
+/// Where single readings matter, the past is judged as often as a leader judges the present.
+const FINE: Duration = Duration::from_secs(1);
 
 #[derive(Args)]
 pub struct TryArgs {
@@ -52,6 +51,8 @@ struct Tried {
     rang: Vec<Row>,
     /// Alarms that the past cannot tell anything of.
     skipped: Vec<String>,
+    /// Alarms that match no sensor with readings.
+    unmatched: Vec<String>,
 }
 
 /// One time that an alarm would have rung.
@@ -72,10 +73,19 @@ struct Row {
 }
 
 pub async fn run(cx: &Context, args: TryArgs) -> Result<(), CliError> {
+    if config::rules::load(&args.file).is_ok_and(|file| file.tables.iter().any(|table| !table.regions.is_empty())) {
+        let hint = "try a copy without `regions`; `-o wide` shows in which region each alarm would have rung";
+        return Err(CliError::new(Kind::Config, "rules with `regions` cannot be tried").hint(hint));
+    }
     let (rules, fused) = alarms::load(&args.file).map_err(|error| CliError::new(Kind::Config, error.to_string()))?;
     let (gateways, rules): (Vec<_>, Vec<_>) = rules.into_iter().partition(Checked::watches_gateways);
     let skipped: Vec<String> = gateways.iter().map(|rule| rule.rule().name.clone()).collect();
     let client = cx.client()?;
+    // A group that one region of several lacks is no alarm there.
+    let status: Status = client.get("/v1/status", TIMEOUT).await?;
+    let is_flat = status.regions.len() < 2;
+    let rules: Vec<Checked> =
+        rules.into_iter().map(|rule| if is_flat { rule } else { rule.among_regions(|_| false) }).collect();
     let fused = match fused {
         Some(fused) => fused,
         None => agreed(&client).await?,
@@ -83,33 +93,117 @@ pub async fn run(cx: &Context, args: TryArgs) -> Result<(), CliError> {
     let now = Timestamp::now();
     let end = wall(now);
     let since = now.checked_sub(args.last.0).map_err(|_| CliError::usage("--last is longer than time itself"))?;
-    let step = if args.last.0 <= SHORT { FINE } else { COARSE };
-    let every = Some(Span(step).to_string());
-    let past = PastArgs { since: Some(since), until: Some(now), every };
-    let mut pages = Pages::new(&client, "**", &past, since);
-    let mut regions: BTreeMap<RegionId, Replay<'_>> = BTreeMap::new();
-    while let Some(page) = pages.next().await? {
-        for row in &page.rows {
-            let Some((region, time, key, reading)) = read(row, step, end) else { continue };
-            let replay =
-                regions.entry(region).or_insert_with_key(|region| Replay::new(&rules, &fused, region.clone(), step));
-            replay.put(time, key, reading);
-        }
-    }
+    let mut past =
+        Past { client: &client, rules: &rules, fused: &fused, end, silent: BTreeSet::new(), matched: BTreeSet::new() };
+    let regions = past.replay(wall(since)).await?;
     let mut rang: Vec<(Wall, Row)> = Vec::new();
     for (region, replay) in regions {
         rang.extend(replay.finish(end).into_iter().map(|one| (one.from, row(&region, one, end))));
     }
     rang.sort_by_key(|(from, _)| *from);
     let rang = rang.into_iter().map(|(_, row)| row).collect();
-    let tried =
-        Tried { schema: "sensorctl/alarms-try/v1", since: rfc3339(wall(since)), until: rfc3339(end), rang, skipped };
+    let unmatched = rules.iter().enumerate().filter(|(at, _)| !past.matched.contains(at));
+    let unmatched = unmatched.map(|(_, rule)| rule.rule().name.clone()).collect();
+    let tried = Tried {
+        schema: "sensorctl/alarms-try/v1",
+        since: rfc3339(wall(since)),
+        until: rfc3339(end),
+        rang,
+        skipped,
+        unmatched,
+    };
     show(cx, &tried, &args.last)?;
-    if pages.silent.is_empty() {
+    if past.silent.is_empty() {
         return Ok(());
     }
-    say(&format!("missing, because nobody who keeps them answers: readings of {}", pages.silent.join(", ")));
+    say(&format!(
+        "missing, because nobody who keeps them answers: readings of {}",
+        Vec::from_iter(past.silent).join(", ")
+    ));
     Err(CliError::silent(Kind::Unreachable))
+}
+
+/// The history of the sensors that some rules watch.
+struct Past<'a> {
+    client: &'a Client,
+    rules: &'a [Checked],
+    fused: &'a Rules,
+    end: Wall,
+    /// Gateways whose readings nobody could be asked for.
+    silent: BTreeSet<String>,
+    /// The places of the rules that watch some reading.
+    matched: BTreeSet<usize>,
+}
+
+impl<'a> Past<'a> {
+    /// Judges it by minutes, and by single readings where those matter.
+    async fn replay(&mut self, since: Wall) -> Result<BTreeMap<RegionId, Replay<'a>>, CliError> {
+        let (rules, fused, end) = (self.rules, self.fused, self.end);
+        let (mut periods, mut from) = (Vec::new(), since);
+        for fine in self.fine_periods(since).await? {
+            let fine = fine.start.max(since)..fine.end.min(end);
+            periods.extend([(from..fine.start, MINUTE), (fine.clone(), FINE)]);
+            from = fine.end;
+        }
+        periods.push((from..end, MINUTE));
+        let mut regions: BTreeMap<RegionId, Replay<'a>> = BTreeMap::new();
+        for (period, step) in periods.into_iter().filter(|(period, _)| !period.is_empty()) {
+            regions.values_mut().for_each(|replay| replay.change_step(period.start, step));
+            self.fetch(period, step == MINUTE, |region, key, reading, _| {
+                let replay = regions.entry(region).or_insert_with_key(|it| Replay::new(rules, fused, it.clone(), step));
+                replay.put(reading.time, key, reading);
+            })
+            .await?;
+        }
+        Ok(regions)
+    }
+
+    async fn fine_periods(&mut self, since: Wall) -> Result<Vec<Range<Wall>>, CliError> {
+        let (rules, fused, all) = (self.rules, self.fused, since..self.end);
+        // The sums of a minute do not show a gap within it.
+        let is_short = |time: Duration| time < 2 * MINUTE;
+        let has_short_silence =
+            rules.iter().any(|rule| rule.rule().when == Some(When::Silent) && is_short(rule.delay()));
+        if has_short_silence || is_short(Duration::from_millis(fused.params().ttl_ms)) {
+            return Ok(vec![all]);
+        }
+        let mut surveys: BTreeMap<RegionId, Survey<'_>> = BTreeMap::new();
+        self.fetch(all, true, |region, key, last, row| {
+            let survey = surveys.entry(region).or_insert_with_key(|region| Survey::new(rules, fused, region.clone()));
+            survey.put(key, last, [row.min, row.max]);
+        })
+        .await?;
+        Ok(joined(surveys.into_values().flat_map(Survey::finish).collect()))
+    }
+
+    /// Hands over the readings of a period that the rules watch, in the order of time.
+    async fn fetch(
+        &mut self,
+        period: Range<Wall>,
+        by_minutes: bool,
+        mut take: impl FnMut(RegionId, Key, Reading, &HistoryRow),
+    ) -> Result<(), CliError> {
+        let time = |wall: Wall| Timestamp::from_millisecond(wall.as_millis() as i64).unwrap_or_default();
+        let every = by_minutes.then(|| Span(MINUTE).to_string());
+        let past = PastArgs { since: Some(time(period.start)), until: Some(time(period.end)), every };
+        let patterns: BTreeSet<Option<&str>> = self.rules.iter().map(|rule| rule.rule().sensor.as_deref()).collect();
+        let pattern = patterns.first().copied().flatten().filter(|_| patterns.len() == 1).unwrap_or("**");
+        let mut pages = Pages::new(self.client, pattern, &past, time(period.start));
+        while let Some(page) = pages.next().await? {
+            for row in &page.rows {
+                let Some((region, key, reading)) = read(row, period.end) else { continue };
+                let watching =
+                    (0..self.rules.len()).filter(|at| self.rules[*at].watches_sensor(&region, &key, self.fused));
+                let watching: Vec<usize> = watching.collect();
+                if !watching.is_empty() {
+                    self.matched.extend(watching);
+                    take(region, key, reading, row);
+                }
+            }
+        }
+        self.silent.extend(pages.silent);
+        Ok(())
+    }
 }
 
 fn show(cx: &Context, tried: &Tried, last: &Span) -> Result<(), CliError> {
@@ -124,6 +218,9 @@ fn show(cx: &Context, tried: &Tried, last: &Span) -> Result<(), CliError> {
             _ => format!("alarms would have rung {count} times"),
         };
         say(&format!("{times} in the last {last}"));
+    }
+    for name in &tried.unmatched {
+        say(&format!("{name:?} matches no sensor that has readings in that time"));
     }
     for name in &tried.skipped {
         say(&format!("{name:?} is not tried: the history does not say when gateways and regions were lost"));
@@ -142,10 +239,10 @@ async fn agreed(client: &Client) -> Result<Rules, CliError> {
     Rules::new(params).map_err(|error| CliError::because("the cluster's fusion rules are refused", &error))
 }
 
-/// The last value of a row, as a reading at the end of the time that it sums up.
-fn read(row: &HistoryRow, step: Duration, end: Wall) -> Option<(RegionId, Wall, Key, Reading)> {
+/// A row as a reading. Of one that sums up a minute, the last value at its end.
+fn read(row: &HistoryRow, end: Wall) -> Option<(RegionId, Key, Reading)> {
     let time: Timestamp = row.time.parse().ok()?;
-    let time = (wall(time) + step).min(end);
+    let time = if row.count.is_some() { (wall(time) + MINUTE).min(end) } else { wall(time) };
     let quality = match row.quality.as_str() {
         "good" => Quality::Good,
         "uncertain" => Quality::Uncertain,
@@ -159,7 +256,7 @@ fn read(row: &HistoryRow, step: Duration, end: Wall) -> Option<(RegionId, Wall, 
         ..Reading::new(0.0, time)
     };
     let key = Key::new(NodeId::new(&row.node).ok()?, Channel::new(&row.channel).ok()?);
-    Some((RegionId::new(&row.region).ok()?, time, key, reading))
+    Some((RegionId::new(&row.region).ok()?, key, reading))
 }
 
 fn wall(time: Timestamp) -> Wall {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use sensorctl_core::alarm::about::{About, Sight};
 use sensorctl_core::alarm::judge::{Alarms, State};
-use sensorctl_core::alarm::look::{Scene, look};
+use sensorctl_core::alarm::look::{Scene, excursions, look};
 use sensorctl_core::alarm::rule::Checked;
 use sensorctl_core::fusion::params::Rules;
 use sensorctl_core::id::RegionId;
@@ -21,6 +21,9 @@ pub struct Replay<'a> {
     step: Duration,
     /// The newest reading of each sensor, in order.
     readings: BTreeMap<Key, Reading>,
+    /// Those at the last step, and those that have come since.
+    before: Vec<(Key, Reading)>,
+    changes: Vec<(Key, Reading)>,
     /// Up to where readings are in, once there is one.
     at: Option<Wall>,
     alarms: Alarms,
@@ -46,13 +49,34 @@ impl<'a> Replay<'a> {
     /// Nothing has happened yet.
     pub fn new(rules: &'a [Checked], fused: &'a Rules, region: RegionId, step: Duration) -> Self {
         let (readings, rang) = (BTreeMap::new(), BTreeMap::new());
-        Self { rules, fused, region, step, readings, at: None, alarms: Alarms::default(), rang }
+        Self {
+            rules,
+            fused,
+            region,
+            step,
+            readings,
+            before: Vec::new(),
+            changes: Vec::new(),
+            at: None,
+            alarms: Alarms::default(),
+            rang,
+        }
     }
 
     /// Takes a reading. They come in the order of time.
     pub fn put(&mut self, time: Wall, key: Key, reading: Reading) {
         self.go_to(time);
+        self.changes.push((key.clone(), reading.clone()));
         self.readings.insert(key, reading);
+    }
+
+    /// Goes on to `time`, and from there in steps of this length.
+    pub fn change_step(&mut self, time: Wall, step: Duration) {
+        if self.at.is_some() {
+            self.go_to(time);
+            self.at = Some(time);
+        }
+        self.step = step;
     }
 
     /// Judges every step before `time`.
@@ -69,9 +93,14 @@ impl<'a> Replay<'a> {
         let readings: Vec<(Key, Reading)> =
             self.readings.iter().map(|(key, reading)| (key.clone(), reading.clone())).collect();
         let (gateways, regions) = (BTreeMap::new(), BTreeMap::new());
-        let (region, readings) = (&self.region, &readings);
-        let scene = Scene { at, region, rules: self.fused, readings, gateways: &gateways, regions: &regions };
-        self.alarms.judge(self.rules, look(self.rules, &scene), at);
+        let region = &self.region;
+        let scene =
+            Scene { at, region, rules: self.fused, readings: &readings, gateways: &gateways, regions: &regions };
+        let mut found = look(self.rules, &scene);
+        let passed = excursions(self.rules, &Scene { readings: &self.before, ..scene }, &self.changes);
+        self.alarms.add_excursions(self.rules, &mut found, passed);
+        self.alarms.judge(self.rules, found, at);
+        (self.before, self.changes) = (readings, Vec::new());
         for alarm in &self.alarms.alarms {
             let Some(number) = alarm.number else { continue };
             let rang = self.rang.entry(number).or_insert_with(|| Rang {

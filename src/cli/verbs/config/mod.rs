@@ -29,7 +29,7 @@ enum ConfigVerb {
         #[arg(required = true, value_name = "FILE")]
         files: Vec<PathBuf>,
     },
-    /// Print every setting in effect: flag over environment over file over default
+    /// Print every setting in effect: flag over environment over file over default; secrets are hidden
     Show {
         /// File of a gateway [default: the default settings]
         #[arg(value_name = "FILE")]
@@ -80,7 +80,7 @@ pub fn run(cx: &Context, args: ConfigArgs) -> Result<(), CliError> {
                 None => RawNode::default().to_toml(),
                 Some(path) => NodeConfig::load(&path, &overrides(&set)?)
                     .map_err(|error| CliError::new(Kind::Config, error.to_string()))?
-                    .to_toml(),
+                    .to_toml_without_secrets(),
             };
             if cx.format.is_for_people() {
                 return Ok(std::io::stdout().write_all(text.as_bytes())?);

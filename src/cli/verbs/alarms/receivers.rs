@@ -1,0 +1,33 @@
+//! `sensorctl alarms test NAME`: sends a test message, and says which gateways could.
+
+use std::time::Duration;
+
+use clap::Args;
+use reqwest::Method;
+
+use crate::context::Context;
+use crate::error::{CliError, Kind};
+use crate::print::output::{self, Column, text};
+use sensorctl_core::spelling::encode;
+use sensorctl_shell::api::rules::{ReceiverTest, ReceiverTests};
+
+const TIMEOUT: Duration = Duration::from_secs(60);
+
+#[derive(Args)]
+pub struct TestArgs {
+    /// The name of the receiver, as in the file of a gateway
+    #[arg(value_name = "NAME")]
+    name: String,
+}
+
+pub async fn test(cx: &Context, args: TestArgs) -> Result<(), CliError> {
+    let path = format!("/v1/receivers/{}/test", encode(&args.name).replace('/', "%2F"));
+    let all: ReceiverTests = cx.client()?.command(Method::POST, &path, None::<&()>, TIMEOUT).await?;
+    output::print(cx.format, &all, &all.tests, COLUMNS)?;
+    if all.tests.iter().any(|test| test.failed.is_some()) { Err(CliError::silent(Kind::Failed)) } else { Ok(()) }
+}
+
+const COLUMNS: &[Column<ReceiverTest>] = &[
+    text("gateway", |test| test.gateway.clone()),
+    text("result", |test| test.failed.as_ref().map_or_else(|| "sent".to_owned(), |why| format!("failed: {why}"))),
+];
