@@ -11,7 +11,7 @@ use sensorctl_core::id::Hash;
 const GATEWAYS_MAX: usize = 10;
 
 /// Something that Home Assistant shows.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Entity {
     /// The topic of its value.
     pub topic: String,
@@ -23,6 +23,10 @@ pub struct Entity {
     pub kind: Kind,
     /// True for the sign beside a value that tells whether a sensor is rejected.
     pub is_doubt: bool,
+    /// True for the sign that tells whether an alarm rings.
+    pub is_alarm: bool,
+    /// True while its sensors are dead, or nobody knows its state.
+    pub is_unavailable: bool,
 }
 
 /// The device that holds all entities of a cluster.
@@ -48,7 +52,8 @@ impl Device<'_> {
 
     /// Where and how an entity is announced. Somebody sends while one of `gateways` is online.
     pub fn announce<'b>(&self, entity: &Entity, gateways: impl Iterator<Item = &'b str>) -> (String, String) {
-        let (id, component) = (entity.id(), if entity.is_doubt { "binary_sensor" } else { "sensor" });
+        let (id, component) =
+            (entity.id(), if entity.is_doubt || entity.is_alarm { "binary_sensor" } else { "sensor" });
         let topic = format!("{}/{component}/{}/{id}/config", self.discovery, self.id());
         let status = |gateway| json!({"topic": format!("{}/status/{gateway}", self.prefix)});
         let mut config = json!({
@@ -67,7 +72,13 @@ impl Device<'_> {
         let fields = config.as_object_mut().expect("it was made as one");
         match entity.is_doubt {
             true => fields.extend(doubt()),
+            false if entity.is_alarm => fields.extend(alarm(entity)),
             false => fields.extend(value(entity)),
+        }
+        if entity.is_unavailable {
+            // Any one topic of the list makes it available, so those of the gateways must go.
+            fields
+                .insert("availability".into(), json!([{ "topic": entity.topic, "value_template": "{{ 'offline' }}" }]));
         }
         (topic, config.to_string())
     }
@@ -85,6 +96,15 @@ fn doubt() -> Map<String, Value> {
         "device_class": "problem",
         "entity_category": "diagnostic",
         "value_template": "{{ 'ON' if value_json.not_believed else 'OFF' }}",
+    });
+    fields.as_object().cloned().unwrap_or_default()
+}
+
+fn alarm(entity: &Entity) -> Map<String, Value> {
+    let fields = json!({
+        "device_class": "problem",
+        "json_attributes_topic": entity.topic,
+        "value_template": "{{ 'ON' if value_json.ringing else 'OFF' }}",
     });
     fields.as_object().cloned().unwrap_or_default()
 }
@@ -137,7 +157,7 @@ mod tests {
 
     fn entity(name: &str, unit: &str, is_doubt: bool) -> Entity {
         let topic = format!("sensorctl/lab/fused/{name}/main");
-        Entity { topic, name: name.into(), unit: Some(unit.into()), kind: Kind::Amount, is_doubt }
+        Entity { topic, name: name.into(), unit: Some(unit.into()), kind: Kind::Amount, is_doubt, ..Entity::default() }
     }
 
     #[test]
@@ -152,6 +172,20 @@ mod tests {
         let doubt: Value = serde_json::from_str(&doubt).unwrap();
         assert_ne!(doubt["unique_id"], config["unique_id"]);
         assert!(other.contains("/binary_sensor/"), "{other}");
+    }
+
+    #[test]
+    fn a_dead_sensor_is_unavailable_whichever_gateway_is_online_and_an_alarm_is_a_problem() {
+        let device = Device { prefix: "sensorctl/lab", cluster: "lab", discovery: "homeassistant" };
+        let config = |entity: Entity| -> Value {
+            serde_json::from_str(&device.announce(&entity, ["gw-1"].into_iter()).1).unwrap()
+        };
+        let dead = config(Entity { is_unavailable: true, ..entity("temp", "°C", false) });
+        assert_eq!(
+            dead["availability"],
+            json!([{ "topic": dead["state_topic"], "value_template": "{{ 'offline' }}" }])
+        );
+        assert_eq!(config(Entity { is_alarm: true, ..Entity::default() })["device_class"], "problem");
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! Tells an MQTT broker every estimate, and Home Assistant how to show them.
+//! Tells an MQTT broker every estimate and alarm, and Home Assistant how to show them.
 //!
 //! The broker keeps the newest message of each topic, so whoever comes later sees everything at once. Nothing old is sent after an
 //! outage: Home Assistant takes no old values.
@@ -10,6 +10,7 @@ use serde_json::json;
 use tokio::time::{MissedTickBehavior, interval, sleep};
 use tracing::{debug, info, warn};
 
+use crate::api::rfc3339;
 use crate::config::mqtt::{MqttConfig, topic_part};
 use crate::connect::mqtt::{Ended, IncomingMessage, Link};
 use crate::fusion::{EstimateFilter, EstimateView, Fuser};
@@ -18,13 +19,17 @@ use crate::outputs::published::{LastPublished, Publication};
 use crate::outputs::sender::{Claim, Table};
 use crate::regions::Regions;
 use crate::status::rooms::{rounded, worthy};
+use crate::status::rules::Reports;
 use crate::status::troubles::Troubles;
 use sensorctl_core::fusion::estimate::Status;
 use sensorctl_core::fusion::kind::Kind;
 use sensorctl_core::fusion::params::Rules;
+use sensorctl_core::ledger::rules::ALARM;
 use sensorctl_core::node::Node;
-use sensorctl_core::spelling::written;
-use sensorctl_core::time::Mono;
+use sensorctl_core::reading::{Quality, Reading};
+use sensorctl_core::spelling::{encode, written};
+use sensorctl_core::state::entry::{Entry, KeyRef};
+use sensorctl_core::time::{Mono, Now};
 use sensorctl_core::view::Liveness;
 use sensorctl_runtime::backoff::Backoff;
 use sensorctl_runtime::runner::{AskError, NodeHandle};
@@ -196,8 +201,9 @@ impl<'a> Session<'a> {
     /// Sends all that is new.
     async fn publish_changes(&mut self) -> Result<(), SessionError> {
         let shown = self.fuser.estimates(&EstimateFilter::default(), true).await?;
-        let mut all = fused(shown, &self.config.prefix, &self.node.params().fusion);
+        let mut all = fused(shown, &self.config.prefix, &self.node.rules().get());
         all.extend(self.single().await?);
+        all.extend(self.alarms().await?);
         let now = self.node.clock().now().mono;
         if let Some(discovery) = &self.config.discovery {
             let entities = all.iter().flat_map(|(entities, _)| entities);
@@ -240,35 +246,74 @@ impl<'a> Session<'a> {
         let Some(pattern) = self.config.sensors.clone() else { return Ok(Vec::new()) };
         let prefix = self.config.prefix.clone();
         let own = self.node.params().region.clone();
-        let read = move |node: &Node, _| {
-            let regions = Regions::known_to(node);
+        let read = move |node: &Node, now: Now| {
+            let (regions, rules) = (Regions::known_to(node), node.fusion_rules());
             let region = |of| regions.get(of).unwrap_or(&own);
             let held = node.replica().iter().filter(|(key, _)| !key.channel.is_system());
             let wanted = held.filter(|(key, _)| {
                 pattern.matches(region(key.origin).as_str(), key.origin.as_str(), &key.channel.written())
             });
-            wanted
-                .filter_map(|(key, entry)| {
-                    let reading = entry.value.reading()?;
-                    let (gateway, channel) = (key.origin.as_str(), key.channel.written());
-                    let topic = format!("{prefix}/sensor/{gateway}/{}", topic_part(&channel));
-                    let payload = json!({
-                        "value": reading.value.filter(|_| reading.quality.is_good()),
-                        "sigma": reading.sigma,
-                        "unit": reading.unit,
-                        "quality": reading.quality,
-                        "note": reading.note,
-                    });
-                    let name = format!("{gateway} {channel}");
-                    let entity =
-                        Entity { topic: topic.clone(), name, unit: reading.unit, kind: Kind::Amount, is_doubt: false };
-                    let state = reading.quality.as_str().to_owned();
-                    Some((vec![entity], Publication { topic, payload: payload.to_string(), state }))
-                })
-                .collect()
+            let topic = |(key, entry): (KeyRef<'_>, &Entry)| {
+                let reading = entry.value.reading()?;
+                let kind = rules.kind(
+                    regions.get(key.origin).unwrap_or(&own),
+                    key.origin,
+                    key.channel,
+                    reading.unit.as_deref(),
+                );
+                let is_stale = now.wall.millis_after(reading.time) > rules.params().ttl_ms as i64;
+                Some(single(&prefix, key, reading, kind, is_stale))
+            };
+            wanted.filter_map(topic).collect()
         };
         self.node.inspect(read).await
     }
+
+    /// For each alarm rule, how many of its alarms ring in the cluster.
+    async fn alarms(&self) -> Result<Vec<Topic>, AskError> {
+        let known = |node: &Node, now| (node.view(now), node.alarm_rules(), node.rules_in_use().clone());
+        let (view, rules, agreed) = self.node.inspect(known).await?;
+        let of_others = agreed.tables.iter().filter(|table| table.kind == ALARM).map(|table| table.name());
+        let names: BTreeSet<&str> = rules.iter().map(|rule| rule.rule().name.as_str()).chain(of_others).collect();
+        if names.is_empty() {
+            return Ok(Vec::new());
+        }
+        let reports = Reports::of(&view);
+        let (ringing, is_complete) = reports.ringing();
+        let topic = |name: &str| {
+            let ringing = ringing.get(name).copied().or(is_complete.then_some(0));
+            // Other characters are encoded, so that no two names share a topic.
+            let topic = format!("{}/alarm/{}", self.config.prefix, encode(name).replace('/', "%2F"));
+            let (is_unavailable, payload) =
+                (ringing.is_none(), json!({ "name": name, "ringing": ringing }).to_string());
+            let entity = Entity {
+                topic: topic.clone(),
+                name: name.to_owned(),
+                is_alarm: true,
+                is_unavailable,
+                ..Entity::default()
+            };
+            (vec![entity], Publication { topic, state: payload.clone(), payload })
+        };
+        Ok(names.into_iter().map(topic).collect())
+    }
+}
+
+/// The topic of one sensor. One that has been silent for longer than `fusion.ttl` has no value.
+fn single(prefix: &str, key: KeyRef<'_>, reading: Reading, kind: Kind, is_stale: bool) -> Topic {
+    let (gateway, channel) = (key.origin.as_str(), key.channel.written());
+    let topic = format!("{prefix}/sensor/{gateway}/{}", topic_part(&channel));
+    let quality = if is_stale { Quality::Bad } else { reading.quality };
+    let payload = json!({
+        "value": reading.value.filter(|_| quality.is_good()),
+        "sigma": reading.sigma,
+        "unit": reading.unit,
+        "quality": quality,
+        "note": if is_stale { Some(format!("silent since {}", rfc3339(reading.time))) } else { reading.note },
+    });
+    let (name, is_unavailable) = (format!("{gateway} {channel}"), quality == Quality::Bad);
+    let entity = Entity { topic: topic.clone(), name, unit: reading.unit, kind, is_unavailable, ..Entity::default() };
+    (vec![entity], Publication { topic, payload: payload.to_string(), state: quality.as_str().to_owned() })
 }
 
 /// What Home Assistant shows of one topic, and the topic's message.
@@ -304,6 +349,8 @@ fn fused(shown: Vec<EstimateView>, prefix: &str, rules: &Rules) -> Vec<Topic> {
             unit: subject.unit.clone(),
             kind: estimate.kind,
             is_doubt,
+            is_alarm: false,
+            is_unavailable: !is_doubt && estimate.status == Status::Insufficient && estimate.used == 0,
         };
         let doubt = (size > 1).then(|| entity(format!("{name} doubted"), true));
         let entities = [entity(name, false)].into_iter().chain(doubt).collect();
@@ -336,4 +383,21 @@ fn publication(shown: &EstimateView, topic: String) -> Publication {
         "not_believed": not_believed,
     });
     Publication { topic, payload: payload.to_string(), state }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use sensorctl_core::id::{Channel, NodeId};
+    use sensorctl_core::state::entry::Key;
+    use sensorctl_core::time::Wall;
+
+    #[test]
+    fn a_silent_sensor_has_no_value_and_a_meter_stays_a_counter() {
+        let key = Key::new(NodeId::new("gw-1").unwrap(), Channel::new("meter").unwrap());
+        let of = |is_stale| single("p", key.borrowed(), Reading::new(7.0, Wall::default()), Kind::Counter, is_stale);
+        let [(alive, value), (dead, none)] = [false, true].map(of);
+        assert!(value.payload.contains(r#""value":7.0"#) && none.payload.contains(r#""value":null"#));
+        assert_eq!((alive[0].kind, alive[0].is_unavailable, dead[0].is_unavailable), (Kind::Counter, false, true));
+    }
 }

@@ -1,4 +1,4 @@
-//! `/metrics`: readings, estimates, faults and counters for Prometheus.
+//! `/metrics`: readings, estimates, faults, alarms and counters for Prometheus.
 
 use axum::extract::rejection::QueryRejection;
 use axum::extract::{Query, State};
@@ -13,7 +13,7 @@ use crate::http::state::Api;
 use sensorctl_core::node::Node;
 use sensorctl_core::reading::Reading;
 use sensorctl_core::state::entry::{Entry, Key, KeyRef};
-use sensorctl_runtime::telemetry::{fusion, readings};
+use sensorctl_runtime::telemetry::{alarms, fusion, readings};
 
 #[derive(Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -41,9 +41,14 @@ pub(super) async fn metrics(
     let held = api.node.inspect(move |node, _| held(node, query.readings)).await?;
     let estimates = api.fuser.estimates(&EstimateFilter::default(), false).await?;
     let estimates: Vec<_> = estimates.into_iter().map(|shown| shown.estimate).collect();
+    let (view, rung) =
+        api.node.inspect(|node, now| (node.view(now), node.alarms().cloned().unwrap_or_default())).await?;
+    let params = api.node.params();
+    let own = view.rules_reports.get(&params.node).and_then(|report| report.read().ok()).unwrap_or_default();
     let text = readings::text(&held)
         + &fusion::text(&estimates, &api.intake.standing_faults())
-        + &api.node.metrics().text(&api.node.view().await?);
+        + &alarms::text(params.region.as_str(), &rung, &own)
+        + &api.node.metrics().text(&view);
     let form = [(header::CONTENT_TYPE, "application/openmetrics-text; version=1.0.0; charset=utf-8")];
     Ok((form, text).into_response())
 }
