@@ -28,7 +28,7 @@ async function fetchAlarms() {
   }
 }
 
-export const isRinging = alarm => alarm.state === 'ringing' && !alarm.seen;
+export const isRinging = alarm => alarm.state === 'ringing' && !alarm.seen && !alarm.silenced;
 
 /** The alarms of a room that ring, seen or not. */
 export const ringingIn = (row, { alarms }) =>
@@ -49,7 +49,7 @@ export function ring(alarm, overview) {
 function what(alarm) {
   const value = alarm.value == null ? '' : `${number(alarm.value, alarm.sigma)}${sure(alarm)}${unit(alarm)}`;
   const told = { above: `${value}, limit ${alarm.limit}.`, below: `${value}, limit ${alarm.limit}.`, silent: 'The sensor is offline.',
-    disagree: 'The sensors contradict each other.', lost: 'Offline.', 'cannot-tell': 'There is no reliable value.' };
+    disagree: 'The sensors contradict each other.', lost: 'Offline.', 'cannot-tell': 'There is no reliable value.', overflow: `${alarm.value} more are not listed.` };
   return told[alarm.cause] ?? 'It is over by now.';
 }
 

@@ -1,7 +1,8 @@
-// Tries a limit on what has been: when an alarm would have rung.
+// Tries a limit on what has been: when an alarm would have rung. An administrator can save it.
 
 import { make } from './dom.js';
 import { nameOf } from './names.js';
+import { saveButton } from './rules.js';
 import { clock, list, span } from './words.js';
 
 /** Rings that are named one by one. */
@@ -46,6 +47,7 @@ export function trial(row, past, wish) {
     make('p', { class: 'fields' }, 'Rings above ', field('above', `Limit in ${unit}`), ` ${unit} for `, field('delay', 'Delay in minutes'), ' min, until below ',
       field('until', `End in ${unit}`), ` ${unit}`),
     make('p', { role: 'status' }, wish ? told(there, past) : make('span', { class: 'soft' }, 'Type a limit to see when it would have rung.')),
+    wish && saveButton('Save as an alarm', { table: 'alarm', keys: keys(row, wish) }),
     wish && make('details', {}, make('summary', {}, 'As text for the configuration'), make('pre', {}, text(row, wish))));
 }
 
@@ -59,9 +61,14 @@ function told(there, { from, to }) {
 
 const times = n => ['', 'once', 'twice'][n] ?? `${n} times`;
 
+/** The keys of the alarm. Null removes one that it had. */
+function keys(row, { above, until, delay }) {
+  return { name: `${nameOf(row)} ${row.quantity} too high`, group: row.group, quantity: row.quantity, above,
+    until: until === above ? null : until, for: delay > 0 ? `${Math.round(delay * 60)}s` : null };
+}
+
 /** The alarm as the configuration has it. */
-function text(row, { above, until, delay }) {
-  const lines = [['name', `${nameOf(row)} too high`], ['group', row.group], ['quantity', row.quantity], ['above', above],
-    until !== above && ['until', until], delay > 0 && ['for', `${Math.round(delay * 60)}s`]];
-  return `[[alarm]]\n${lines.filter(Boolean).map(([name, value]) => `${name} = ${JSON.stringify(value)}`).join('\n')}`;
+function text(row, wish) {
+  const lines = Object.entries(keys(row, wish)).filter(([, value]) => value !== null);
+  return `[[alarm]]\n${lines.map(([name, value]) => `${name} = ${JSON.stringify(value)}`).join('\n')}`;
 }

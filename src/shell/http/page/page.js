@@ -13,6 +13,7 @@ import { now } from './now.js';
 import { listenToPeriod } from './period.js';
 import { read } from './place.js';
 import { askPast, find, room } from './room.js';
+import { save } from './rules.js';
 import { askSensor, sensor } from './sensor.js';
 import { askSensors, sensors } from './sensors.js';
 import { timeBar } from './time.js';
@@ -161,7 +162,8 @@ if (location.pathname.endsWith('/login')) {
   addEventListener('resize', draw);
   document.addEventListener('input', event => event.target.closest('.try') && draw());
   document.addEventListener('click', async event => {
-    const id = event.target.dataset?.seen;
+    const { seen: id, save: change } = event.target.dataset ?? {};
+    if (change) save(change).then(draw).then(look);
     if (!id) return;
     const why = await see(id);
     if (why) event.target.replaceWith(make('small', { class: 'bad' }, why));

@@ -3,6 +3,7 @@
 import { ask } from './ask.js';
 import { make } from './dom.js';
 import { link } from './place.js';
+import { newRoom } from './rules.js';
 import { sensorLink } from './sensor.js';
 import { cell, head } from './table.js';
 import { clock, count, number, span, sure, unit } from './words.js';
@@ -50,6 +51,7 @@ export function sensors({ answer: readings, overview, place }) {
     make('h1', {}, isPast && make('span', { class: 'then' }, `${clock(place.at)} `), count(found.length, 'sensor'), place.find && ` with “${place.find}”`),
     make('p', { class: 'sum' }, isPast && 'The latest readings at that time. ', faults),
     place.find && make('p', {}, make('a', { href: link({ find: '' }) }, 'All sensors')),
+    !isPast && newRoom(),
     rows.length > 0 && make('table', { class: 'sensors' },
       head([['Sensor'], ['Gateway', 'wide'], ['Value', 'right'], !isPast && ['Age', 'right'], ['Fault', 'wide']].filter(Boolean)), make('tbody', {}, rows)),
     more > 0 && make('p', { class: 'soft' }, `and ${more} more: search, or run sensorctl get`),
