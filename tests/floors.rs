@@ -18,6 +18,7 @@ const CORE: Floors = &[
     &["consensus", "archive", "access", "session", "gossip", "liveness", "history", "queries"],
     &["hierarchy"],
     &["node"],
+    &["delivery"],
     &["released"],
 ];
 

@@ -113,6 +113,9 @@ pub enum Ack {
     Peers(u32),
     /// When a committed checkpoint contains it. It survives the loss of any minority of voters.
     Checkpoint,
+    /// When it is on this node's disk, and in the history on the disk of one keeper. The history survives the loss of any one
+    /// disk, and no leader is needed.
+    Mirrored,
 }
 
 /// The answer to a [`Command`].
@@ -144,6 +147,9 @@ pub enum RefusedCommand {
     /// No stamp could be issued, since the disk is too slow.
     #[error("the disk has not answered in time; nothing was written")]
     DiskBehind,
+    /// The readings are the latest ones, and are not safe in the history.
+    #[error("the readings are not safely stored in the history, so write them again: {0}")]
+    NotStored(String),
     /// The clock was set back, and the entries got new stamps.
     #[error(
         "this node's clock had run ahead and was set back before the write was as safe as asked for; write it again"

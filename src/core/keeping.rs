@@ -83,6 +83,10 @@ pub enum Keep {
     Tail(Vec<Arc<Piece>>),
     /// A block, of its own or of another chain. Pieces of the own tail that an own block covers may go.
     Block(Arc<Block>),
+    /// More of the tail of another store.
+    Copy { chain: Voter, pieces: Vec<Arc<Piece>> },
+    /// These pieces of another store's tail may go.
+    Release { chain: Voter, places: Vec<TailPosition> },
 }
 
 /// What a history gives back when a node starts on it.
@@ -92,6 +96,8 @@ pub struct RecoveredHistory {
     pub heads: BTreeMap<Voter, Head>,
     /// Pieces of the own tail that no block covers.
     pub tail: Vec<Arc<Piece>>,
+    /// Pieces of the tails of other stores.
+    pub copies: BTreeMap<Voter, Vec<Arc<Piece>>>,
 }
 
 /// A history in memory: blocks of all chains, and the tail of its own.
@@ -99,6 +105,7 @@ pub struct RecoveredHistory {
 pub struct MemoryHistory {
     pub blocks: BTreeMap<(Voter, u64), Arc<Block>>,
     pub tail: Vec<Arc<Piece>>,
+    pub copies: BTreeMap<(Voter, TailPosition), Arc<Piece>>,
 }
 
 impl MemoryHistory {
@@ -116,6 +123,12 @@ impl MemoryHistory {
                         self.tail.retain(|piece| piece.place > block.covers);
                     }
                     self.blocks.insert((block.chain(), block.header.number), block);
+                }
+                Keep::Copy { chain, pieces } => {
+                    self.copies.extend(pieces.into_iter().map(|piece| ((chain.clone(), piece.place), piece)));
+                }
+                Keep::Release { chain, places } => {
+                    places.into_iter().for_each(|place| drop(self.copies.remove(&(chain.clone(), place))));
                 }
             }
         }
@@ -161,7 +174,11 @@ impl MemoryHistory {
     pub fn found(&self) -> RecoveredHistory {
         // The last block of a chain comes last.
         let heads = self.blocks.iter().map(|((chain, _), block)| (chain.clone(), block.head())).collect();
-        RecoveredHistory { heads, tail: self.tail.clone() }
+        let mut copies: BTreeMap<Voter, Vec<_>> = BTreeMap::new();
+        for ((chain, _), piece) in &self.copies {
+            copies.entry(chain.clone()).or_default().push(Arc::clone(piece));
+        }
+        RecoveredHistory { heads, tail: self.tail.clone(), copies }
     }
 }
 

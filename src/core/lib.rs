@@ -32,6 +32,8 @@ pub mod keeping;
 pub mod notice;
 pub mod work;
 pub mod event;
+#[doc(hidden)]
+pub mod delivery;
 pub mod effect;
 pub mod params;
 pub mod cx;

@@ -50,6 +50,9 @@ pub struct NodeInfo {
     /// True if it signs its entries while the cluster has an outpost. An older version does not.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub signs: bool,
+    /// True if it keeps a history, and confirms the pieces of others. An older version does not.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub confirms: bool,
     /// True if its readings stay in its region. An older version does not say.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub regional: bool,
@@ -181,6 +184,12 @@ pub struct Serving {
     /// How far the target has the readings of each chain that the writer sends.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub readings: Vec<ChainProgress>,
+    /// The start of the first gateway that was told to send there. The target gets all readings of later starts.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub since: Option<Hlc>,
+    /// True once the target has acknowledged something. One that then stops to do so is down.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub acknowledges: bool,
 }
 
 /// How much of a chain of readings a program of others has.

@@ -156,6 +156,8 @@ pub struct Disk {
     rotten: BTreeSet<Hash>,
     /// What is kept of the past.
     pub past: MemoryHistory,
+    /// Until then nothing of the past can be written.
+    pub full_until: u64,
     /// What of the past is not durable yet, with the number of each write.
     keeping: VecDeque<(u64, Vec<Keep>)>,
 }
@@ -171,6 +173,7 @@ impl Disk {
             flipped: false,
             rotten: BTreeSet::new(),
             past: MemoryHistory::default(),
+            full_until: 0,
             keeping: VecDeque::new(),
         }
     }
@@ -225,6 +228,11 @@ impl Disk {
         each(&self.past, &items);
         self.past.keep(me, items);
         Some(seq)
+    }
+
+    /// Drops the next write of the past, if its number is not above `up_to`. Returns its number.
+    pub fn fail_next(&mut self, up_to: u64) -> Option<u64> {
+        self.keeping.pop_front_if(|(seq, _)| *seq <= up_to).map(|(seq, _)| seq)
     }
 
     /// Number of writes of the past that are not durable yet.

@@ -120,6 +120,12 @@ faults! {
     Mutiny = "mutiny",
     /// An operator closes a cluster that began open, or opens it again (per second).
     Close = "close",
+    /// The history of a gateway cannot be written for a while, and its process goes on (per second).
+    FullHistory = "full_history",
+    /// All gateways stop in order at once, and come back later (per second).
+    StopAll = "stop_all",
+    /// The database of the outputs is down for a while, or one gateway does not reach it (per second).
+    TargetDown = "target_down",
 }
 
 impl Fault {

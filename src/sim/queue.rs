@@ -101,6 +101,10 @@ pub enum SimEvent {
         seq: u64,
     },
     /// A disk has read a block.
+    Output {
+        member: usize,
+        life: u32,
+    },
     BlockRead {
         member: usize,
         life: u32,

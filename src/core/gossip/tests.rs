@@ -134,6 +134,7 @@ fn info(region: &str) -> NodeInfo {
         region_label: None,
         queries: false,
         signs: false,
+        confirms: false,
         regional: false,
         left: false,
     }

@@ -1,19 +1,21 @@
 //! Tails of other gateways, held for the case that those forget them.
 //!
 //! A gateway that loses power forgets up to a minute, one that burns forgets everything since its last block. Its keepers
-//! then take what is in no block into their own history.
+//! then take what is in no block into their own history, and give it back to the gateway.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use crate::cx::Cx;
-use crate::history::{Fact, History, MESSAGE_BYTES};
+use crate::history::fetch::HEADER_ALONE;
+use crate::history::keepers::COPIES;
+use crate::history::{Fact, History, MESSAGE_BYTES, REPLACED_AFTER};
 use crate::hlc::Hlc;
 use crate::id::{NodeId, Voter};
 use crate::keeping::{Piece, TailPosition};
 use crate::message::HistoryMessage;
-use crate::message::history::{HistoryFetch, HistoryTail, Part};
+use crate::message::history::{HistoryConfirm, HistoryFetch, HistoryReturn, HistoryTail, Medium, Part};
 use crate::series;
 use crate::time::Mono;
 
@@ -32,45 +34,80 @@ pub(super) struct Copy {
     /// Of all lives before this one its gateway has said what it remembers: nothing else of them is in here.
     settled: Hlc,
     ask_due: Mono,
+    /// No piece of its life is missing up to this one.
+    contiguous: TailPosition,
+    /// True if nothing was missing when the newest piece came.
+    is_whole: bool,
+    /// True if it was found on disk, and its gateway has sent nothing since.
+    is_recovered: bool,
+    unwritten: BTreeSet<TailPosition>,
+    /// The newest block that is known to cover nothing more of it.
+    compared: u64,
 }
 
 impl Copy {
+    pub fn recovered(pieces: Vec<Arc<Piece>>) -> Self {
+        let mut copy = Self { is_recovered: true, ..Self::default() };
+        pieces.into_iter().for_each(|piece| copy.insert(piece));
+        copy.unwritten.clear();
+        copy
+    }
+
     pub fn pieces(&self) -> impl Iterator<Item = &Arc<Piece>> {
         self.pieces.values()
     }
 
-    /// A block has everything up to here that its gateway remembers. Returns what that may have forgotten: pieces of
-    /// earlier lives, if it has not said yet how much of them it remembers.
-    pub fn drop_covered(&mut self, up_to: TailPosition) -> Vec<Arc<Piece>> {
+    pub fn take_unwritten(&mut self) -> Vec<Arc<Piece>> {
+        std::mem::take(&mut self.unwritten).iter().filter_map(|place| self.pieces.get(place)).cloned().collect()
+    }
+
+    pub fn mark_unwritten(&mut self) {
+        self.unwritten = self.pieces.keys().copied().collect();
+    }
+
+    /// A block has everything up to here that its gateway remembers. Returns the places that are no longer held, and what
+    /// the gateway may have forgotten: pieces of earlier lives, if it has not said yet how much of them it remembers.
+    fn drop_covered(&mut self, up_to: TailPosition) -> (Vec<TailPosition>, Vec<Arc<Piece>>) {
         self.covered = self.covered.max(up_to);
         let settled = self.settled;
         self.settled = settled.max(up_to.life);
-        let covered = self.pieces.extract_if(..=up_to, |_, _| true);
-        let doubtful = covered.filter(|(place, _)| (settled..up_to.life).contains(&place.life));
-        let doubtful = doubtful.map(|(_, piece)| piece).collect();
-        self.bytes = self.pieces.values().map(|piece| piece.samples.len()).sum();
-        doubtful
+        let mut covered = self.take_out(|place| *place <= up_to);
+        let places = covered.iter().map(|piece| piece.place).collect();
+        covered.retain(|piece| (settled..up_to.life).contains(&piece.place.life));
+        (places, covered)
+    }
+
+    fn take_out(&mut self, is_meant: impl Fn(&TailPosition) -> bool) -> Vec<Arc<Piece>> {
+        let taken: Vec<_> = self.pieces.extract_if(.., |place, _| is_meant(place)).map(|(_, piece)| piece).collect();
+        self.bytes -= taken.iter().map(|piece| piece.samples.len()).sum::<usize>();
+        taken
+    }
+
+    /// True if this piece is held, or is in a block that is.
+    fn has(&self, place: TailPosition) -> bool {
+        (self.covered.life == place.life && place <= self.covered) || self.pieces.contains_key(&place)
     }
 
     fn insert(&mut self, piece: Arc<Piece>) {
-        let is_new = self.covered.life != piece.place.life || piece.place > self.covered;
-        if is_new && self.bytes + piece.samples.len() <= COPY_BYTES_MAX && !self.pieces.contains_key(&piece.place) {
+        if !self.has(piece.place) && self.bytes + piece.samples.len() <= COPY_BYTES_MAX {
             self.bytes += piece.samples.len();
+            self.unwritten.insert(piece.place);
             self.pieces.insert(piece.place, piece);
         }
     }
 
     /// The last piece before the first that is missing in this life. `before` is the last one of earlier lives.
-    fn gap(&self, life: Hlc, before: TailPosition) -> Option<TailPosition> {
+    fn gap(&mut self, life: Hlc, before: TailPosition) -> Option<TailPosition> {
         if before.life < life && before > self.covered && !self.pieces.contains_key(&before) {
             return Some(self.covered);
         }
-        let mut last = if self.covered.life == life { self.covered } else { TailPosition { life, number: 0 } };
-        for place in self.pieces.keys().filter(|place| place.life == life) {
-            if *place != last.next() {
-                return Some(last);
+        let known = [self.covered, self.contiguous].into_iter().filter(|place| place.life == life);
+        self.contiguous = known.max().unwrap_or(TailPosition { life, number: 0 });
+        for (place, _) in self.pieces.range(self.contiguous.next()..).take_while(|(place, _)| place.life == life) {
+            if *place != self.contiguous.next() {
+                return Some(self.contiguous);
             }
-            last = *place;
+            self.contiguous = *place;
         }
         None
     }
@@ -78,13 +115,12 @@ impl Copy {
     /// Takes out the pieces of earlier lives that their gateway has forgotten. The others stay until a block has them.
     fn forgotten(&mut self, life: Hlc, remembered: TailPosition) -> Vec<Arc<Piece>> {
         let settled = self.settled;
-        self.settled = settled.max(life);
+        if settled >= life {
+            return Vec::new();
+        }
+        self.settled = life;
         let is_forgotten = |place: &TailPosition| place.life != remembered.life || *place > remembered;
-        let is_new = |place: &TailPosition| (settled..life).contains(&place.life);
-        let forgotten = self.pieces.extract_if(.., |place, _| is_new(place) && is_forgotten(place));
-        let forgotten = forgotten.map(|(_, piece)| piece).collect();
-        self.bytes = self.pieces.values().map(|piece| piece.samples.len()).sum();
-        forgotten
+        self.take_out(|place| (settled..life).contains(&place.life) && is_forgotten(place))
     }
 }
 
@@ -101,23 +137,79 @@ impl History {
         own.chain(copy).filter(|piece| piece.place > after).cloned().collect()
     }
 
+    /// All that is in no block yet, by chain. The newest own samples are a piece that is numbered 0.
+    #[doc(hidden)]
+    pub fn tails(&self) -> Vec<HistoryReturn> {
+        let tail = |chain: &Voter| {
+            let mut pieces = self.pieces_after(chain, TailPosition::default());
+            if *chain == self.me && !self.fresh.is_empty() {
+                let place = TailPosition { life: self.last.life.next(), number: 0 };
+                pieces.push(Arc::new(Piece { place, samples: series::pack(&self.fresh) }));
+            }
+            HistoryReturn { chain: chain.clone(), pieces }
+        };
+        self.held().into_iter().map(tail).filter(|tail| !tail.pieces.is_empty()).collect()
+    }
+
+    /// The pieces after this one of a chain's tail, as far as none is missing in between.
+    pub(crate) fn pieces_following(&self, chain: &Voter, mut after: TailPosition) -> Vec<Arc<Piece>> {
+        let mut pieces = self.pieces_after(chain, after);
+        let Some(copy) = self.copies.get(chain) else { return pieces };
+        let follows = |piece: &&Arc<Piece>| {
+            let begins_life = piece.place.number == 1 && copy.is_whole;
+            std::mem::replace(&mut after, piece.place).next() == piece.place || begins_life
+        };
+        pieces.truncate(pieces.iter().take_while(follows).count());
+        pieces
+    }
+
+    /// False if pieces of that gateway are missing here, or may be since this gateway has just started.
+    pub(super) fn has_whole_copies(&self, node: &NodeId) -> bool {
+        self.copies.iter().all(|(chain, copy)| chain.node != *node || copy.is_whole)
+    }
+
     /// A gateway sends pieces of its tail.
     pub(super) fn on_tail(&mut self, cx: &mut Cx<'_>, from: &NodeId, tail: HistoryTail) {
-        let HistoryTail { chain, before, pieces } = tail;
+        let HistoryTail { chain, before, pieces, confirm } = tail;
         let Some(last) = pieces.last().map(|piece| piece.place).filter(|_| chain.node == *from && chain != self.me)
         else {
             return;
         };
         let covered = self.heads.get(&chain).map(|head| head.covers).unwrap_or_default();
+        if self.copies.get(&chain).is_some_and(|copy| copy.is_recovered) {
+            self.on_covered(cx, &chain, covered);
+        }
         let copy = self.copies.entry(chain.clone()).or_insert_with(|| Copy { covered, ..Copy::default() });
         let forgotten = copy.forgotten(last.life, before);
+        let mut places: Vec<TailPosition> = pieces.iter().map(|piece| piece.place).collect();
         pieces.into_iter().for_each(|piece| copy.insert(piece));
-        if let Some(after) = copy.gap(last.life, before).filter(|_| copy.ask_due <= cx.now.mono) {
+        places.retain(|place| copy.has(*place));
+        let gap = copy.gap(last.life, before);
+        (copy.is_whole, copy.is_recovered) = (gap.is_none(), false);
+        if let Some(after) = gap.filter(|_| copy.ask_due <= cx.now.mono) {
             copy.ask_due = cx.now.mono + ASK_AGAIN;
-            let message = HistoryMessage::HistoryFetch(HistoryFetch { chain, part: Part::After(after) });
-            self.facts.push(Fact::Send { to: from.clone(), message });
+            let fetch = HistoryFetch { chain: chain.clone(), part: Part::After(after) };
+            self.facts.push(Fact::Send { to: from.clone(), message: HistoryMessage::HistoryFetch(fetch) });
         }
-        self.adopt(cx, forgotten);
+        if !copy.unwritten.is_empty() {
+            self.keep_soon(cx);
+        }
+        self.adopt(cx, &chain, &forgotten);
+        self.release(cx, &chain, forgotten.iter().map(|piece| piece.place).collect());
+        let Some(medium) = confirm.filter(|_| !places.is_empty()) else { return };
+        let (to, confirm) = (from.clone(), HistoryConfirm { chain, places, medium });
+        match medium {
+            Medium::Memory => self.facts.push(Fact::Send { to, message: HistoryMessage::HistoryConfirm(confirm) }),
+            Medium::Disk => self.keep_copies(cx, (to, confirm)),
+        }
+    }
+
+    /// Blocks of another gateway's chain cover its tail up to this piece.
+    pub(super) fn on_covered(&mut self, cx: &mut Cx<'_>, chain: &Voter, covers: TailPosition) {
+        let Some(copy) = self.copies.get_mut(chain) else { return };
+        let (places, doubtful) = copy.drop_covered(covers);
+        self.adopt(cx, chain, &doubtful);
+        self.release(cx, chain, places);
     }
 
     /// A keeper asks for the tail after this piece.
@@ -137,30 +229,50 @@ impl History {
     }
 
     /// Asks those whose tails we kept in place of others what they remember: after a death they tell only their keepers,
-    /// and we alone may hold what they have forgotten.
+    /// and we alone may hold what they have forgotten. Also asks what their blocks cover, since we fetch none of those.
     pub(super) fn ask_former(&mut self, now: Mono) {
         for (chain, copy) in &mut self.copies {
             let is_keeper = self.ring.keepers_of(&chain.node).any(|keeper| *keeper == self.me.node);
             let is_former = !is_keeper && self.ring.has(&chain.node);
             let Some((last, _)) = copy.pieces.last_key_value().filter(|_| is_former) else { continue };
+            let mut ask = |part| {
+                let message = HistoryMessage::HistoryFetch(HistoryFetch { chain: chain.clone(), part });
+                self.facts.push(Fact::Send { to: chain.node.clone(), message });
+            };
             if last.life >= copy.settled && copy.ask_due <= now {
                 copy.ask_due = now + self.params.keep_interval;
                 // Only a later life has an answer to this.
-                let part = Part::After(TailPosition { number: u64::MAX, ..*last });
-                let fetch = HistoryFetch { chain: chain.clone(), part };
-                self.facts.push(Fact::Send { to: chain.node.clone(), message: HistoryMessage::HistoryFetch(fetch) });
+                ask(Part::After(TailPosition { number: u64::MAX, ..*last }));
+            }
+            if let Some(number) = self.fetching.newest_with(chain, 1 + COPIES).filter(|it| *it > copy.compared) {
+                copy.compared = number;
+                ask(Part::Block(number, HEADER_ALONE));
             }
         }
     }
 
-    /// The store of this gateway is lost, or the gateway is gone for long: what its blocks lack is ours to keep.
-    pub(super) fn on_lost(&mut self, cx: &mut Cx<'_>, chain: &Voter) {
-        if let Some(copy) = self.copies.remove(chain) {
-            self.adopt(cx, copy.pieces.into_values().collect());
+    /// Takes over the copies of stores that are lost, or whose gateway is gone for long: what their blocks lack is ours to
+    /// keep. Right after a start it is not known yet who is gone.
+    pub(super) fn judge_copies(&mut self, cx: &mut Cx<'_>, is_lost: impl Fn(&Voter) -> bool) {
+        let is_young = cx.now.mono.since(*self.started.get_or_insert(cx.now.mono)) < REPLACED_AFTER;
+        let is_sure = |chain: &Voter, copy: &Copy| !copy.is_recovered || !is_young || self.steady.has(&chain.node);
+        let lost = self.copies.iter().filter(|(chain, copy)| self.has_begun && is_lost(chain) && is_sure(chain, copy));
+        for chain in lost.map(|(chain, _)| chain.clone()).collect::<Vec<_>>() {
+            self.on_covered(cx, &chain, self.heads.get(&chain).map(|head| head.covers).unwrap_or_default());
+            let pieces: Vec<_> =
+                self.copies.remove(&chain).into_iter().flat_map(|it| it.pieces.into_values()).collect();
+            self.adopt(cx, &chain, &pieces);
+            self.release(cx, &chain, pieces.iter().map(|piece| piece.place).collect());
         }
     }
 
-    pub(super) fn adopt(&mut self, cx: &mut Cx<'_>, pieces: Vec<Arc<Piece>>) {
+    fn adopt(&mut self, cx: &mut Cx<'_>, chain: &Voter, pieces: &[Arc<Piece>]) {
+        self.take_pieces(cx, pieces);
+        self.returns.add(chain, pieces);
+    }
+
+    /// Takes the samples of these pieces into the own tail.
+    pub(super) fn take_pieces(&mut self, cx: &mut Cx<'_>, pieces: &[Arc<Piece>]) {
         for piece in pieces {
             for (source, samples) in series::unpack(&piece.samples, |_, _| true).unwrap_or_default() {
                 self.take_samples(cx, source, samples);

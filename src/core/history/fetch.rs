@@ -9,7 +9,7 @@ use crate::cx::Cx;
 use crate::effect::Effect;
 use crate::history::{Fact, History, MEMBERS_DELAY};
 use crate::id::{Hash, NodeId, Voter};
-use crate::keeping::{Block, Keep};
+use crate::keeping::Block;
 use crate::message::HistoryMessage;
 use crate::message::history::{HistoryBlock, HistoryFetch, Part};
 use crate::series::Header;
@@ -22,6 +22,8 @@ const CHUNK_BYTES: usize = 64 << 10;
 const PAYLOAD_BYTES_MAX: u64 = 16 << 20;
 /// After this time without an answer another holder is asked.
 const ANSWER_MAX: Duration = Duration::from_secs(10);
+/// The offset by which a block is asked for without its payload.
+pub(super) const HEADER_ALONE: u64 = u64::MAX;
 /// Questions that may wait for our disk.
 const ASKED_MAX: usize = 64;
 
@@ -89,6 +91,13 @@ impl Fetching {
     /// A block is durable here.
     pub fn on_kept(&mut self, chain: &Voter, number: u64) {
         self.damaged.remove(&(chain.clone(), number));
+    }
+
+    /// The newest block of a chain that this many gateways hold.
+    pub fn newest_with(&self, chain: &Voter, holders: usize) -> Option<u64> {
+        let mut numbers: Vec<u64> = self.holders.get(chain)?.values().copied().collect();
+        numbers.sort_unstable();
+        numbers.into_iter().nth_back(holders.checked_sub(1)?)
     }
 
     /// The gateways that hold a chain at least up to here.
@@ -171,6 +180,10 @@ impl History {
 
     /// A chunk has come.
     pub(super) fn on_block(&mut self, cx: &mut Cx<'_>, from: &NodeId, chunk: HistoryBlock) {
+        if chunk.offset == HEADER_ALONE {
+            let block = chunk.block.filter(|_| chunk.chain.node == *from);
+            return block.map_or((), |block| self.on_covered(cx, &chunk.chain, block.covers));
+        }
         let Some(mut under_way) = self.fetching.under_way.take_if(|under_way| {
             under_way.from == *from
                 && !under_way.is_whole
@@ -203,10 +216,6 @@ impl History {
                 .collect();
             return match others.is_empty() {
                 // Nobody has the payload any more.
-                true if damaged.is_some() => {
-                    self.fetching.on_kept(&chain, number);
-                    self.fetch_next(cx);
-                }
                 true => self.on_whole(cx, under_way, *block),
                 false => self.ask_for(cx, chain, number, others, under_way.thinned),
             };
@@ -230,7 +239,7 @@ impl History {
     fn on_whole(&mut self, cx: &mut Cx<'_>, under_way: UnderWay, block: Block) {
         self.fetching.under_way = Some(UnderWay { is_whole: true, ..under_way });
         self.fetching.due = cx.now.mono + ANSWER_MAX;
-        self.keep(cx, Keep::Block(Arc::new(block)));
+        self.keep_block(cx, Arc::new(block));
     }
 
     /// Somebody asks for a chunk.

@@ -1,8 +1,9 @@
 //! History: what a gateway has measured, kept by itself and by two others.
 //!
-//! Readings gather in *pieces* of about a second. The [`keepers`] get each piece at once and hold it in memory. Each hour
-//! the pieces are [sealed](seal) into a block, the next of the gateway's chain, which keepers [`fetch`] at leisure. What a
-//! keeper holds and its gateway has forgotten, it takes into its own history: see [`copies`].
+//! Readings gather in *pieces* of about a second. The [`keepers`] get each piece at once, and [write](storing) it to disk
+//! within a minute, or at once for [`writers`] that wait. Each hour the pieces are [sealed](seal) into a block, the next of
+//! the gateway's chain, which keepers [`fetch`] at leisure. What a keeper holds and its gateway has forgotten, it takes
+//! into its own history and [`returns`]: see [`copies`].
 //!
 //! Knows nothing of disks: the driver keeps tail and blocks, and a failure of that stops nothing but this part.
 //!
@@ -12,23 +13,25 @@
 mod copies;
 mod fetch;
 mod keepers;
+mod returns;
 mod seal;
+mod storing;
+mod writers;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
 use crate::cx::Cx;
-use crate::effect::Effect;
 use crate::hlc::Hlc;
-use crate::id::{Channel, NodeId, Voter};
-use crate::keeping::{Block, Head, Keep, Piece, RecoveredHistory, TailPosition};
+use crate::id::{Channel, NodeId, RequestId, Voter};
+use crate::keeping::{Block, Head, Piece, RecoveredHistory, TailPosition};
 use crate::message::HistoryMessage;
 use crate::message::history::{HistoryFetch, HistoryTail, Part};
 use crate::params::HistoryParams;
 use crate::reading::Reading;
 use crate::series;
-use crate::series::{Kind, Sample, Series, Source};
+use crate::series::{Sample, Series, Source};
 use crate::system::{Chain, Chains};
 use crate::time::Mono;
 use crate::vec_map::VecMap;
@@ -36,7 +39,12 @@ use crate::vec_map::VecMap;
 use copies::Copy;
 use fetch::Fetching;
 use keepers::Ring;
+use returns::Returns;
 use seal::until_next_hour;
+use storing::Storing;
+#[doc(hidden)]
+pub use writers::Safety;
+use writers::Writers;
 
 /// Readings gather for this long before they go to the keepers.
 const PIECE_INTERVAL: Duration = Duration::from_secs(1);
@@ -48,6 +56,9 @@ const PIECE_SAMPLES_MAX: usize = 8192;
 const SEAL_SPREAD: Duration = Duration::from_secs(120);
 /// Others that begin at the same time are waited for this long before keepers are chosen.
 const MEMBERS_DELAY: Duration = Duration::from_millis(100);
+
+/// Another gateway takes the place of one that has been dead for this long, and fetches what that one had kept.
+pub(crate) const REPLACED_AFTER: Duration = Duration::from_secs(600);
 
 /// Bytes of the tail that are held at most. It is sealed long before, unless the disk takes nothing.
 const HELD_BYTES_MAX: usize = 16 << 20;
@@ -61,6 +72,8 @@ pub enum Fact {
     Send { to: NodeId, message: HistoryMessage },
     /// The chains held here have grown.
     Grown,
+    /// The readings of a write are as safe in the history as was asked for, or why they are not.
+    Secured { request: RequestId, outcome: Result<(), String> },
 }
 
 /// The history that a node takes part in.
@@ -83,9 +96,11 @@ pub struct History {
     before: TailPosition,
     /// False until this life has its first stamp. Its pieces have no place before that.
     has_begun: bool,
-    /// The newest piece that the driver was asked to keep.
-    asked: TailPosition,
-    keep_due: Mono,
+    /// When the members of the region were first looked at.
+    started: Option<Mono>,
+    storing: Storing,
+    writers: Writers,
+    returns: Returns,
     seal_due: Mono,
     /// The last piece in the block that is being made.
     sealing: Option<TailPosition>,
@@ -119,6 +134,10 @@ impl History {
         tail.retain(|piece| piece.place > covered);
         let last = tail.back().map_or(covered, |piece| piece.place);
         let bytes = tail.iter().map(|piece| piece.samples.len()).sum();
+        let mut copies = VecMap::new();
+        for (chain, pieces) in found.copies.into_iter().filter(|(chain, _)| chain != me) {
+            copies.insert(chain, Copy::recovered(pieces));
+        }
         Self {
             me: me.clone(),
             params,
@@ -131,8 +150,10 @@ impl History {
             last,
             before: last,
             has_begun: false,
-            asked: last,
-            keep_due: Mono::NEVER,
+            started: None,
+            storing: Storing::new(last),
+            writers: Writers::default(),
+            returns: Returns::default(),
             // What was left of an earlier life is sealed with the first hour of this one.
             seal_due: Mono::NEVER,
             sealing: None,
@@ -140,7 +161,7 @@ impl History {
             keeping: VecMap::new(),
             seq: 0,
             heads: found.heads,
-            copies: VecMap::new(),
+            copies,
             ring: Ring::default(),
             steady: Ring::default(),
             fetching: Fetching::default(),
@@ -156,7 +177,7 @@ impl History {
         self.last = TailPosition { life: start.max(self.last.life.next()), number: 0 };
         self.has_begun = true;
         // The first piece goes at once, even without readings: from it the keepers learn what we have forgotten.
-        self.piece_due = Mono::ZERO;
+        (self.piece_due, self.members_due) = (Mono::ZERO, Mono::ZERO);
     }
 
     /// Takes a reading of one of our own sensors, at its own time.
@@ -182,9 +203,9 @@ impl History {
 
     /// When something is due.
     pub fn deadline(&self) -> Mono {
-        [self.members_due, self.piece_due, self.again_due, self.keep_due, self.seal_due, self.fetching.deadline()]
-            .into_iter()
-            .fold(Mono::NEVER, Mono::min)
+        let own = [self.members_due, self.piece_due, self.again_due, self.seal_due];
+        let parts = [self.storing.due, self.writers.due, self.returns.due, self.fetching.deadline()];
+        own.into_iter().chain(parts).fold(Mono::NEVER, Mono::min)
     }
 
     /// Does what is due.
@@ -195,8 +216,14 @@ impl History {
         if self.again_due <= cx.now.mono {
             self.say_last(cx, self.params.keep_interval);
         }
-        if self.keep_due <= cx.now.mono {
+        if self.storing.due <= cx.now.mono {
             self.keep_tail(cx);
+        }
+        if self.writers.due <= cx.now.mono {
+            self.remind_keepers(cx, false);
+        }
+        if self.returns.due <= cx.now.mono {
+            self.return_pieces(cx);
         }
         if self.seal_due <= cx.now.mono {
             self.seal(cx);
@@ -206,14 +233,21 @@ impl History {
 
     /// Makes a piece of the newest samples, and sends it to the keepers.
     fn cut(&mut self, cx: &mut Cx<'_>) {
+        if self.cut_unsent(cx) {
+            self.say_last(cx, SAID_AGAIN);
+        }
+    }
+
+    /// Makes a piece of the newest samples. Returns false if there are none.
+    fn cut_unsent(&mut self, cx: &mut Cx<'_>) -> bool {
         self.piece_due = Mono::NEVER;
         if !self.has_begun {
-            return;
+            return false;
         }
         let fresh = std::mem::take(&mut self.fresh);
         self.fresh_len = 0;
         if fresh.is_empty() && self.last.number > 0 {
-            return;
+            return false;
         }
         self.last = self.last.next();
         let piece = Arc::new(Piece { place: self.last, samples: series::pack(&fresh) });
@@ -222,16 +256,22 @@ impl History {
         while self.tail_bytes > HELD_BYTES_MAX {
             self.drop_oldest();
         }
-        self.say_last(cx, SAID_AGAIN);
+        self.again_due = cx.now.mono + SAID_AGAIN;
         // The first is written at once, so that no later life takes the same place.
         let keep_after = if self.last.number == 1 { Duration::ZERO } else { self.params.keep_interval };
-        self.keep_due = self.keep_due.min(cx.now.mono + keep_after);
+        self.storing.due = self.storing.due.min(cx.now.mono + keep_after);
         if self.seal_due == Mono::NEVER {
             self.seal_due = cx.now.mono + until_next_hour(cx.now.wall) + cx.rng.between(Duration::ZERO, SEAL_SPREAD);
         }
         if self.tail_bytes >= self.params.tail_bytes_max {
             self.seal(cx);
         }
+        true
+    }
+
+    /// The place of the piece that has, or will have, the newest sample.
+    fn newest(&self) -> TailPosition {
+        if self.fresh.is_empty() { self.last } else { self.last.next() }
     }
 
     /// Sends the newest piece to the keepers. If it was lost on its way and no other follows, they learn of it only when
@@ -248,67 +288,8 @@ impl History {
 
     fn send_tail(&mut self, to: NodeId, chain: Voter, pieces: Vec<Arc<Piece>>) {
         let before = if chain == self.me { self.before } else { TailPosition::default() };
-        self.facts.push(Fact::Send { to, message: HistoryMessage::HistoryTail(HistoryTail { chain, before, pieces }) });
-    }
-
-    /// Has everything kept that is not on disk yet. Returns the number of the write that makes all of it durable.
-    pub fn keep_tail(&mut self, cx: &mut Cx<'_>) -> u64 {
-        if !self.fresh.is_empty() {
-            self.cut(cx);
-        }
-        self.keep_due = Mono::NEVER;
-        let new: Vec<_> = self.tail.iter().filter(|piece| piece.place > self.asked).cloned().collect();
-        if let Some(last) = new.last() {
-            self.asked = last.place;
-            self.keep(cx, Keep::Tail(new));
-        }
-        self.seq
-    }
-
-    fn keep(&mut self, cx: &mut Cx<'_>, item: Keep) {
-        self.seq += 1;
-        if let Keep::Block(block) = &item {
-            self.keeping.insert(self.seq, Arc::clone(block));
-        }
-        cx.fx.push(Effect::Keep { seq: self.seq, items: vec![item] });
-    }
-
-    /// The driver has kept something, or could not.
-    pub fn on_kept(&mut self, cx: &mut Cx<'_>, seq: u64, outcome: Result<(), String>) {
-        let block = self.keeping.remove(&seq);
-        if let Err(why) = outcome {
-            self.trouble = Some(why);
-            // Nothing is forgotten: the tail is kept again as a whole.
-            self.asked = self.before;
-            self.keep_due = cx.now.mono + self.params.try_again;
-            if let Some(block) = block {
-                self.keeping.retain(|_, other| other.chain() != block.chain());
-                if block.chain() == self.me {
-                    (self.sealing, self.sums_up) = (None, false);
-                    self.seal_due = cx.now.mono + self.params.try_again;
-                }
-            }
-            return;
-        }
-        self.trouble = None;
-        let Some(block) = block else { return };
-        let (chain, head) = (block.chain(), block.head());
-        self.fetching.on_kept(&chain, head.number);
-        if self.number_of(&chain) >= head.number {
-            // It was damaged, and is whole again.
-            return self.fetch_next(cx);
-        }
-        self.heads.insert(chain.clone(), head);
-        if chain == self.me {
-            self.drop_covered(head.covers);
-            self.sums_up &= block.header.kind == Kind::Raw;
-            self.sum_up(cx);
-        } else if let Some(copy) = self.copies.get_mut(&chain) {
-            let doubtful = copy.drop_covered(head.covers);
-            self.adopt(cx, doubtful);
-        }
-        self.facts.push(Fact::Grown);
-        self.fetch_next(cx);
+        let tail = HistoryTail { chain, before, pieces, confirm: None };
+        self.facts.push(Fact::Send { to, message: HistoryMessage::HistoryTail(tail) });
     }
 
     fn drop_covered(&mut self, up_to: TailPosition) {
@@ -379,7 +360,21 @@ impl History {
                 self.on_block_asked(cx, from, chain, number, offset);
             }
             HistoryMessage::HistoryBlock(chunk) => self.on_block(cx, from, chunk),
+            HistoryMessage::HistoryConfirm(confirm) if confirm.chain == self.me => {
+                self.on_confirmed(cx, from, &confirm)
+            }
+            HistoryMessage::HistoryConfirm(confirm) if confirm.chain.node == *from => {
+                self.on_return_confirmed(cx, &confirm);
+            }
+            HistoryMessage::HistoryConfirm(_) => {}
+            HistoryMessage::HistoryReturn(returned) => self.on_returned(cx, from, returned),
         }
+    }
+
+    /// Says which gateways confirm pieces, and how many more may soon. Call [`on_members`](Self::on_members) next.
+    #[doc(hidden)]
+    pub fn expect(&mut self, confirming: BTreeSet<NodeId>, absent: usize) {
+        (self.writers.confirming, self.writers.absent) = (confirming, absent);
     }
 
     /// The gateways that keep a history have changed. `alive` are there, `steady` also those that died a short time ago.
@@ -397,8 +392,8 @@ impl History {
         // A new keeper gets the whole tail.
         let new: Vec<NodeId> = self.keepers().filter(|keeper| !before.contains(*keeper)).cloned().collect();
         new.iter().for_each(|keeper| self.on_tail_asked(keeper, TailPosition::default()));
-        let lost: Vec<Voter> = self.copies.keys().filter(|chain| is_lost(chain)).cloned().collect();
-        lost.iter().for_each(|chain| self.on_lost(cx, chain));
+        self.remind_keepers(cx, !new.is_empty());
+        self.judge_copies(cx, is_lost);
         self.ask_former(cx.now.mono);
         self.fetch_next(cx);
     }
@@ -408,8 +403,8 @@ impl History {
     pub fn holds(&self, node: &NodeId) -> bool {
         let mut held = self.heads.keys().chain(self.copies.keys());
         let has_part = held.any(|chain| chain.node == *node) && self.keepers_of(node).any(|it| *it == self.me.node);
-        *node == self.me.node
-            || has_part && self.fetching.chains_of(node).all(|(chain, newest)| self.has(chain, newest))
+        let is_whole = || self.fetching.chains_of(node).all(|(chain, newest)| self.has(chain, newest));
+        *node == self.me.node || has_part && is_whole() && self.has_whole_copies(node)
     }
 
     /// The gateways of this region that are to hold everything that another one of it has measured.

@@ -8,7 +8,7 @@ use crate::cx::Cx;
 use crate::effect::Effect;
 use crate::history::History;
 use crate::id::Hash;
-use crate::keeping::{Block, Keep, TailPosition};
+use crate::keeping::{Block, TailPosition};
 use crate::series::{Header, Sealed, Span};
 use crate::time::{Mono, Wall};
 use crate::work::Work;
@@ -63,7 +63,7 @@ impl History {
             };
             parent = header.id();
             let covers = if place + 1 == count { up_to } else { head.map(|head| head.covers).unwrap_or_default() };
-            self.keep(cx, Keep::Block(Arc::new(Block { header, covers, payload: Some(sealed.payload) })));
+            self.keep_block(cx, Arc::new(Block { header, covers, payload: Some(sealed.payload) }));
         }
     }
 

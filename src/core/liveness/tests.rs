@@ -45,6 +45,7 @@ impl World {
             region_label: None,
             queries: false,
             signs: false,
+            confirms: false,
             regional: false,
             left: false,
         }

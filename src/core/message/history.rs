@@ -18,6 +18,37 @@ pub struct HistoryTail {
     pub before: TailPosition,
     /// The pieces, in their order.
     pub pieces: Vec<Arc<Piece>>,
+    /// A writer waits until the receiver confirms that it has them there.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub confirm: Option<Medium>,
+}
+
+/// Where a gateway holds pieces.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+#[doc(hidden)]
+pub enum Medium {
+    Memory,
+    Disk,
+}
+
+/// The sender holds these pieces: as a keeper, or as the gateway to which they were returned.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[doc(hidden)]
+pub struct HistoryConfirm {
+    /// Whose they are.
+    pub chain: Voter,
+    pub places: Vec<TailPosition>,
+    pub medium: Medium,
+}
+
+/// Pieces of the receiver that it has lost, in a crash or with its disk.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[doc(hidden)]
+pub struct HistoryReturn {
+    /// The store in whose tail they were.
+    pub chain: Voter,
+    pub pieces: Vec<Arc<Piece>>,
 }
 
 /// Asks for a part of a chain.

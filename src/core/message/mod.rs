@@ -19,7 +19,7 @@ use access::Roster;
 use agreement::{CheckpointAck, CheckpointPropose, ElectionRequest, ElectionVote, Heartbeat, HeartbeatAck};
 use content::{CheckpointBody, CheckpointFetch};
 use gossip::{Confirm, Graft, Prune, Release, SensorUpdate, StateDigest, StateRequest, StateUpdate};
-use history::{HistoryBlock, HistoryFetch, HistoryTail};
+use history::{HistoryBlock, HistoryConfirm, HistoryFetch, HistoryReturn, HistoryTail};
 use query::{Query, QueryAnswer};
 use relay::{Relay, RelayAnswer};
 use session::{ErrorMessage, Hello, Keepalive};
@@ -170,6 +170,10 @@ messages! {
         HistoryFetch(HistoryFetch) = "HISTORY_FETCH",
         /// A chunk of a block.
         HistoryBlock(HistoryBlock) = "HISTORY_BLOCK",
+        /// The sender holds these pieces.
+        HistoryConfirm(HistoryConfirm) = "HISTORY_CONFIRM",
+        /// Pieces that the receiver has lost.
+        HistoryReturn(HistoryReturn) = "HISTORY_RETURN",
     }
     /// Requests to the API of another gateway.
     Query(QueryMessage) {

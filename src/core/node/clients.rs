@@ -21,6 +21,8 @@ const CONFIRM_AGAIN: Duration = Duration::from_secs(2);
 #[derive(Debug)]
 pub(super) struct Clients {
     disk: Vec<DiskAck>,
+    /// Writes that wait for the history as well, with their answer if they wait for nothing else.
+    history: BTreeMap<RequestId, Option<Reply>>,
     peers: BTreeMap<RequestId, PeersAck>,
     confirm_due: Mono,
     checkpoint: Vec<(RequestId, Stamped)>,
@@ -36,8 +38,6 @@ pub(super) struct Clients {
 #[derive(Debug)]
 struct DiskAck {
     write: PersistSeq,
-    /// What the history was asked to keep last, until it has answered.
-    kept: Option<u64>,
     request: RequestId,
     reply: Reply,
 }
@@ -67,6 +67,7 @@ impl Default for Clients {
     fn default() -> Self {
         Self {
             disk: Vec::new(),
+            history: BTreeMap::new(),
             peers: BTreeMap::new(),
             confirm_due: Mono::NEVER,
             checkpoint: Vec::new(),
@@ -101,20 +102,39 @@ impl Clients {
     /// Number of requests that wait.
     pub fn len(&self) -> usize {
         let agreed = self.checkpoint.len() + self.voting.len() + self.regions.len() + self.growing.len();
-        self.disk.len() + self.peers.len() + agreed
+        self.disk.len() + self.peers.len() + self.history.values().flatten().count() + agreed
     }
 
-    /// Answers as soon as this write is durable, and the history has kept this or says that it cannot.
-    pub fn await_disk(&mut self, request: RequestId, write: PersistSeq, kept: Option<u64>, reply: Reply) {
-        self.disk.push(DiskAck { write, kept, request, reply });
+    /// Answers as soon as this write is durable.
+    pub fn await_disk(&mut self, request: RequestId, write: PersistSeq, reply: Reply) {
+        self.disk.push(DiskAck { write, request, reply });
     }
 
-    /// The history has kept everything up to `seq`, or could not.
-    pub fn on_kept(&mut self, cx: &mut Cx<'_>, seq: u64) {
-        for ack in &mut self.disk {
-            ack.kept = ack.kept.filter(|kept| *kept > seq);
+    /// Holds back the answer to a write until [`on_secured`](Self::on_secured).
+    pub fn await_history(&mut self, request: RequestId) {
+        self.history.insert(request, None);
+    }
+
+    /// The readings of a write are safe in the history, or will not be.
+    pub fn on_secured(&mut self, cx: &mut Cx<'_>, request: RequestId, outcome: Result<(), String>) {
+        let held = self.history.remove(&request).flatten();
+        let Err(why) = outcome else { return held.map_or((), |held| reply(cx, request, held)) };
+        let before = self.len();
+        self.disk.retain(|ack| ack.request != request);
+        self.peers.remove(&request);
+        self.checkpoint.retain(|(other, _)| *other != request);
+        // Else it was refused already, for another reason.
+        if held.is_some() || self.len() < before {
+            refuse(cx, request, RefusedCommand::NotStored(why));
         }
-        self.on_persisted(cx);
+    }
+
+    /// Answers a write, or has it wait for the history.
+    fn acknowledge(&mut self, cx: &mut Cx<'_>, request: RequestId, answer: Reply) {
+        match self.history.get_mut(&request) {
+            Some(held) => *held = Some(answer),
+            None => reply(cx, request, answer),
+        }
     }
 
     /// Answers as soon as `wanted` peers have confirmed all entries of a write.
@@ -170,9 +190,9 @@ impl Clients {
 
     /// A write is durable: answers the requests that waited for it.
     pub fn on_persisted(&mut self, cx: &mut Cx<'_>) {
-        let is_done = |ack: &mut DiskAck| ack.kept.is_none() && cx.writes.is_durable(ack.write);
+        let is_done = |ack: &mut DiskAck| cx.writes.is_durable(ack.write);
         let done = self.disk.extract_if(.., is_done).collect::<Vec<_>>();
-        done.into_iter().for_each(|ack| reply(cx, ack.request, ack.reply));
+        done.into_iter().for_each(|ack| self.acknowledge(cx, ack.request, ack.reply));
     }
 
     /// A neighbour has confirmed that it holds entries of ours.
@@ -192,7 +212,7 @@ impl Clients {
         }
         for request in done {
             if let Some(ack) = self.peers.remove(&request) {
-                reply(cx, request, put(&ack.stamps));
+                self.acknowledge(cx, request, put(&ack.stamps));
             }
         }
     }
@@ -204,7 +224,7 @@ impl Clients {
         let held: BTreeMap<Channel, Hlc> = held.into_iter().filter(|(_, stamp)| *stamp <= last).collect();
         let covered = |stamps: &Stamped| stamps.iter().all(|(c, stamp)| held.get(c).is_some_and(|h| h >= stamp));
         let done = self.checkpoint.extract_if(.., |(_, stamps)| covered(stamps)).collect::<Vec<_>>();
-        done.into_iter().for_each(|(request, stamps)| reply(cx, request, put(&stamps)));
+        done.into_iter().for_each(|(request, stamps)| self.acknowledge(cx, request, put(&stamps)));
     }
 
     /// Refuses the writes whose entries were taken back. These get new and lower stamps, so nobody will confirm the old

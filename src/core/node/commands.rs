@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use crate::consensus::Group;
 use crate::cx::Cx;
 use crate::event::{Ack, Command, RefusedCommand, Reply};
+use crate::history::History;
 use crate::id::{Channel, Index, LinkId, NodeId, RegionId, RequestId, Voter};
 use crate::node::Node;
 use crate::node::clients::{put, refuse, reply};
@@ -42,16 +43,17 @@ impl Node {
         if let Some(why) = self.objection(&readings, ack) {
             return refuse(cx, request, why);
         }
+        let before = self.history.as_ref().map(History::last).unwrap_or_default();
         self.keep_readings(cx, &readings);
         let Some(stamps) = self.sharing.put(cx, readings, matches!(ack, Ack::Peers(_))) else {
             return refuse(cx, request, RefusedCommand::DiskBehind);
         };
+        self.secure_readings(cx, request, before, ack);
         match ack {
             Ack::Memory | Ack::Peers(0) => reply(cx, request, put(&stamps)),
-            Ack::Disk => {
+            Ack::Disk | Ack::Mirrored => {
                 let write = self.sharing.write_own(cx);
-                let kept = self.history.as_mut().map(|history| history.keep_tail(cx));
-                self.clients.await_disk(request, write, kept, put(&stamps));
+                self.clients.await_disk(request, write, put(&stamps));
             }
             Ack::Peers(wanted) => self.clients.await_peers(cx.now.mono, request, wanted, stamps),
             Ack::Checkpoint => {
@@ -121,7 +123,7 @@ impl Node {
             return refuse(cx, request, RefusedCommand::IsAlive(node.clone()));
         }
         match self.sharing.publish_forget(cx, node, self.region.part()) {
-            Some(write) => self.clients.await_disk(request, write, None, Reply::Done),
+            Some(write) => self.clients.await_disk(request, write, Reply::Done),
             None => refuse(cx, request, RefusedCommand::DiskBehind),
         }
     }
@@ -138,7 +140,7 @@ impl Node {
             return refuse(cx, request, RefusedCommand::UnknownChannel(key));
         };
         match self.sharing.publish_forget_channel(cx, &key, &entry) {
-            Some(write) => self.clients.await_disk(request, write, None, Reply::Done),
+            Some(write) => self.clients.await_disk(request, write, Reply::Done),
             None => refuse(cx, request, RefusedCommand::DiskBehind),
         }
     }

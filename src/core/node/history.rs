@@ -1,20 +1,19 @@
 //! Passes facts between the history and the other parts: readings to be kept, who keeps them, and who holds what.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use crate::cx::Cx;
-use crate::history::{Fact, History};
-use crate::id::{Channel, LinkId, NodeId};
+use crate::event::Ack;
+use crate::history::{Fact, History, REPLACED_AFTER, Safety};
+use crate::id::{Channel, LinkId, NodeId, RequestId};
+use crate::keeping::TailPosition;
 use crate::message::HistoryMessage;
+use crate::message::history::Medium;
 use crate::node::Node;
 use crate::reading::Reading;
 use crate::state::entry::Value;
 use crate::system;
 use crate::view::Liveness;
-
-/// Another gateway takes the place of one that has been dead for this long, and fetches what that one had kept.
-const REPLACED_AFTER: Duration = Duration::from_secs(600);
 
 impl Node {
     /// Keeps valid readings of our own sensors, also those that are older than the newest.
@@ -27,18 +26,32 @@ impl Node {
     #[inline(never)]
     pub(super) fn on_history_message(&mut self, cx: &mut Cx<'_>, link: LinkId, message: HistoryMessage) {
         let Some(from) = self.sender_on(link) else { return };
+        // An outpost writes in no name but its own.
+        if matches!(message, HistoryMessage::HistoryReturn(_)) && self.access.is_outpost_on(link) {
+            return;
+        }
         if let Some(history) = &mut self.history {
             history.on_message(cx, &from.node, message);
         }
     }
 
-    /// The driver has kept something of the history, or could not. Clients that wait for the disk are answered in either
-    /// case: the newest reading of each channel is safe in the store.
-    pub(super) fn on_kept(&mut self, cx: &mut Cx<'_>, seq: u64, outcome: Result<(), String>) {
+    /// Holds back the answer to a write until its readings, which follow the piece `after`, are as safe in the history as
+    /// `ack` says.
+    pub(super) fn secure_readings(&mut self, cx: &mut Cx<'_>, request: RequestId, after: TailPosition, ack: Ack) {
+        let safety = match ack {
+            Ack::Memory | Ack::Peers(0) => return,
+            Ack::Disk => Safety { own_disk: true, copies: 0, medium: Medium::Disk },
+            Ack::Mirrored => Safety { own_disk: true, copies: 1, medium: Medium::Disk },
+            Ack::Peers(peers) => Safety { own_disk: false, copies: peers as usize, medium: Medium::Memory },
+            Ack::Checkpoint => {
+                let minority = self.group().map_or(0, |group| group.voters().iter().count() / 2);
+                Safety { own_disk: true, copies: minority.max(1), medium: Medium::Disk }
+            }
+        };
         if let Some(history) = &mut self.history {
-            history.on_kept(cx, seq, outcome);
+            self.clients.await_history(request);
+            history.secure(cx, request, after, safety);
         }
-        self.clients.on_kept(cx, seq);
     }
 
     /// Handles the facts of the history. Returns true if there were any.
@@ -54,6 +67,7 @@ impl Node {
                     None => self.sharing.want_link(cx.now.mono, &to),
                 },
                 Fact::Grown => has_grown = true,
+                Fact::Secured { request, outcome } => self.clients.on_secured(cx, request, outcome),
             }
         }
         if has_grown {
@@ -75,11 +89,16 @@ impl Node {
         let sharing = &self.sharing;
         let keeping: BTreeSet<&NodeId> = sharing.replica().of_channel(system::HISTORY).map(|(node, _)| node).collect();
         let (mut alive, mut steady) = (BTreeSet::new(), BTreeSet::new());
-        let mut stores = BTreeSet::new();
+        let (mut stores, mut confirming) = (BTreeSet::new(), sharing.confirming());
+        let voters = self.region.group().map(|group| group.voters().iter().map(|voter| voter.node.clone()).collect());
+        let mut unheard: BTreeSet<NodeId> = voters.unwrap_or_default();
         for member in sharing.members_of_region(cx.now.mono) {
+            unheard.remove(&member.voter.node);
             let is_there = member.alive || member.since < REPLACED_AFTER;
             if is_there {
                 stores.insert(member.voter.clone());
+            } else {
+                confirming.remove(&member.voter.node);
             }
             if keeping.contains(&member.voter.node) {
                 if member.alive && sharing.life_of(&member.voter.node) != Some(Liveness::Dead) {
@@ -90,6 +109,9 @@ impl Node {
                 }
             }
         }
+        let absent = confirming.iter().chain(&unheard).filter(|node| !alive.contains(*node) && **node != self.me.node);
+        let absent = if self.region.group().is_some() { absent.count() } else { usize::MAX };
+        history.expect(confirming, absent);
         history.on_members(cx, alive, steady, |chain| !stores.contains(chain));
     }
 

@@ -27,6 +27,7 @@ mod top;
 mod turns;
 mod upgrade;
 mod commands;
+mod delivery;
 mod history;
 mod queries;
 mod viewing;
@@ -47,6 +48,7 @@ use crate::hard_state::{Position, Recovered, StoreIdentity};
 use crate::hierarchy::Hierarchy;
 use crate::history::History;
 use crate::hlc::Hlc;
+use crate::id::Channel;
 use crate::id::{ClusterId, GroupId, LinkId, NodeId, PersistSeq, Voter};
 use crate::message::{Message, SessionMessage};
 use crate::notice::Notice;
@@ -56,7 +58,7 @@ use crate::replica::Replica;
 use crate::rng::Rng;
 use crate::roster::Roster;
 use crate::session::Sessions;
-use crate::state::entry::Value;
+use crate::system::Serving;
 use crate::time::{Mono, Now};
 use crate::vec_map::VecMap;
 use crate::writes::Writes;
@@ -93,6 +95,8 @@ pub struct Node {
     alarming: Alarming,
     turns: Turns,
     queries: Queries,
+    /// What this node has last published of each target of outputs. Unlike the entries, it does not expire.
+    deliveries: VecMap<Channel, Serving>,
     /// `None` if the driver keeps no history.
     history: Option<History>,
     /// When the node stops, once it leaves.
@@ -130,6 +134,7 @@ impl Node {
             alarming: Alarming::default(),
             turns: Turns::default(),
             queries: Queries::default(),
+            deliveries: VecMap::new(),
             history: recovered.history.map(|found| History::recover(&me, params.history.clone(), found)),
             leave_due: Mono::NEVER,
             me,
@@ -137,6 +142,8 @@ impl Node {
         };
         let (mut writes, mut fx) = (Writes::default(), Vec::new());
         let mut cx = Cx { now, raw_wall: now.wall, rng: &mut rng, writes: &mut writes, fx: &mut fx };
+        node.sharing.keeps_history = node.history.is_some();
+        node.recall_deliveries(&recovered.own);
         node.sharing.restore(&cx, recovered.own, bodies);
         if recovered.cluster.is_some() {
             node.resume(&mut cx, recovered.hard, documents);
@@ -197,7 +204,11 @@ impl Node {
             Event::Received { link, message } => self.on_message(cx, link, *message),
             Event::Persisted { seq } => self.on_persisted(cx, seq),
             Event::Loaded { content, hash, bytes } => self.archive.on_loaded(cx, content, hash, bytes),
-            Event::Kept { seq, outcome } => self.on_kept(cx, seq, outcome),
+            Event::Kept { seq, outcome } => {
+                if let Some(history) = &mut self.history {
+                    history.on_kept(cx, seq, outcome);
+                }
+            }
             Event::BlockRead { chain, number, block } => {
                 if let Some(history) = &mut self.history {
                     history.on_block_read(chain, number, block);
@@ -220,7 +231,7 @@ impl Node {
                 self.sharing.on_sensed(cx, readings);
             }
             Event::Ailing { reasons } => self.sharing.say_health(cx, reasons),
-            Event::Serving { channel, serving } => self.sharing.publish(cx, channel, Value::of(&serving)),
+            Event::Serving { channel, serving } => self.on_serving(cx, channel, serving),
             Event::Asked { request, command } => self.on_asked(cx, request, command),
             Event::Query { message } => self.on_own_query(cx, *message),
             Event::Leave => self.on_leave(cx),

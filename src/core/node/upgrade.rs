@@ -23,7 +23,7 @@ impl Node {
         self.sharing.publish(cx, system::channel(system::UPGRADE), Value::of(&upgrade));
         finish_upgrade(cx, &upgrade);
         let write = self.sharing.write_own(cx);
-        self.clients.await_disk(request, write, None, Reply::Done);
+        self.clients.await_disk(request, write, Reply::Done);
     }
 }
 

@@ -45,6 +45,7 @@ fn info(n: u8) -> system::NodeInfo {
         region_label: None,
         queries: false,
         signs: false,
+        confirms: false,
         regional: false,
         left: false,
     }

@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use crate::history::damage::Damage;
 use crate::history::written::Written;
-use sensorctl_core::id::Voter;
+use sensorctl_core::id::{Hash, Voter};
 use sensorctl_core::series::{Header, Kind, Mark};
 use sensorctl_core::time::Wall;
 
@@ -17,6 +18,9 @@ pub(super) struct Spot {
 /// A block.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Entry {
+    /// The number of its chain in the index, and its own.
+    pub key: (u32, u64),
+    id: Hash,
     /// Its line in the file of headers.
     pub line: Spot,
     /// Its payload and in which file, as long as it is held.
@@ -31,7 +35,8 @@ pub(super) struct Entry {
 
 impl Entry {
     pub fn new(header: &Header, line: Spot, payload: Option<(u32, Spot)>) -> Self {
-        Self { line, payload, sum: None, from: header.from, to: header.to, kind: header.kind, count: header.count }
+        let &Header { number, kind, from, to, count, .. } = header;
+        Self { key: (0, number), id: header.id(), line, payload, sum: None, from, to, kind, count }
     }
 }
 
@@ -56,6 +61,7 @@ pub(super) struct Index {
     /// Length of the file of headers.
     pub headers: u64,
     pub written: Written,
+    pub damage: BTreeMap<(u32, u64), Damage>,
 }
 
 impl Index {
@@ -79,7 +85,37 @@ impl Index {
             self.chains.push(Voter { node: header.node.clone(), store: header.store });
             self.chains.len() - 1
         });
-        self.blocks.insert((chain as u32, header.number), entry);
+        entry.key.0 = chain as u32;
+        self.damage.remove(&entry.key);
+        self.blocks.insert(entry.key, entry);
+    }
+
+    /// Notes the block before this one as damaged if its header is missing.
+    pub fn find_hole_before(&mut self, header: &Header) {
+        let chain = Voter { node: header.node.clone(), store: header.store };
+        let Some(next) = self.get(&chain, header.number).filter(|_| header.number > 1) else { return };
+        let key = (next.key.0, header.number - 1);
+        if !self.blocks.contains_key(&key) {
+            let before = self.blocks.range((key.0, 0)..key).next_back().map(|(_, entry)| entry);
+            let time = before.map_or((Wall::default(), next.to), |it| (it.from.min(next.from), it.to.max(next.to)));
+            self.damage.entry(key).or_insert_with(|| Damage::new(chain, key.1, header.parent, time));
+        }
+    }
+
+    /// The blocks whose predecessor is missing.
+    pub fn after_holes(&self) -> Vec<Entry> {
+        let lacks = |(chain, number): &(u32, u64)| *number > 1 && !self.blocks.contains_key(&(*chain, number - 1));
+        self.blocks.values().filter(|entry| lacks(&entry.key)).copied().collect()
+    }
+
+    /// The block after this one, or the first.
+    pub fn next_after(&self, key: Option<(u32, u64)>) -> Option<Entry> {
+        let first = key.map_or((0, 0), |(chain, number)| (chain, number + 1));
+        self.blocks.range(first..).next().map(|(_, entry)| *entry)
+    }
+
+    pub fn has_segment(&self, number: u32) -> bool {
+        self.segments.contains_key(&number)
     }
 
     pub fn get(&self, chain: &Voter, number: u64) -> Option<Entry> {
@@ -95,10 +131,19 @@ impl Index {
         }
     }
 
-    /// Forgets where the payload of a block stands. Returns false if that was so already.
-    pub fn forget_payload(&mut self, chain: &Voter, number: u64) -> bool {
-        let Some(chain) = self.chains.iter().position(|held| held == chain) else { return false };
-        self.blocks.get_mut(&(chain as u32, number)).is_some_and(|entry| entry.payload.take().is_some())
+    /// A block could not be read as this entry says. Returns false if that is no news, or the entry is outdated.
+    pub fn mark_damaged(&mut self, read: &Entry) -> bool {
+        let is_current =
+            |held: &&mut Entry| held.line == read.line && (read.payload.is_none() || held.payload.is_some());
+        let Some(entry) = self.blocks.get_mut(&read.key).filter(is_current) else { return false };
+        entry.payload = None;
+        if self.damage.contains_key(&entry.key) {
+            return false;
+        }
+        let damage =
+            Damage::new(self.chains[entry.key.0 as usize].clone(), entry.key.1, entry.id, (entry.from, entry.to));
+        self.damage.insert(entry.key, damage);
+        true
     }
 
     /// All blocks that tell of a time from this one until before the other, with their chain and number. Of one chain

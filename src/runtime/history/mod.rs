@@ -2,6 +2,8 @@
 //!
 //! ```text
 //! tail-0, tail-1      pieces that are in no block yet: see `tail`
+//! copies-0, copies-1  the same of the gateways whose keeper this one is
+//! thinned             the numbers of the files of payloads that were deleted to make room
 //! headers             a line for each block, for ever: see `headers`
 //! payloads-000001 …   payloads, one behind the other: samples, or rows of minutes, or of hours
 //! ```
@@ -13,6 +15,7 @@
 //!
 //! Invariant: what [`History::keep`] accepted is found again, and nothing else is ever handed out as history.
 
+mod damage;
 mod folder;
 mod headers;
 mod index;
@@ -32,11 +35,13 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use tracing::{info, warn};
 
 use crate::storage::disk_bytes;
-use sensorctl_core::id::{Hash, Voter};
+use sensorctl_core::id::Voter;
 use sensorctl_core::keeping::{Block, Keep};
 use sensorctl_core::series::Kind;
 use sensorctl_core::time::Wall;
 
+#[doc(hidden)]
+pub use damage::Damage;
 use folder::Folder;
 use headers::Line;
 use index::{Entry, Index, Spot};
@@ -63,9 +68,13 @@ struct Inner {
     /// Held for moments only: a reader waits for no disk.
     index: Mutex<Index>,
     /// Held by whoever writes.
-    tail: Mutex<Tail>,
-    /// Blocks whose payload was found damaged, until somebody asks for them.
-    damaged: Mutex<Vec<(Voter, u64, Hash)>>,
+    tails: Mutex<Tails>,
+}
+
+#[derive(Default)]
+struct Tails {
+    own: Tail<()>,
+    copies: Tail<Voter>,
 }
 
 /// How much room a history takes.
@@ -89,30 +98,40 @@ impl History {
     /// # Errors
     /// The cause and the way out. Some items may have been stored; storing them again does no harm.
     pub fn keep(&self, items: &[Keep]) -> Result<(), String> {
-        let mut tail = self.0.tail.lock().expect("no holder panics");
-        self.write_down(&mut tail, items).map_err(|error| self.hint(&error))
+        let mut tails = self.0.tails.lock().expect("no holder panics");
+        self.write_down(&mut tails, items).map_err(|error| self.hint(&error))
     }
 
-    fn write_down(&self, tail: &mut Tail, items: &[Keep]) -> io::Result<()> {
-        let mut pieces = Vec::new();
+    fn write_down(&self, tails: &mut Tails, items: &[Keep]) -> io::Result<()> {
+        let (mut own, mut copies, mut has_released) = (Vec::new(), Vec::new(), false);
         for item in items {
             match item {
-                Keep::Tail(new) => pieces.extend(new.iter().cloned()),
+                Keep::Tail(new) => own.extend(new.iter().map(|piece| ((), Arc::clone(piece)))),
                 Keep::Block(block) => {
                     self.write_block(block)?;
                     if block.chain() == self.0.me {
-                        tail.cover(block.covers);
-                        pieces.retain(|piece| piece.place > block.covers);
+                        tails.own.cover(block.covers);
+                        own.retain(|((), piece)| piece.place > block.covers);
                     }
+                }
+                Keep::Copy { chain, pieces } => copies.extend(pieces.iter().map(|it| (chain.clone(), Arc::clone(it)))),
+                Keep::Release { chain, places } => {
+                    places.iter().for_each(|place| has_released |= tails.copies.remove(chain, *place));
                 }
             }
         }
-        // A tail in memory is with the node, and nothing outlives that.
-        if pieces.is_empty() || matches!(self.0.folder, Folder::Memory(_)) {
+        // Pieces in memory are with the node, and nothing outlives that.
+        if self.is_in_memory() {
             return Ok(());
         }
-        let bytes = tail.write(&self.0.folder, pieces)?;
-        self.index().written.add(bytes as u64);
+        if !own.is_empty() {
+            let bytes = tails.own.write(&self.0.folder, own)?;
+            self.index().written.add(bytes as u64);
+        }
+        if !copies.is_empty() || has_released {
+            let bytes = tails.copies.write(&self.0.folder, copies)?;
+            self.index().written.add(bytes as u64);
+        }
         Ok(())
     }
 
@@ -135,11 +154,12 @@ impl History {
         index.headers += bytes.len() as u64;
         index.written.add(bytes.len() as u64);
         index.insert(&block.header, Entry::new(&block.header, Spot { at, length: bytes.len() as u32 }, line.spot()));
+        index.find_hole_before(&block.header);
         while index.bytes() > self.0.size_max {
             let Some(oldest) = index.thin() else { break };
             info!(file = payloads(oldest), "the history is full: its oldest readings are deleted");
             // A file that stays is found by the next start.
-            if let Err(error) = folder.remove(&payloads(oldest)) {
+            if let Err(error) = damage::note_thinned(folder, [oldest]).and(folder.remove(&payloads(oldest))) {
                 warn!(file = payloads(oldest), err = %error, "cannot be deleted");
             }
         }
@@ -156,11 +176,6 @@ impl History {
             summed_up: [Kind::Minute, Kind::Hour].map(|kind| index.earliest(kind)),
             written: index.written.within_a_day(),
         }
-    }
-
-    /// The blocks that were found damaged since the last call: other gateways have them.
-    pub fn take_damaged(&self) -> Vec<(Voter, u64, Hash)> {
-        std::mem::take(&mut *self.0.damaged.lock().expect("no holder panics"))
     }
 
     /// Whether it is gone when the process ends.

@@ -1,6 +1,6 @@
 //! Opening a history. Nothing in it keeps a gateway from starting: what is damaged is set aside, and the rest is used.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
@@ -8,9 +8,9 @@ use std::sync::{Arc, Mutex};
 use tracing::warn;
 
 use crate::history::folder::Folder;
-use crate::history::index::{Entry, Index};
+use crate::history::index::{Entry, Index, Spot};
 use crate::history::tail::Tail;
-use crate::history::{History, Inner, headers};
+use crate::history::{History, Inner, Tails, damage, headers};
 use crate::storage::Depth;
 use sensorctl_core::id::{NodeId, StoreId, Voter};
 use sensorctl_core::keeping::{Block, RecoveredHistory};
@@ -29,7 +29,7 @@ impl History {
             return Self::new(me, folder, size_max, Contents::default());
         };
         let folder = Folder::Disk { dir: dir.clone(), depth };
-        let contents = Contents::read(&folder).unwrap_or_else(|error| {
+        let contents = Contents::read(&folder, size_max).unwrap_or_else(|error| {
             match set_aside(&dir) {
                 Ok(aside) => warn!(path = %aside.display(), err = %error,
                     "the history cannot be read and has been set aside; a new one begins"),
@@ -48,13 +48,22 @@ impl History {
     }
 
     fn new(me: &Voter, folder: Folder, size_max: u64, contents: Contents) -> (Self, RecoveredHistory) {
-        let Contents { index, newest, mut tail } = contents;
+        let Contents { index, newest, mut tails } = contents;
         // The store may be new, and the tail that of the one before.
-        newest.values().filter(|block| block.header.node == me.node).for_each(|block| tail.cover(block.covers));
+        newest.values().filter(|block| block.header.node == me.node).for_each(|block| tails.own.cover(block.covers));
         let heads = newest.into_iter().map(|(chain, block)| (chain, block.head())).collect();
-        let found = RecoveredHistory { heads, tail: tail.pieces().map(Arc::clone).collect() };
-        let (index, tail) = (Mutex::new(index), Mutex::new(tail));
-        (Self(Arc::new(Inner { me: me.clone(), folder, size_max, index, tail, damaged: Mutex::default() })), found)
+        let tail = tails.own.pieces().map(|((), piece)| Arc::clone(piece)).collect();
+        let mut found = RecoveredHistory { heads, tail, copies: BTreeMap::new() };
+        for (chain, piece) in tails.copies.pieces() {
+            found.copies.entry(chain.clone()).or_default().push(Arc::clone(piece));
+        }
+        let after_holes = index.after_holes();
+        let (index, tails) = (Mutex::new(index), Mutex::new(tails));
+        let history = Self(Arc::new(Inner { me: me.clone(), folder, size_max, index, tails }));
+        for block in after_holes.into_iter().filter_map(|entry| history.load(entry)) {
+            history.index().find_hole_before(&block.header);
+        }
+        (history, found)
     }
 }
 
@@ -64,11 +73,11 @@ struct Contents {
     index: Index,
     /// The newest block of each chain.
     newest: BTreeMap<Voter, Block>,
-    tail: Tail,
+    tails: Tails,
 }
 
 impl Contents {
-    fn read(folder: &Folder) -> io::Result<Self> {
+    fn read(folder: &Folder, size_max: u64) -> io::Result<Self> {
         let mut contents = Self::default();
         for (name, bytes) in folder.list()? {
             if let Some(number) = name.strip_prefix("payloads-").and_then(|number| number.parse().ok()) {
@@ -80,10 +89,12 @@ impl Contents {
             file => file?,
         };
         let Self { index, newest, .. } = &mut contents;
+        let mut missing = Vec::new();
         let state = headers::read(&file, |spot, line| {
-            let payload = line.spot();
+            let (payload, chain) = (line.spot(), line.block.chain());
             index.insert(&line.block.header, Entry::new(&line.block.header, spot, payload));
-            let chain = line.block.chain();
+            let without = index.get(&chain, line.block.header.number).filter(|entry| entry.payload.is_none());
+            missing.extend(without.zip(payload));
             if newest.get(&chain).is_none_or(|held| held.header.number <= line.block.header.number) {
                 newest.insert(chain, line.block);
             }
@@ -96,8 +107,33 @@ impl Contents {
             }
         }
         contents.index.headers = state.sound;
-        contents.tail = Tail::open(folder);
+        contents.tails = Tails { own: Tail::open(folder), copies: Tail::open(folder) };
+        contents.judge(folder, size_max, &missing);
         Ok(contents)
+    }
+
+    /// Marks as damaged those of the blocks without their payload that were not thinned.
+    fn judge(&mut self, folder: &Folder, size_max: u64, missing: &[(Entry, (u32, Spot))]) {
+        let index = &mut self.index;
+        let thinned = damage::thinned(folder).unwrap_or_else(|| {
+            // Of a released version, which deletes files only when the history is full.
+            let bytes = index.bytes() + missing.iter().map(|(_, (_, spot))| u64::from(spot.length)).sum::<u64>();
+            let gone = missing.iter().map(|(_, (segment, _))| *segment).filter(|it| !index.has_segment(*it));
+            let gone: BTreeSet<u32> = gone.filter(|_| bytes > size_max).collect();
+            if !gone.is_empty() {
+                // If this fails, the next start comes to the same.
+                let _ = damage::note_thinned(folder, gone.iter().copied());
+            }
+            gone
+        });
+        let lost = missing.iter().filter(|(_, (segment, _))| !thinned.contains(segment));
+        let blocks = lost.filter(|(entry, _)| index.mark_damaged(entry)).count();
+        if blocks > 0 {
+            warn!(
+                blocks,
+                "files of the history are missing or cut short; their blocks are fetched from other gateways"
+            );
+        }
     }
 }
 

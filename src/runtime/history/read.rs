@@ -1,10 +1,11 @@
 //! Reading blocks and what is in them.
 
+use rustix::io::Errno;
 use tracing::warn;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::history::headers::Line;
-use crate::history::index::Entry;
+use crate::history::index::{Entry, Spot};
 use crate::history::{History, headers, payloads};
 use sensorctl_core::id::{Channel, NodeId, Voter};
 use sensorctl_core::keeping::{Block, TailPosition};
@@ -83,34 +84,40 @@ impl History {
         others
     }
 
-    /// A damaged payload counts as gone, and is asked for once.
-    fn on_damaged(&self, block: &Block) {
-        if self.index().forget_payload(&block.chain(), block.header.number) {
-            let damaged = (block.chain(), block.header.number, block.header.id());
-            self.0.damaged.lock().expect("no holder panics").push(damaged);
-        }
-    }
-
+    /// Reads a block. What is damaged counts as gone, and is asked for.
     pub(super) fn load(&self, entry: Entry) -> Option<Block> {
         let folder = &self.0.folder;
-        let line = folder.read_at(headers::FILE, entry.line.at, entry.line.length as usize).ok()?;
-        let mut block = Line::read(&line)?.block;
+        let read = |file: &str, spot: Spot| match folder.read_at(file, spot.at, spot.length as usize) {
+            // A lack of file descriptors or memory says nothing about the block.
+            Err(error) if matches!(Errno::from_io_error(&error), Some(Errno::MFILE | Errno::NFILE | Errno::NOMEM)) => {
+                None
+            }
+            read => Some(read.ok()),
+        };
+        let line = read(headers::FILE, entry.line)?;
+        let Some(mut block) = line.and_then(|line| Line::read(&line)).map(|line| line.block) else {
+            self.on_damaged(&entry, headers::FILE);
+            return None;
+        };
         if let Some((segment, spot)) = entry.payload {
-            let payload = folder.read_at(&payloads(segment), spot.at, spot.length as usize).ok();
-            block.payload = payload.filter(|payload| {
+            block.payload = read(&payloads(segment), spot)?.filter(|payload| {
                 let sum = xxh3_64(payload);
                 let is_sound = entry.sum.map_or_else(|| block.header.holds(payload), |right| right == sum);
                 if is_sound && entry.sum.is_none() {
                     self.index().set_sum(&block.chain(), block.header.number, sum);
                 }
-                if !is_sound {
-                    warn!(chain = %block.header.node, block = block.header.number, file = payloads(segment),
-                        "a block of the history is damaged on disk and not used");
-                    self.on_damaged(&block);
-                }
                 is_sound
             });
+            if block.payload.is_none() {
+                self.on_damaged(&entry, &payloads(segment));
+            }
         }
         Some(block)
+    }
+
+    fn on_damaged(&self, entry: &Entry, file: &str) {
+        if self.index().mark_damaged(entry) {
+            warn!(block = entry.key.1, file, "a block of the history is damaged on disk and not used");
+        }
     }
 }

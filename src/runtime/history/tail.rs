@@ -1,4 +1,4 @@
-//! The tail on disk: pieces that are in no block yet.
+//! Pieces on disk that are in no block yet: the own tail in one pair of files, and copies of other tails in another.
 //!
 //! It is written once a minute, so each record begins a page: a flash card wears out by pages written, and most records
 //! take one. Two files take turns. When a block has covered most of one, the next record begins the other with all
@@ -11,7 +11,7 @@
 //! checksum of all that follows    8 bytes
 //! round                           8 bytes, one more each time the files take turns
 //! length                          4 bytes
-//! pieces, packed                  each: life, number, length, samples
+//! pieces, packed                  each: life, number, length, samples; of copies first the gateway and its store
 //! ```
 
 use std::collections::BTreeMap;
@@ -22,21 +22,60 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::history::folder::Folder;
 use sensorctl_core::hlc::Hlc;
+use sensorctl_core::id::{NodeId, StoreId, Voter};
 use sensorctl_core::keeping::{Piece, TailPosition};
 
 /// What a flash card writes at least.
 pub(super) const PAGE_BYTES: usize = 4096;
 const HEAD_BYTES: usize = 20;
-const FILES: [&str; 2] = ["tail-0", "tail-1"];
 /// The files take turns when one is longer, also if no block has covered anything.
 const FILE_BYTES_MAX: usize = 4 << 20;
 /// The files grow by this.
 const GROWTH_BYTES: usize = 64 << 10;
 
-/// The tail, open for writing.
-#[derive(Default)]
-pub(super) struct Tail {
-    pieces: BTreeMap<TailPosition, Arc<Piece>>,
+/// Whose pieces a pair of files has.
+pub(super) trait Owner: Clone + Ord + Sized {
+    const FILES: [&str; 2];
+    /// Whether pieces that were dropped may come back after a start.
+    const READS_ALL_ROUNDS: bool;
+
+    fn put(&self, bytes: &mut Vec<u8>);
+    fn take(bytes: &[u8]) -> Option<(Self, &[u8])>;
+}
+
+/// This store.
+impl Owner for () {
+    const FILES: [&str; 2] = ["tail-0", "tail-1"];
+    const READS_ALL_ROUNDS: bool = true;
+
+    fn put(&self, _: &mut Vec<u8>) {}
+
+    fn take(bytes: &[u8]) -> Option<(Self, &[u8])> {
+        Some(((), bytes))
+    }
+}
+
+impl Owner for Voter {
+    const FILES: [&str; 2] = ["copies-0", "copies-1"];
+    const READS_ALL_ROUNDS: bool = false;
+
+    fn put(&self, bytes: &mut Vec<u8>) {
+        bytes.extend(self.store.0.to_le_bytes());
+        bytes.extend(self.node.as_str().as_bytes());
+        bytes.push(0);
+    }
+
+    fn take(bytes: &[u8]) -> Option<(Self, &[u8])> {
+        let (store, rest) = bytes.split_first_chunk()?;
+        let end = rest.iter().position(|byte| *byte == 0)?;
+        let node = NodeId::new(std::str::from_utf8(&rest[..end]).ok()?).ok()?;
+        Some((Self { node, store: StoreId(u128::from_le_bytes(*store)) }, &rest[end + 1..]))
+    }
+}
+
+/// A pair of files, open for writing.
+pub(super) struct Tail<O> {
+    pieces: BTreeMap<(O, TailPosition), Arc<Piece>>,
     round: u64,
     /// Where the next record goes; `None` if it begins the other file.
     end: Option<usize>,
@@ -44,41 +83,57 @@ pub(super) struct Tail {
     lengths: [usize; 2],
 }
 
-impl Tail {
-    /// Reads all pieces that can be read, also those that a block covers already.
-    pub fn open(folder: &Folder) -> Self {
-        let (mut pieces, mut newest, mut lengths) = (BTreeMap::new(), 0, [0; 2]);
-        for (name, length) in FILES.into_iter().zip(&mut lengths) {
-            // A tail that cannot be read is with the keepers of this gateway.
-            let file = folder.read(name).unwrap_or_default();
-            *length = file.len();
-            let mut at = 0;
-            while at < file.len() {
-                // Behind a record that is damaged or cut short stands the next one, if there is any.
-                let Some((round, packed)) = record(&file[at..]) else {
-                    at += PAGE_BYTES;
-                    continue;
-                };
-                newest = newest.max(round);
-                pieces.extend(unpack(packed).into_iter().map(|piece| (piece.place, Arc::new(piece))));
-                at += (HEAD_BYTES + packed.len()).next_multiple_of(PAGE_BYTES);
-            }
-        }
-        Self { pieces, round: newest, end: None, lengths }
+impl<O> Default for Tail<O> {
+    fn default() -> Self {
+        Self { pieces: BTreeMap::new(), round: 0, end: None, lengths: [0; 2] }
     }
+}
 
-    /// Pieces that no block covers.
-    pub fn pieces(&self) -> impl Iterator<Item = &Arc<Piece>> {
-        self.pieces.values()
-    }
-
+impl Tail<()> {
     /// A durable block covers all pieces up to this one.
     pub fn cover(&mut self, up_to: TailPosition) {
         let before = self.pieces.len();
-        self.pieces.retain(|place, _| *place > up_to);
+        self.pieces.retain(|((), place), _| *place > up_to);
         if self.pieces.len() < before {
             self.end = None;
         }
+    }
+}
+
+impl<O: Owner> Tail<O> {
+    /// Reads all pieces that can be read. Of the own tail also those that a block covers already.
+    pub fn open(folder: &Folder) -> Self {
+        let mut tail = Self::default();
+        // What cannot be read is with other gateways.
+        let files = O::FILES.map(|name| folder.read(name).unwrap_or_default());
+        tail.lengths = files.each_ref().map(Vec::len);
+        let mut records = Vec::new();
+        for file in &files {
+            let mut at = 0;
+            while at < file.len() {
+                // Behind a record that is damaged or cut short stands the next one, if there is any.
+                let found = record(&file[at..]);
+                at += found.map_or(PAGE_BYTES, |(_, packed)| (HEAD_BYTES + packed.len()).next_multiple_of(PAGE_BYTES));
+                records.extend(found);
+            }
+        }
+        tail.round = records.iter().map(|(round, _)| *round).max().unwrap_or(0);
+        for (_, packed) in records.into_iter().filter(|(round, _)| O::READS_ALL_ROUNDS || *round == tail.round) {
+            tail.pieces.extend(unpack(packed).into_iter().map(|(owner, piece)| ((owner, piece.place), piece)));
+        }
+        tail
+    }
+
+    /// The pieces that are held, with their owners.
+    pub fn pieces(&self) -> impl Iterator<Item = (&O, &Arc<Piece>)> {
+        self.pieces.iter().map(|((owner, _), piece)| (owner, piece))
+    }
+
+    /// Leaves a piece out from the next write on. Returns false if it is not held.
+    pub fn remove(&mut self, owner: &O, place: TailPosition) -> bool {
+        let was_held = self.pieces.remove(&(owner.clone(), place)).is_some();
+        self.end = self.end.filter(|_| !was_held);
+        was_held
     }
 
     /// Whether a file of this length is better begun anew.
@@ -90,11 +145,11 @@ impl Tail {
     ///
     /// # Errors
     /// What the operating system says. The pieces may be found by the next start, or not.
-    pub fn write(&mut self, folder: &Folder, new: Vec<Arc<Piece>>) -> io::Result<usize> {
-        self.pieces.extend(new.iter().map(|piece| (piece.place, Arc::clone(piece))));
+    pub fn write(&mut self, folder: &Folder, new: Vec<(O, Arc<Piece>)>) -> io::Result<usize> {
+        self.pieces.extend(new.iter().map(|(owner, piece)| ((owner.clone(), piece.place), Arc::clone(piece))));
         let (round, at, packed) = match self.end.filter(|end| !self.is_full(*end)) {
-            Some(end) => (self.round, end, pack(new.iter())),
-            None => (self.round + 1, 0, pack(self.pieces.values())),
+            Some(end) => (self.round, end, pack(new.iter().map(|(owner, piece)| (owner, piece)))),
+            None => (self.round + 1, 0, pack(self.pieces())),
         };
         let mut bytes = [&[0; 8][..], &round.to_le_bytes(), &(packed.len() as u32).to_le_bytes(), &packed].concat();
         let sum = xxh3_64(&bytes[8..]);
@@ -103,7 +158,7 @@ impl Tail {
         if end > self.lengths[file] {
             bytes.resize(end.next_multiple_of(GROWTH_BYTES) - at, 0);
         }
-        folder.write_at(FILES[file], at as u64, &bytes)?;
+        folder.write_at(O::FILES[file], at as u64, &bytes)?;
         self.lengths[file] = self.lengths[file].max(at + bytes.len());
         (self.round, self.end) = (round, Some(end));
         Ok(bytes.len())
@@ -122,9 +177,10 @@ fn record(bytes: &[u8]) -> Option<(u64, &[u8])> {
 }
 
 /// The names of channels stand in each piece: together they take half the room.
-fn pack<'a>(pieces: impl Iterator<Item = &'a Arc<Piece>>) -> Vec<u8> {
+fn pack<'a, O: Owner + 'a>(pieces: impl Iterator<Item = (&'a O, &'a Arc<Piece>)>) -> Vec<u8> {
     let mut bytes = Vec::new();
-    for Piece { place, samples } in pieces.map(|piece| &**piece) {
+    for (owner, Piece { place, samples }) in pieces.map(|(owner, piece)| (owner, &**piece)) {
+        owner.put(&mut bytes);
         bytes.extend(place.life.bits().to_le_bytes());
         bytes.extend(place.number.to_le_bytes());
         bytes.extend((samples.len() as u32).to_le_bytes());
@@ -133,18 +189,19 @@ fn pack<'a>(pieces: impl Iterator<Item = &'a Arc<Piece>>) -> Vec<u8> {
     lz4_flex::block::compress_prepend_size(&bytes)
 }
 
-fn unpack(packed: &[u8]) -> Vec<Piece> {
+fn unpack<O: Owner>(packed: &[u8]) -> Vec<(O, Arc<Piece>)> {
     let bytes = lz4_flex::block::decompress_size_prepended(packed).unwrap_or_default();
     let mut rest = &bytes[..];
     let mut next = || {
-        let (life, after) = rest.split_first_chunk()?;
+        let (owner, after) = O::take(rest)?;
+        let (life, after) = after.split_first_chunk()?;
         let (number, after) = after.split_first_chunk()?;
         let (length, after) = after.split_first_chunk()?;
         let (samples, after) = after.split_at_checked(u32::from_le_bytes(*length) as usize)?;
         rest = after;
         let life = Hlc::from_bits(u64::from_le_bytes(*life));
         let place = TailPosition { life, number: u64::from_le_bytes(*number) };
-        Some(Piece { place, samples: samples.to_vec() })
+        Some((owner, Arc::new(Piece { place, samples: samples.to_vec() })))
     };
     std::iter::from_fn(&mut next).collect()
 }

@@ -297,3 +297,65 @@ fn sums_outlast_the_samples_that_they_sum_up() {
         assert_eq!(thinned.map(|time| time.to.millis_after(time.from)).sum::<i64>() as u64, (first - from) * HOUR);
     }
 }
+
+fn other() -> Voter {
+    Voter { node: "gw-9".parse().unwrap(), store: sensorctl_core::id::StoreId(9) }
+}
+
+#[test]
+fn copies_are_found_again_until_they_are_released() {
+    let dir = tempfile::tempdir().unwrap();
+    let me = Voter { node: "gw-1".parse().unwrap(), ..other() };
+    let open = || History::open(Some(dir.path()), &me, SIZE_MAX, crate::storage::Depth::System);
+    let (history, _) = open();
+    for numbers in [1..=3, 4..=5] {
+        history.keep(&[Keep::Copy { chain: other(), pieces: numbers.map(piece).collect() }]).unwrap();
+    }
+    assert_eq!(open().1.copies[&other()], (1..=5).map(piece).collect::<Vec<_>>());
+    history.keep(&[Keep::Release { chain: other(), places: (1..=4).map(|it| piece(it).place).collect() }]).unwrap();
+    let (_, found) = open();
+    assert_eq!((&found.copies[&other()], found.tail), (&vec![piece(5)], vec![]));
+}
+
+#[test]
+fn every_kind_of_damage_is_found_and_ends_when_the_block_is_written_again() {
+    use sensorctl_core::id::Hash;
+    use sensorctl_core::series::Header;
+    let mut parent = Header::no_parent();
+    let block = |number: u64| {
+        let (Voter { node, store }, payload, at) = (other(), vec![number as u8; 100], Wall::from_millis(number));
+        let (kind, hash) = (Kind::Raw, Hash::of(&payload));
+        let header = Header { node, store, number, parent, kind, from: at, to: at, count: 1, len: 100, payload: hash };
+        parent = header.id();
+        Arc::new(Block { header, covers: Default::default(), payload: Some(payload) })
+    };
+    let blocks: Vec<_> = (1..=4).map(block).collect();
+    type Harm = fn(&mut Vec<u8>);
+    let harms: [(&str, Harm, &[u64]); 4] = [
+        ("payloads-000001", |bytes| bytes[150] ^= 1, &[2]),
+        ("payloads-000001", |bytes| bytes.truncate(250), &[3, 4]),
+        ("payloads-000001", Vec::clear, &[1, 2, 3, 4]),
+        ("headers", |bytes| [30, bytes.len() * 3 / 8].into_iter().for_each(|at| bytes[at] ^= 1), &[2, 1]),
+    ];
+    for (file, harm, lost) in harms {
+        let dir = tempfile::tempdir().unwrap();
+        let open = || History::open(Some(dir.path()), &other(), SIZE_MAX, crate::storage::Depth::System).0;
+        open().keep(&blocks.iter().cloned().map(Keep::Block).collect::<Vec<_>>()).unwrap();
+        let path = dir.path().join("history").join(file);
+        let mut bytes = std::fs::read(&path).unwrap();
+        harm(&mut bytes);
+        if bytes.is_empty() { std::fs::remove_file(path) } else { std::fs::write(path, bytes) }.unwrap();
+        let (history, mut repaired) = (open(), Vec::new());
+        assert!(std::iter::successors(history.check_next(None), |(key, _)| history.check_next(Some(*key))).count() > 1);
+        while let Some(Damage { number, id, .. }) = history.damage().into_iter().next() {
+            let block = &blocks[number as usize - 1];
+            assert_eq!(id, block.header.id());
+            history.keep(&[Keep::Block(Arc::clone(block))]).unwrap();
+            repaired.push(number);
+        }
+        assert_eq!(repaired, lost);
+        let history = open();
+        assert!(blocks.iter().all(|block| history.block(&other(), block.header.number).as_ref() == Some(&**block)));
+        assert_eq!(history.damage(), []);
+    }
+}

@@ -1,7 +1,10 @@
 //! Keeping a node's history: what it asks is done in order, beside the node, which never waits for it.
 
+use std::time::Duration;
+
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
+use tokio::time::Instant;
 use tracing::warn;
 
 use crate::history::History;
@@ -15,6 +18,13 @@ use sensorctl_core::time::Wall;
 
 /// What is done at a time: all that is to be kept takes one write.
 const JOBS_MAX: usize = 64;
+
+/// The check for damage reads a block in this time, and needs this time more for each MiB. It reads all blocks once a day.
+const CHECK_PAUSE: Duration = Duration::from_millis(200);
+const CHECK_PAUSE_PER_MIB: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(24 * 3600);
+/// Damage that a reader has found is passed on to the node within this time.
+const REPORT_INTERVAL: Duration = Duration::from_secs(2);
 
 enum Job {
     Keep { seq: u64, items: Vec<Keep> },
@@ -35,6 +45,15 @@ impl Keeper {
     pub fn start(history: Option<History>, storage: Storage, inputs: mpsc::Sender<Input>) -> (Self, JoinHandle<()>) {
         let (jobs, mut waiting) = mpsc::unbounded_channel();
         let keeper = Self { jobs, history: history.clone(), inputs: inputs.clone() };
+        if let Some(history) = history.clone().filter(|history| !history.is_in_memory()) {
+            let inputs = inputs.clone();
+            task::spawn(async move {
+                tokio::select! {
+                    _ = check(&history, &inputs) => {}
+                    () = inputs.closed() => {}
+                }
+            });
+        }
         let task = async move {
             // Without a history the node asks for nothing.
             let Some(history) = history else { return };
@@ -82,6 +101,27 @@ impl Keeper {
     }
 }
 
+/// Reads all blocks again and again, slowly, and reports the damaged ones to the node, which fetches them anew.
+async fn check(history: &History, inputs: &mpsc::Sender<Input>) -> Option<()> {
+    let (mut after, mut due) = (None, Instant::now() + REPORT_INTERVAL);
+    loop {
+        for event in damaged(history) {
+            inputs.send(Input::Event(event)).await.ok()?;
+        }
+        tokio::time::sleep_until(due.min(Instant::now() + REPORT_INTERVAL)).await;
+        if Instant::now() >= due {
+            let history = history.clone();
+            let checked = task::spawn_blocking(move || history.check_next(after)).await.ok()?;
+            let pause = |(_, bytes)| CHECK_PAUSE + CHECK_PAUSE_PER_MIB.mul_f64(bytes as f64 / f64::from(1 << 20));
+            (after, due) = (checked.map(|(key, _)| key), Instant::now() + checked.map_or(CHECK_INTERVAL, pause));
+        }
+    }
+}
+
+fn damaged(history: &History) -> impl Iterator<Item = Event> + use<> {
+    history.take_damaged().into_iter().map(|(chain, number, id)| Event::BlockDamaged { chain, number, id })
+}
+
 /// Does all this, and returns what the node is to hear of it.
 fn work(history: &History, jobs: Vec<Job>) -> Vec<Event> {
     let (mut kept, mut all, mut asked) = (Vec::new(), Vec::new(), Vec::new());
@@ -103,7 +143,7 @@ fn work(history: &History, jobs: Vec<Job>) -> Vec<Event> {
         let block = history.block(&chain, number).map(Into::into);
         Event::BlockRead { chain, number, block }
     });
-    let damaged = history.take_damaged().into_iter();
-    let damaged = damaged.map(|(chain, number, id)| Event::BlockDamaged { chain, number, id });
-    kept.chain(read).chain(damaged).collect()
+    let mut events: Vec<Event> = kept.chain(read).collect();
+    events.extend(damaged(history));
+    events
 }

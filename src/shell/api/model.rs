@@ -7,6 +7,7 @@ use serde_json::{Map, Value};
 
 use sensorctl_core::id::Hash;
 use sensorctl_core::ledger::document::Chain;
+use sensorctl_core::message::history::HistoryReturn;
 use sensorctl_core::series::Header;
 
 /// `GET /v1/status`, and `sensorctl status -o json` after asking every node for its own part.
@@ -330,6 +331,29 @@ pub struct BlockChains {
     /// Each with its newest block.
     #[schemars(with = "Vec<Map<String, Value>>")]
     pub chains: Vec<Chain>,
+    /// Blocks that the disk of the node that was asked has lost.
+    #[serde(default)]
+    pub damaged: Vec<DamagedBlock>,
+}
+
+/// A block that a gateway's disk has lost.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[doc(hidden)]
+pub struct DamagedBlock {
+    pub node: String,
+    pub store: String,
+    pub number: u64,
+}
+
+/// Answer to `GET /v1/history/tails`: the readings that are in no block yet, as far as one gateway holds them.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[doc(hidden)]
+pub struct Tails {
+    /// `sensorctl/history-tails/v1`.
+    pub schema: String,
+    /// For each chain its pieces, as in the message `HISTORY_RETURN`.
+    #[schemars(with = "Vec<Map<String, Value>>")]
+    pub tails: Vec<HistoryReturn>,
 }
 
 /// Answer to `GET /v1/history/blocks/{node}/{store}`: headers of a chain.

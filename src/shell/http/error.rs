@@ -122,6 +122,7 @@ impl From<RefusedCommand> for Failure {
             | RefusedCommand::LastRegion(_) => (StatusCode::CONFLICT, "refused"),
             RefusedCommand::NoTurn => (StatusCode::SERVICE_UNAVAILABLE, "no_turn"),
             RefusedCommand::DiskBehind
+            | RefusedCommand::NotStored(_)
             | RefusedCommand::ClockSetBack
             | RefusedCommand::NoLeader
             | RefusedCommand::NotJoined(_)

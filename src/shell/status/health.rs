@@ -21,6 +21,8 @@ const FUTURE_REFUSAL_SHOWN: Duration = Duration::from_secs(60);
 const DISK_WAIT_MAX: Duration = Duration::from_secs(1);
 /// A disk with less room than this is called full. The journal and the store need more for their next writes.
 const FREE_BYTES_MIN: u64 = 256 << 10;
+/// Damage that nobody can repair is shown for this long after it was found.
+const DAMAGE_SHOWN: Duration = Duration::from_secs(24 * 3600);
 /// A delay between sources and node is shown from this length on.
 const INTAKE_DELAY_MAX: Duration = Duration::from_secs(2);
 
@@ -64,6 +66,18 @@ impl Health {
         }
     }
 
+    fn damage(&self) -> Option<String> {
+        let mut damage = self.node.history().damage();
+        damage.retain(|damage| damage.age() < DAMAGE_SHOWN);
+        let blocks = if damage.len() == 1 { "1 block".to_owned() } else { format!("{} blocks", damage.len()) };
+        (!damage.is_empty()).then(|| {
+            format!(
+                "its disk has lost {blocks} of the history, which it fetches anew if another gateway has a copy; \
+                 `sensorctl history verify` on it names them. Check the disk"
+            )
+        })
+    }
+
     /// What is wrong with this gateway.
     pub fn reasons(&self, condition: &Condition, now: Now) -> Vec<String> {
         let mut reasons = Vec::new();
@@ -103,6 +117,7 @@ impl Health {
         if let Some(why) = &condition.history {
             reasons.push(format!("its history is paused, and goes on by itself once it can be written: {why}"));
         }
+        reasons.extend(self.damage());
         let delay = self.intake.delay();
         if delay > INTAKE_DELAY_MAX {
             let delay = duration(delay);

@@ -1,6 +1,7 @@
 //! Outputs that cannot be reached, for people who ask how the gateway is.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -11,7 +12,7 @@ const SHOWN_AFTER: Duration = Duration::from_secs(60);
 
 /// What is wrong with each output, by a name of it and the trouble. Cheap to clone.
 #[derive(Clone, Debug, Default)]
-pub struct Troubles(Arc<Mutex<BTreeMap<String, (Mono, String)>>>);
+pub struct Troubles(Arc<Mutex<BTreeMap<String, (Range<Mono>, String)>>>);
 
 impl Troubles {
     /// An output cannot send.
@@ -21,7 +22,12 @@ impl Troubles {
 
     /// Something is wrong, in a sentence.
     pub fn set(&self, trouble: &str, sentence: String, now: Mono) {
-        self.lock().entry(trouble.to_owned()).or_insert((now, String::new())).1 = sentence;
+        self.lock().entry(trouble.to_owned()).or_insert((now + SHOWN_AFTER..Mono::NEVER, String::new())).1 = sentence;
+    }
+
+    /// Something has gone wrong, and is shown from now until then.
+    pub(crate) fn show_until(&self, trouble: &str, sentence: String, until: Mono) {
+        self.lock().insert(trouble.to_owned(), (Mono::ZERO..until, sentence));
     }
 
     /// Clears a problem.
@@ -32,11 +38,11 @@ impl Troubles {
     /// A sentence for each output that has not sent for long.
     pub fn reasons(&self, now: Mono) -> Vec<String> {
         let troubles = self.lock();
-        let lasting = troubles.values().filter(|(since, _)| now.since(*since) >= SHOWN_AFTER);
+        let lasting = troubles.values().filter(|(shown, _)| shown.contains(&now));
         lasting.map(|(_, sentence)| sentence.clone()).collect()
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, (Mono, String)>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, (Range<Mono>, String)>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -176,6 +176,18 @@ impl Cluster {
                 }
                 up
             }
+            Fault::StopAll => {
+                (0..n).for_each(|i| self.step(i, Event::Leave));
+                true
+            }
+            Fault::FullHistory => {
+                self.members[m].disk.full_until = now + seconds(rng, 0.5, 6.0);
+                true
+            }
+            Fault::TargetDown => {
+                self.target.fail(rng.chance(0.5).then_some(m), now + seconds(rng, 1.0, 20.0));
+                true
+            }
             Fault::Restart => self.want_restart(m),
             Fault::RemoveVoter => self.remove_one(m),
             Fault::Expel => self.expel_one(m, rng),
@@ -367,6 +379,7 @@ impl Cluster {
         let old = std::mem::replace(&mut member.voter.store, store);
         self.lost.insert(Voter { node: member.id.clone(), store: old });
         self.oracles.acks.wiped(&member.id);
+        self.oracles.history.wiped(&member.id);
         self.oracles.stamps.excuse(&member.id);
         member.disk.wipe(store);
         member.key = key_of(store);

@@ -97,6 +97,7 @@ impl Cluster {
             .collect();
         let ack = match self.rng.below(4) {
             0 => Ack::Memory,
+            1 if self.plan.scenario.history && self.rng.chance(0.5) => Ack::Mirrored,
             1 => Ack::Disk,
             2 => Ack::Peers(1 + self.rng.below(2) as u32),
             _ => Ack::Checkpoint,
@@ -162,6 +163,7 @@ impl Cluster {
         let operation = self.operations.remove(&id);
         match reply {
             Reply::Put { stamps } => {
+                self.on_acknowledged(m, id);
                 let answer = self.oracles.stamps.answered(id, &stamps);
                 self.check("stamps", answer);
                 if self.oracles.acks.open(id).is_some_and(|write| write.ack == Ack::Checkpoint) {

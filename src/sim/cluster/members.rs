@@ -200,6 +200,9 @@ impl Cluster {
         self.trace.remark(at, self.members[m].id.as_str(), format_args!("starts"));
         self.check("acknowledged", acknowledged);
         self.check("merge", restored);
+        if self.plan.scenario.history {
+            self.start_delivery(m);
+        }
         self.step(m, Event::Wake);
     }
 

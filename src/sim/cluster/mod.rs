@@ -12,6 +12,7 @@ mod counts;
 mod members;
 mod inject;
 mod load;
+mod outputs;
 mod past;
 mod alarms;
 mod turns;
@@ -147,6 +148,7 @@ impl Cluster {
             | SimEvent::Persisted { member, .. }
             | SimEvent::Loaded { member, .. }
             | SimEvent::Kept { member, .. }
+            | SimEvent::Output { member, .. }
             | SimEvent::BlockRead { member, .. }
             | SimEvent::SumUp { member, .. }
             | SimEvent::Computed { member, .. }
@@ -252,6 +254,7 @@ impl Cluster {
             SimEvent::Told { member, life, letter } => self.on_told(member, life, letter),
             SimEvent::Leave { member, life } => self.on_leave(member, life),
             SimEvent::Query { member, message } => self.send_query(member, message),
+            SimEvent::Output { member, life } => self.on_output(member, life),
             SimEvent::Sense { member } => self.on_sense(member),
             SimEvent::Put => self.on_put(),
             SimEvent::Read { at } => self.on_read(at),

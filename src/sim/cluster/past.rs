@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::cluster::state::Cluster;
+use crate::cluster::state::{Cluster, Gateway};
 use crate::oracles::history::{Times, times};
 use sensorctl_core::event::Event;
 use sensorctl_core::id::Voter;
@@ -22,6 +22,12 @@ pub(super) fn params() -> HistoryParams {
 impl Cluster {
     /// A disk has kept something of the past: this write, and all before it.
     pub(super) fn on_kept(&mut self, m: usize, up_to: u64) {
+        if self.members[m].disk.full_until > self.queue.now() {
+            self.oracles.history.disturbed(self.members[m].disk.full_until);
+            while let Some(seq) = self.members[m].disk.fail_next(up_to) {
+                self.step(m, Event::Kept { seq, outcome: Err("the disk is full".to_owned()) });
+            }
+        }
         while let Some(seq) = self.keep_next(m, up_to) {
             self.step(m, Event::Kept { seq, outcome: Ok(()) });
         }
@@ -57,13 +63,20 @@ impl Cluster {
         let member = &self.members[m];
         let past = &member.disk.past;
         let (tails, fresh) = member.node.as_ref().and_then(|node| Some(node.history()?.recent())).unzip();
-        let pieces = tails.iter().flatten().chain(&past.tail).map(|piece| piece.samples.as_slice());
+        let pieces =
+            tails.iter().flatten().chain(&past.tail).chain(past.copies.values()).map(|piece| piece.samples.as_slice());
         let raw = past.blocks.values().filter(|block| block.header.kind == Kind::Raw);
         let blocks = raw.filter_map(|block| block.payload.as_deref());
         pieces.chain(blocks).for_each(|samples| all.extend(times(samples)));
         let fresh = fresh.into_iter().flatten();
         all.extend(fresh.flat_map(|(source, samples)| samples.iter().map(|sample| (source.clone(), sample.time))));
         all
+    }
+
+    /// A gateway has acknowledged a write.
+    pub(super) fn on_acknowledged(&mut self, m: usize, request: u64) {
+        let Some(group) = self.members[m].node.as_ref().and_then(|node| node.group()) else { return };
+        self.oracles.history.acknowledged(request, group.voters().iter().count());
     }
 
     /// A gateway has lost its memory or its disk. `before` is what was kept until then.
@@ -84,7 +97,10 @@ impl Cluster {
         }
         let held: Vec<Times> = (0..self.members.len()).map(|m| self.kept_by(m)).collect();
         let lacking = self.oracles.history.lacking(&held, HOLDERS.min(held.len()));
-        lacking.or_else(|| self.unequal_chain()).map(|why| ("history", why))
+        let at_home = |(member, held): (&Gateway, &Times)| self.oracles.history.lacking_at(&member.id, held);
+        let lacking = lacking.or_else(|| self.members.iter().zip(&held).find_map(at_home));
+        let undelivered = || self.oracles.history.undelivered(&self.target.has).map(|why| ("delivered", why));
+        lacking.or_else(|| self.unequal_chain()).map(|why| ("history", why)).or_else(undelivered)
     }
 
     fn unequal_chain(&self) -> Option<String> {

@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::clock::NodeClock;
+use crate::cluster::outputs::Target;
 use crate::cluster::queries::QueryLog;
 use crate::disk::Disk;
 use crate::fault::{Fault, PerFault};
@@ -150,6 +151,7 @@ pub(super) struct Cluster {
     pub by_addr: BTreeMap<Addr, usize>,
     pub by_name: BTreeMap<NodeId, usize>,
     pub oracles: Oracles,
+    pub target: Target,
     pub trace: Trace,
     pub phase: Phase,
     /// Virtual time from which messages, updates and deaths are counted, in microseconds.
@@ -209,6 +211,7 @@ impl Cluster {
             by_addr: BTreeMap::new(),
             by_name: BTreeMap::new(),
             oracles: Oracles::default(),
+            target: Target::default(),
             trace,
             phase: Phase::Faults,
             warm_at: (plan.scenario.expect.warm_up_s * 1e6) as u64,

@@ -76,7 +76,7 @@ impl Acks {
             let on_disk = || store.own.get(channel).is_some_and(|entry| entry.stamp >= *stamp);
             let safe = match write.ack {
                 Ack::Memory => true,
-                Ack::Disk => on_disk(),
+                Ack::Disk | Ack::Mirrored => on_disk(),
                 Ack::Peers(k) => merges.holders(write.member, &key, *stamp) >= k as usize,
                 Ack::Checkpoint => in_checkpoint(&key, *stamp),
             };
@@ -84,14 +84,14 @@ impl Acks {
                 return Err(format!("{key} at {stamp} is acknowledged as {:?}, and is less safe", write.ack));
             }
             match write.ack {
-                Ack::Disk => drop(self.safe.insert(key, *stamp)),
+                Ack::Disk | Ack::Mirrored => drop(self.safe.insert(key, *stamp)),
                 Ack::Checkpoint => drop(self.agreed.insert(key, *stamp)),
                 Ack::Memory | Ack::Peers(_) => {}
             }
         }
         let level = match write.ack {
             Ack::Memory => "memory",
-            Ack::Disk => "disk",
+            Ack::Disk | Ack::Mirrored => "disk",
             Ack::Peers(_) => "peers",
             Ack::Checkpoint => "checkpoint",
         };

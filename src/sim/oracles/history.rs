@@ -2,11 +2,14 @@
 //!
 //! A death or a lost disk may take a reading with it that was taken less than two seconds before. It may take more if
 //! another fault struck shortly before, since copies may then be missing. It never takes what others still hold.
+//!
+//! An acknowledged reading survives all faults that its level names, however new it is and whatever struck before. In the
+//! end its own gateway holds it, and the database of the outputs has it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::oracles::OracleResult;
-use sensorctl_core::event::{Command, Event};
+use sensorctl_core::event::{Ack, Command, Event};
 use sensorctl_core::id::{Hash, NodeId, Voter};
 use sensorctl_core::keeping::{Keep, MemoryHistory};
 use sensorctl_core::ledger::document::{Chain, Document};
@@ -31,12 +34,40 @@ struct SensorReading {
     at: u64,
 }
 
+/// A client's write, and the faults since it was asked for.
+#[derive(Debug, Default)]
+struct Write {
+    readings: Vec<(Source, Wall)>,
+    ack: Ack,
+    /// Number of voters when it was acknowledged.
+    voters: usize,
+    crashed: BTreeSet<NodeId>,
+    wiped: BTreeSet<NodeId>,
+}
+
+impl Write {
+    /// True if no more has happened than its level promises to survive.
+    fn must_survive(&self) -> bool {
+        let origin = self.readings.first().map(|((node, _), _)| node);
+        let has_own_disk = origin.is_some_and(|origin| !self.wiped.contains(origin));
+        match self.ack {
+            Ack::Memory | Ack::Peers(0) => false,
+            Ack::Disk => has_own_disk,
+            Ack::Mirrored => has_own_disk || self.wiped.len() <= 1,
+            Ack::Peers(peers) => self.crashed.len() <= peers.min(2) as usize,
+            Ack::Checkpoint => has_own_disk || self.wiped.len() <= (self.voters / 2).clamp(1, 2),
+        }
+    }
+}
+
 /// What sensors have said, and what has become of it.
 #[derive(Debug, Default)]
 pub struct History {
     said: BTreeMap<(Source, Wall), SensorReading>,
     /// Readings of clients, by request.
-    asked: BTreeMap<u64, Vec<(Source, Wall)>>,
+    asked: BTreeMap<u64, Write>,
+    /// Writes that were acknowledged as safe.
+    promised: Vec<Write>,
     /// Readings that were refused, or could be lost and were.
     excused: Times,
     /// Id of every block that was durable anywhere.
@@ -50,13 +81,17 @@ impl History {
     pub fn told(&mut self, now: u64, node: &NodeId, event: &Event) {
         let (readings, request) = match event {
             Event::Sensed { readings } => (readings, None),
-            Event::Asked { command: Command::Put { readings, .. }, request } => (readings, Some(request.0)),
+            Event::Asked { command: Command::Put { readings, ack }, request } => (readings, Some((request.0, *ack))),
             _ => return,
         };
         for (channel, reading) in readings {
             let reading_of = ((node.clone(), channel.clone()), reading.time);
-            if let Some(request) = request {
-                self.asked.entry(request).or_default().push(reading_of.clone());
+            if let Some((request, ack)) = request {
+                self.asked
+                    .entry(request)
+                    .or_insert_with(|| Write { ack, ..Write::default() })
+                    .readings
+                    .push(reading_of.clone());
             }
             let said = self.said.entry(reading_of).or_default();
             said.values.push(reading.value);
@@ -66,12 +101,42 @@ impl History {
 
     /// A gateway has refused what a client gave it.
     pub fn refused(&mut self, request: u64) {
-        self.excused.extend(self.asked.remove(&request).unwrap_or_default());
+        self.excused.extend(self.asked.remove(&request).unwrap_or_default().readings);
+    }
+
+    /// A gateway of a region with this many voters has acknowledged what a client gave it.
+    pub fn acknowledged(&mut self, request: u64, voters: usize) {
+        self.promised.extend(self.asked.remove(&request).map(|write| Write { voters, ..write }));
+    }
+
+    /// A gateway loses its disk.
+    pub fn wiped(&mut self, node: &NodeId) {
+        for write in self.asked.values_mut().chain(&mut self.promised) {
+            write.wiped.insert(node.clone());
+        }
+    }
+
+    /// The acknowledged readings that no fault could excuse so far.
+    fn lasting(&self) -> impl Iterator<Item = (&(Source, Wall), Ack)> {
+        let writes = self.promised.iter().filter(|write| write.must_survive());
+        writes.flat_map(|write| write.readings.iter().map(|reading| (reading, write.ack)))
+    }
+
+    /// An acknowledged reading of this gateway that is not among those that it holds.
+    pub fn lacking_at(&self, node: &NodeId, held: &Times) -> Option<String> {
+        let (((_, channel), time), ack) = self.lasting().find(|(it, _)| it.0.0 == *node && !held.contains(*it))?;
+        Some(format!("{node} lacks its {channel} of {time:?}, which it has acknowledged as {ack:?}"))
+    }
+
+    /// An acknowledged reading that the database lacks.
+    pub fn undelivered(&self, has: &Times) -> Option<String> {
+        let (((node, channel), time), ack) = self.lasting().find(|(reading, _)| !has.contains(*reading))?;
+        Some(format!("the database lacks {node}/{channel} of {time:?}, which was acknowledged as {ack:?}"))
     }
 
     /// A fault strikes or ends, or a process starts or dies.
     pub fn disturbed(&mut self, now: u64) {
-        self.disturbed = Some(now);
+        self.disturbed = self.disturbed.max(Some(now));
     }
 
     /// A disk has kept these, beside the past that it holds.
@@ -81,7 +146,10 @@ impl History {
     pub fn kept(&mut self, past: &MemoryHistory, items: &[Keep]) -> OracleResult {
         for item in items {
             match item {
-                Keep::Tail(pieces) => pieces.iter().try_for_each(|piece| self.invented(&piece.samples))?,
+                Keep::Tail(pieces) | Keep::Copy { pieces, .. } => {
+                    pieces.iter().try_for_each(|piece| self.invented(&piece.samples))?;
+                }
+                Keep::Release { .. } => {}
                 Keep::Block(block) => {
                     self.fits(past, &block.header)?;
                     let payload = block.payload.as_deref().filter(|payload| block.header.holds(payload));
@@ -147,7 +215,15 @@ impl History {
         readings: impl IntoIterator<Item = &'a (Source, Wall)>,
     ) -> OracleResult {
         let is_calm = self.disturbed.is_none_or(|disturbed| disturbed + DISTURBED_US < now);
+        for write in self.asked.values_mut().chain(&mut self.promised) {
+            write.crashed.insert(node.clone());
+        }
         for reading in readings {
+            if let Some((((origin, channel), time), ack)) = self.lasting().find(|(promised, _)| *promised == reading) {
+                return Err(format!(
+                    "{origin}/{channel} of {time:?} was acknowledged as {ack:?}, and is lost with {node}"
+                ));
+            }
             let age = self.said.get(reading).map_or(0, |said| now - said.at);
             if is_calm && age > COPIED_WITHIN_US {
                 let ((origin, channel), time) = reading;

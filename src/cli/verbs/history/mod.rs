@@ -1,7 +1,7 @@
 //! `sensorctl history`: what is kept of the past.
 
 mod proof;
-mod verify;
+pub(crate) mod verify;
 
 use clap::{Args, Subcommand};
 

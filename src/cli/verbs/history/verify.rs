@@ -24,7 +24,7 @@ use sensorctl_core::series;
 use sensorctl_core::series::{Header, Kind as Sort};
 use sensorctl_core::spelling::encode;
 use sensorctl_core::time::Wall;
-use sensorctl_shell::api::model::{BlockChains, BlockHeaders, Status};
+use sensorctl_shell::api::model::{BlockChains, BlockHeaders, DamagedBlock, Status};
 use sensorctl_shell::api::rfc3339;
 
 /// The ids that checkpoints have for the blocks of a chain, by number.
@@ -172,6 +172,15 @@ async fn verify_region(
     for chain in found.chains {
         chains.entry(Voter { node: chain.node, store: chain.store }).or_default();
     }
+    for DamagedBlock { node, store, number } in found.damaged {
+        let Some(chain) = chains.keys().find(|chain| chain.node.as_str() == node && chain.store.to_string() == store)
+        else {
+            continue;
+        };
+        let why =
+            format!("the disk of {} has lost its copy, which is fetched anew if there is another", found.answered_by);
+        verified.broken.push(BrokenBlock::missing(chain, number, why));
+    }
     let held: BTreeSet<Voter> = chains.keys().cloned().collect();
     for (chain, by) in named {
         let ids = chains.entry(Voter { node: chain.node, store: chain.store }).or_default();
@@ -205,11 +214,11 @@ fn lost(wanted: &Selection, chain: &Voter, named: &BlockIds) -> Option<BrokenBlo
     Some(BrokenBlock::missing(chain, *number, why))
 }
 
-fn path(chain: &Voter) -> String {
+pub(crate) fn path(chain: &Voter) -> String {
     format!("/v1/history/blocks/{}/{}", encode(chain.node.as_str()), chain.store)
 }
 
-async fn headers(client: &Client, chain: &Voter) -> Result<Vec<Header>, CliError> {
+pub(crate) async fn headers(client: &Client, chain: &Voter) -> Result<Vec<Header>, CliError> {
     let (mut headers, mut after) = (Vec::new(), Some(0));
     while let Some(last) = after {
         let page: BlockHeaders = client.get(&format!("{}?after={last}", path(chain)), TIMEOUT).await?;

@@ -10,6 +10,7 @@ use clap::Args;
 use futures_util::stream;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
+use reqwest::Method;
 use serde_json::json;
 use tokio::sync::mpsc;
 
@@ -19,6 +20,7 @@ use crate::print::output::say;
 use crate::verbs::put::lines;
 use sensorctl_core::time::Wall;
 use sensorctl_runtime::task;
+use sensorctl_shell::api::model::StreamReply;
 use sensorctl_shell::api::rfc3339;
 use sensorctl_shell::formats::json::CLOCKS_SET;
 use sensorctl_shell::formats::logger::Settings;
@@ -87,14 +89,27 @@ pub async fn run(cx: &Context, args: ImportArgs) -> Result<(), CliError> {
         return refused.end();
     }
     source.remarks().iter().for_each(|remark| say(remark));
+    let ack = safest_ack(cx).await?;
     let (batches, waiting) = mpsc::channel::<Vec<u8>>(AHEAD);
     let reader = task::spawn_blocking(move || read(&mut source, &batches));
     let rows = stream::unfold(waiting, |mut waiting| async { waiting.recv().await.map(|batch| (Ok(batch), waiting)) });
-    let sent = lines::send(cx, &format!("ack=disk&timeout_ms={}", DISK_TIMEOUT.as_millis()), DISK_TIMEOUT, rows).await;
+    let sent = lines::send(cx, &format!("ack={ack}&timeout_ms={}", DISK_TIMEOUT.as_millis()), DISK_TIMEOUT, rows).await;
     let refused = reader.await.map_err(|error| CliError::because("reading the file", &error))?;
     let refused = refused.map_err(&named)?;
     sent?;
     refused.end()
+}
+
+/// The level at which rows survive the loss of any one disk, if the gateway knows it.
+async fn safest_ack(cx: &Context) -> Result<&'static str, CliError> {
+    let client = cx.client()?.settled().await?.0;
+    let asked =
+        client.command::<StreamReply>(Method::POST, "/v1/readings/stream?ack=mirrored", None::<&()>, DISK_TIMEOUT);
+    if asked.await.is_err_and(|error| error.message.contains("is none of")) {
+        say("this gateway runs an older version: until the next full hour the rows are on its disk alone");
+        return Ok("disk");
+    }
+    Ok("mirrored")
 }
 
 /// Rows that cannot be read.

@@ -44,7 +44,7 @@ pub struct PutArgs {
     /// The device that measured, if several gateways hear the same one; estimates count it once
     #[arg(long)]
     device: Option<String>,
-    /// How safe the reading must be before the command returns: memory, disk, peers=K or checkpoint
+    /// How safe the reading must be before the command returns: memory, disk, mirrored, peers=K or checkpoint
     #[arg(long, default_value = "memory")]
     ack: String,
     /// How long to wait for --ack, in seconds
@@ -113,6 +113,7 @@ fn confirmation(reading: &PushReading, reply: &PutReply) -> String {
     let safe = match (reply.ack.as_str(), reply.ack.strip_prefix("peers=")) {
         ("memory", _) => "held in memory".to_owned(),
         ("disk", _) => "written to disk".to_owned(),
+        ("mirrored", _) => "written to disk, and to that of another gateway if the region has one".to_owned(),
         ("checkpoint", _) => "part of a checkpoint".to_owned(),
         (_, Some("1")) => "held by one more gateway".to_owned(),
         (_, Some(others)) => format!("held by {others} more gateways"),

@@ -53,6 +53,8 @@ pub(super) struct Sharing {
     gossip: Gossip,
     liveness: Liveness,
     own: Own,
+    /// True if this node keeps a history.
+    pub keeps_history: bool,
     signing: Signing,
     unverified: Unverified,
     /// Number of refused entries for each reason, with the origin of the last one.
@@ -85,6 +87,7 @@ impl Sharing {
             gossip: Gossip::new(params, last_seen),
             liveness: Liveness::new(params),
             own: Own::default(),
+            keeps_history: false,
             signing: Signing::default(),
             unverified: Unverified::default(),
             refusals: VecMap::new(),
@@ -160,6 +163,12 @@ impl Sharing {
                 }
             })
             .collect()
+    }
+
+    /// The nodes of our region that confirm pieces of the history.
+    pub fn confirming(&self) -> BTreeSet<NodeId> {
+        let able = self.members().filter(|(_, info)| info.confirms && info.region == self.params.region);
+        able.map(|(node, _)| node.clone()).collect()
     }
 
     /// Nodes of other regions.

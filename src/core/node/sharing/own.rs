@@ -240,6 +240,7 @@ impl Sharing {
             region_label: self.params.region_label.clone().map(Arc::new),
             queries: true,
             signs: self.signing.signer.is_some(),
+            confirms: self.keeps_history,
             regional: self.params.scope == Scope::Region,
             left,
         };
@@ -323,7 +324,7 @@ impl Sharing {
     /// An entry of our own is new in the replica: it is signed soon, and goes to disk if its kind does.
     fn note_own_kept(&mut self, cx: &Cx<'_>, channel: &Channel) {
         self.signing.note(channel);
-        if !channel.is_system() || system::is_forget(channel) {
+        if !channel.is_system() || system::is_forget(channel) || channel.as_str().starts_with(system::OUTPUT) {
             self.flush_soon(cx, channel.clone());
         }
     }

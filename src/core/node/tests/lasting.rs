@@ -40,6 +40,7 @@ fn introduce(node: &mut Node, other: &str) {
         region_label: None,
         queries: false,
         signs: false,
+        confirms: false,
         regional: false,
         left: false,
     };

@@ -658,6 +658,7 @@ fn doubted(suspect: &str, home: &str, now: Wall) -> Message {
         region_label: None,
         queries: false,
         signs: false,
+        confirms: false,
         regional: false,
         left: false,
     };

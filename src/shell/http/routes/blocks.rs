@@ -14,15 +14,17 @@ use axum::response::{IntoResponse, Response};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use crate::api::model::{BlockChains, BlockHeaders};
+use crate::api::model::{BlockChains, BlockHeaders, DamagedBlock, Tails};
 use crate::http::error::Failure;
 use crate::http::remote;
 use crate::http::state::Api;
 use crate::regions::Regions;
+use sensorctl_core::history::History;
 use sensorctl_core::id::{NodeId, StoreId, Voter};
 use sensorctl_core::node::Node;
 use sensorctl_core::system;
 use sensorctl_core::system::{Chain, Chains};
+use sensorctl_runtime::history::Damage;
 use sensorctl_runtime::task;
 
 /// Headers of one answer, unless told otherwise and at most.
@@ -44,7 +46,19 @@ pub(super) async fn chains(State(api): State<Api>) -> Result<Json<BlockChains>, 
     }
     chains.sort_by(|a, b| (&a.node, a.store).cmp(&(&b.node, b.store)));
     let answered_by = api.node.params().node.to_string();
-    Ok(Json(BlockChains { schema: "sensorctl/history-chains/v1".to_owned(), answered_by, chains }))
+    let named = |Damage { chain, number, .. }| DamagedBlock {
+        node: chain.node.to_string(),
+        store: chain.store.to_string(),
+        number,
+    };
+    let damaged = api.node.history().damage().into_iter().map(named).collect();
+    Ok(Json(BlockChains { schema: "sensorctl/history-chains/v1".to_owned(), answered_by, chains, damaged }))
+}
+
+/// `GET /v1/history/tails`: this gateway's own tail, and its copies of others.
+pub(super) async fn tails(State(api): State<Api>) -> Result<Json<Tails>, Failure> {
+    let tails = api.node.inspect(|node, _| node.history().map(History::tails).unwrap_or_default()).await?;
+    Ok(Json(Tails { schema: "sensorctl/history-tails/v1".to_owned(), tails }))
 }
 
 #[derive(Deserialize, JsonSchema)]

@@ -3,6 +3,7 @@
 //! This gateway answers from what it keeps itself, and asks others for the rest (`remote_history`).
 
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use axum::Json;
@@ -76,8 +77,13 @@ pub(super) async fn page(api: &Api, asked: HistoryRequest, here: bool) -> Result
     let (mut rows, mut next) = task::spawn_blocking(read)
         .await
         .map_err(|error| Failure::new(StatusCode::INTERNAL_SERVER_ERROR, "store", error.to_string()))?;
-    let mut silent = Vec::new();
-    let answers = if here { Vec::new() } else { remote_history::ask(api, &asked, sources).await? };
+    let damaged = damaged(api, &asked);
+    // What is left of a damaged block are the means of its minutes, and others have its readings.
+    rows.retain(|(_, row)| {
+        asked.every.is_some() || row.count.is_none() || !damaged.iter().any(|it| it.as_str() == row.node)
+    });
+    let mut silent: Vec<String> = damaged.iter().filter(|_| here).map(ToString::to_string).collect();
+    let answers = if here { Vec::new() } else { remote_history::ask(api, &asked, sources, &damaged).await? };
     for answer in answers {
         match answer {
             Ok((theirs, their_next)) => {
@@ -104,6 +110,17 @@ pub(super) async fn page(api: &Api, asked: HistoryRequest, here: bool) -> Result
         next: next.map(rfc3339),
         silent,
     })
+}
+
+/// The gateways of which this one has lost blocks that may belong to the answer.
+fn damaged(api: &Api, asked: &HistoryRequest) -> BTreeSet<NodeId> {
+    let region = api.node.params().region.as_str();
+    let overlapping =
+        api.node.history().damage().into_iter().filter(|it| it.from < asked.until && it.to >= asked.since);
+    overlapping
+        .map(|damage| damage.chain.node)
+        .filter(|node| asked.pattern.matches_node(region, node.as_str()))
+        .collect()
 }
 
 fn understand(query: HistoryQuery, now: Wall) -> Result<HistoryRequest, Failure> {

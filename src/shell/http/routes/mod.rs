@@ -50,6 +50,7 @@ pub(super) fn all() -> Routes {
         .read("/v1/disk", disk::disk)
         .read("/v1/readings", readings::list)
         .read("/v1/history", history::history)
+        .read("/v1/history/tails", blocks::tails)
         .read("/v1/history/blocks", blocks::chains)
         .read("/v1/history/blocks/{node}/{store}", blocks::headers)
         .read("/v1/history/blocks/{node}/{store}/{number}", blocks::payload)

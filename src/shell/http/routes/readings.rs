@@ -128,6 +128,7 @@ fn unconfirmed(error: AskError, node: &NodeId, ack: Ack) -> Failure {
     let missing = match ack {
         Ack::Memory => return error.into(),
         Ack::Disk => "its disk has not confirmed it".to_owned(),
+        Ack::Mirrored => "its disk and that of another gateway have not both confirmed it".to_owned(),
         Ack::Peers(peers) => format!("{peers} others have not confirmed it"),
         Ack::Checkpoint => "no majority has confirmed it".to_owned(),
     };
@@ -159,15 +160,16 @@ pub(crate) fn acknowledged(query: Result<Query<PushQuery>, QueryRejection>) -> R
     Ok(Acknowledged { ack, text, timeout })
 }
 
-/// Reads `memory`, `disk`, `peers=K` or `checkpoint`.
+/// Reads `memory`, `disk`, `mirrored`, `peers=K` or `checkpoint`.
 fn parse_ack(text: &str) -> Result<Ack, String> {
     match text {
         "memory" => Ok(Ack::Memory),
         "disk" => Ok(Ack::Disk),
+        "mirrored" => Ok(Ack::Mirrored),
         "checkpoint" => Ok(Ack::Checkpoint),
         other => match other.strip_prefix("peers=").map(str::parse::<u32>) {
             Some(Ok(peers)) => Ok(Ack::Peers(peers)),
-            _ => Err(format!("ack {other:?} is none of memory, disk, peers=K, checkpoint")),
+            _ => Err(format!("ack {other:?} is none of memory, disk, mirrored, peers=K, checkpoint")),
         },
     }
 }

@@ -36,10 +36,12 @@ pub(super) struct Source {
     keepers: Vec<NodeId>,
     /// When it was started. What it lost in a crash before that, only its keepers have.
     started: Option<Wall>,
+    /// True if this gateway holds its history, as far as it knows.
+    is_held: bool,
+    is_alive: bool,
 }
 
-/// The gateways of this region whose past the pattern can match, also if they have no current reading, and of which this
-/// gateway is no keeper.
+/// The gateways of this region whose past the pattern can match, also if they have no current reading.
 pub(super) fn sources(node: &Node, regions: &Regions, pattern: &Pattern) -> Vec<Source> {
     let Some(history) = node.history() else { return Vec::new() };
     let (me, home) = (&node.params().node, &node.params().region);
@@ -50,9 +52,7 @@ pub(super) fn sources(node: &Node, regions: &Regions, pattern: &Pattern) -> Vec<
     let mut origins: BTreeSet<NodeId> = readings.map(|(key, _)| key.origin).chain(members).cloned().collect();
     origins.extend(blocks::held(node).into_iter().map(|(_, chain)| chain.node));
     let is_wanted = |origin: &NodeId| {
-        regions.get(origin).is_none_or(|region| region == home)
-            && pattern.matches_node(home.as_str(), origin.as_str())
-            && (origin == me || !history.holds(origin))
+        regions.get(origin).is_none_or(|region| region == home) && pattern.matches_node(home.as_str(), origin.as_str())
     };
     let source = |origin: NodeId| {
         let mut keepers: Vec<NodeId> = Vec::new();
@@ -61,17 +61,21 @@ pub(super) fn sources(node: &Node, regions: &Regions, pattern: &Pattern) -> Vec<
                 keepers.push(keeper);
             }
         }
-        Source { started: info_of(node, &origin).map(|info| info.start.wall()), origin, keepers }
+        let (is_held, is_alive) = (history.holds(&origin), history.members().any(|member| *member == origin));
+        Source { started: info_of(node, &origin).map(|info| info.start.wall()), origin, keepers, is_held, is_alive }
     };
     origins.into_iter().filter(is_wanted).map(source).collect()
 }
 
-/// The pages of all others. An error names the gateway or region whose readings are missing.
+/// The pages of all others. An error names the gateway or region whose readings are missing. Of the gateways in `damaged`
+/// this one has lost something.
 pub(super) async fn ask(
     api: &Api,
     asked: &HistoryRequest,
-    sources: Vec<Source>,
+    mut sources: Vec<Source>,
+    damaged: &BTreeSet<NodeId>,
 ) -> Result<Vec<Result<Page, String>>, Failure> {
+    sources.iter_mut().for_each(|source| source.is_held &= !damaged.contains(&source.origin));
     let near = stream::iter(sources).map(|source| ask_source(api, asked, source)).buffered(AT_ONCE).concat();
     let others = regions::matching(api, Some(&asked.pattern)).await?;
     let of_region = |region: &RegionId| path(asked, &asked.pattern.for_region(region.as_str()), asked.until);
@@ -89,22 +93,36 @@ pub(super) async fn ask(
 }
 
 async fn ask_source(api: &Api, asked: &HistoryRequest, source: Source) -> Vec<Result<Page, String>> {
-    let Source { origin, keepers, started } = source;
-    let pattern = asked.pattern.for_node(origin.as_str());
-    let page = async |node: &NodeId, until: Wall| {
-        remote::json(api, node, &(path(asked, &pattern, until) + "&here=true"), TIMEOUT).await.ok().map(rows)
-    };
+    let Source { origin, keepers, started, is_held, is_alive } = source;
     let is_own = origin == api.node.params().node;
-    let mut pages: Vec<_> = if is_own { None } else { page(&origin, asked.until).await }.map(Ok).into_iter().collect();
-    let has_origin = is_own || !pages.is_empty();
+    if is_held && is_alive && !is_own {
+        return Vec::new();
+    }
+    let pattern = asked.pattern.for_node(origin.as_str());
+    let mut pages = Vec::new();
+    // Adds the page of one gateway, and says whether that is whole.
+    let mut ask = async |node: &NodeId, until: Wall| {
+        let path = path(asked, &pattern, until) + "&here=true";
+        let Ok(page) = remote::json::<HistoryPage>(api, node, &path, TIMEOUT).await else { return false };
+        let is_whole = page.silent.is_empty();
+        pages.push(Ok(rows(page)));
+        is_whole
+    };
+    let has_origin = if is_own { is_held } else { !is_held && ask(&origin, asked.until).await };
     let until = started.filter(|_| has_origin).map_or(asked.until, |started| started.min(asked.until));
-    for keeper in keepers.iter().filter(|_| asked.since < until) {
-        if let Some(kept) = page(keeper, until).await {
-            pages.push(Ok(kept));
-            return pages;
+    let mut is_whole = has_origin || is_held;
+    for (place, keeper) in keepers.iter().enumerate().filter(|_| asked.since < until) {
+        let has_answered = ask(keeper, until).await;
+        is_whole |= has_answered;
+        // The last readings of a dead gateway may have reached only one of its two keepers.
+        if has_answered && (has_origin || is_held || place > 0) {
+            break;
         }
     }
-    if has_origin { pages } else { vec![Err(origin.to_string())] }
+    if !is_whole {
+        pages.push(Err(origin.to_string()));
+    }
+    pages
 }
 
 fn path(asked: &HistoryRequest, pattern: &str, until: Wall) -> String {

@@ -1,0 +1,182 @@
+//! Writing pieces to disk: the own tail, and the copies of other gateways' tails.
+//!
+//! Invariant: after a failed write nothing counts as durable that was asked for before the failure was known. All of it is
+//! written again.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use crate::cx::Cx;
+use crate::effect::Effect;
+use crate::history::{Fact, History};
+use crate::id::{NodeId, Voter};
+use crate::keeping::{Block, Keep, TailPosition};
+use crate::message::HistoryMessage;
+use crate::message::history::HistoryConfirm;
+use crate::series::Kind;
+use crate::time::Mono;
+
+/// How far the pieces are on disk.
+#[derive(Debug)]
+pub(super) struct Storing {
+    /// The newest own piece that is on disk.
+    pub durable: TailPosition,
+    /// The newest own piece that the driver was asked to keep.
+    pub asked: TailPosition,
+    /// When everything is written that is not on disk yet.
+    pub due: Mono,
+    in_flight: VecDeque<Write>,
+    releases: Vec<Release>,
+}
+
+/// A write that the driver has not answered.
+#[derive(Debug)]
+struct Write {
+    seq: u64,
+    /// The newest own piece that is on disk after it.
+    tail: TailPosition,
+    /// Is sent once it is durable.
+    confirm: Option<(NodeId, HistoryConfirm)>,
+}
+
+/// Copies that may leave the disk once the own tail is durable up to `after`.
+#[derive(Debug)]
+struct Release {
+    after: TailPosition,
+    chain: Voter,
+    places: Vec<TailPosition>,
+}
+
+impl Storing {
+    pub fn new(durable: TailPosition) -> Self {
+        Self { durable, asked: durable, due: Mono::NEVER, in_flight: VecDeque::new(), releases: Vec::new() }
+    }
+}
+
+impl History {
+    /// Has everything written that is not on disk yet. Returns the number of the write that makes all of it durable.
+    pub fn keep_tail(&mut self, cx: &mut Cx<'_>) -> u64 {
+        let mut items = self.unwritten_tail(cx);
+        self.storing.due = Mono::NEVER;
+        items.extend(self.unwritten_copies());
+        let (durable, returns) = (self.storing.durable, &self.returns);
+        let is_free = |release: &mut Release| release.after <= durable && !returns.has(&release.chain);
+        let free = self.storing.releases.extract_if(.., is_free);
+        items.extend(free.map(|Release { chain, places, .. }| Keep::Release { chain, places }));
+        if !self.storing.releases.is_empty() {
+            self.keep_soon(cx);
+        }
+        if !items.is_empty() {
+            self.write(cx, items, None);
+        }
+        self.seq
+    }
+
+    /// Has the own tail written. `confirm` is sent once it is durable.
+    pub(super) fn keep_own(&mut self, cx: &mut Cx<'_>, confirm: Option<(NodeId, HistoryConfirm)>) {
+        let items = self.unwritten_tail(cx);
+        self.write(cx, items, confirm);
+    }
+
+    /// Has the copies written. `confirm` is sent once they are durable.
+    pub(super) fn keep_copies(&mut self, cx: &mut Cx<'_>, confirm: (NodeId, HistoryConfirm)) {
+        let items = self.unwritten_copies();
+        self.write(cx, items, Some(confirm));
+    }
+
+    /// Something is not on disk yet, and is written within the interval.
+    pub(super) fn keep_soon(&mut self, cx: &Cx<'_>) {
+        self.storing.due = self.storing.due.min(cx.now.mono + self.params.keep_interval);
+    }
+
+    /// These copies are no longer needed, once all that was taken into the own history so far is durable.
+    pub(super) fn release(&mut self, cx: &Cx<'_>, chain: &Voter, places: Vec<TailPosition>) {
+        if !places.is_empty() {
+            self.storing.releases.push(Release { after: self.newest(), chain: chain.clone(), places });
+            self.keep_soon(cx);
+        }
+    }
+
+    fn unwritten_tail(&mut self, cx: &mut Cx<'_>) -> Vec<Keep> {
+        if !self.fresh.is_empty() {
+            self.cut(cx);
+        }
+        let first = self.tail.partition_point(|piece| piece.place <= self.storing.asked);
+        let new: Vec<_> = self.tail.range(first..).cloned().collect();
+        let Some(last) = new.last() else { return Vec::new() };
+        self.storing.asked = last.place;
+        vec![Keep::Tail(new)]
+    }
+
+    fn unwritten_copies(&mut self) -> Vec<Keep> {
+        let unwritten = self.copies.iter_mut().map(|(chain, copy)| (chain.clone(), copy.take_unwritten()));
+        unwritten.filter(|(_, pieces)| !pieces.is_empty()).map(|(chain, pieces)| Keep::Copy { chain, pieces }).collect()
+    }
+
+    fn write(&mut self, cx: &mut Cx<'_>, items: Vec<Keep>, confirm: Option<(NodeId, HistoryConfirm)>) {
+        self.seq += 1;
+        self.storing.in_flight.push_back(Write { seq: self.seq, tail: self.storing.asked, confirm });
+        cx.fx.push(Effect::Keep { seq: self.seq, items });
+    }
+
+    pub(super) fn keep_block(&mut self, cx: &mut Cx<'_>, block: Arc<Block>) {
+        self.seq += 1;
+        self.keeping.insert(self.seq, Arc::clone(&block));
+        cx.fx.push(Effect::Keep { seq: self.seq, items: vec![Keep::Block(block)] });
+    }
+
+    /// The driver has kept something, or could not.
+    pub fn on_kept(&mut self, cx: &mut Cx<'_>, seq: u64, outcome: Result<(), String>) {
+        let block = self.keeping.remove(&seq);
+        if let Err(why) = outcome {
+            return self.on_failed(cx, block, why);
+        }
+        while let Some(write) = self.storing.in_flight.pop_front_if(|write| write.seq <= seq) {
+            self.storing.durable = self.storing.durable.max(write.tail);
+            if let Some((to, confirm)) = write.confirm {
+                self.facts.push(Fact::Send { to, message: HistoryMessage::HistoryConfirm(confirm) });
+            }
+        }
+        self.trouble = None;
+        if let Some(block) = block {
+            self.on_block_kept(cx, &block);
+        }
+        self.answer_writers(cx);
+    }
+
+    fn on_failed(&mut self, cx: &Cx<'_>, block: Option<Arc<Block>>, why: String) {
+        self.refuse_writers(&why);
+        self.trouble = Some(why);
+        self.storing.in_flight.clear();
+        self.storing.asked = self.storing.durable;
+        self.storing.due = self.storing.due.min(cx.now.mono + self.params.try_again);
+        self.copies.iter_mut().for_each(|(_, copy)| copy.mark_unwritten());
+        if let Some(block) = block {
+            self.keeping.retain(|_, other| other.chain() != block.chain());
+            if block.chain() == self.me {
+                (self.sealing, self.sums_up) = (None, false);
+                self.seal_due = cx.now.mono + self.params.try_again;
+            }
+        }
+    }
+
+    fn on_block_kept(&mut self, cx: &mut Cx<'_>, block: &Block) {
+        let (chain, head) = (block.chain(), block.head());
+        self.fetching.on_kept(&chain, head.number);
+        if self.number_of(&chain) >= head.number {
+            // It was damaged, and is whole again.
+            return self.fetch_next(cx);
+        }
+        self.heads.insert(chain.clone(), head);
+        if chain == self.me {
+            self.storing.durable = self.storing.durable.max(head.covers);
+            self.drop_covered(head.covers);
+            self.sums_up &= block.header.kind == Kind::Raw;
+            self.sum_up(cx);
+        } else {
+            self.on_covered(cx, &chain, head.covers);
+        }
+        self.facts.push(Fact::Grown);
+        self.fetch_next(cx);
+    }
+}

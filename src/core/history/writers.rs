@@ -1,0 +1,171 @@
+//! Writers that wait until their readings are as safe in the history as they have asked for.
+//!
+//! Invariant: a write is called safe only after the own disk and enough keepers have confirmed each of its pieces.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::cx::Cx;
+use crate::history::keepers::COPIES;
+use crate::history::{Fact, History};
+use crate::id::{NodeId, RequestId};
+use crate::keeping::{Piece, TailPosition};
+use crate::message::HistoryMessage;
+use crate::message::history::{HistoryConfirm, HistoryTail, Medium};
+use crate::time::Mono;
+
+/// Keepers that have not confirmed are asked again after this time, which doubles up to the second.
+const ASK_AGAIN: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(16)];
+/// No client waits longer than this.
+const WAIT_MAX: Duration = Duration::from_secs(200);
+
+/// Where the readings of a write have to be.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Safety {
+    /// On this gateway's disk. That is also required if the region has fewer keepers than `copies`.
+    pub own_disk: bool,
+    /// With this many keepers, of whom there are two at most.
+    pub copies: usize,
+    /// Where the keepers have them.
+    pub medium: Medium,
+}
+
+/// The writes that wait.
+#[derive(Debug)]
+pub(super) struct Writers {
+    waiting: BTreeMap<RequestId, Writer>,
+    pub due: Mono,
+    /// The gateways of the region that confirm pieces. Released versions do not.
+    pub confirming: BTreeSet<NodeId>,
+    /// Gateways that are no keepers now and may soon be: they have just died, or were not heard of yet.
+    pub absent: usize,
+}
+
+#[derive(Debug)]
+struct Writer {
+    safety: Safety,
+    pieces: Vec<Arc<Piece>>,
+    /// Place of its last piece.
+    last: TailPosition,
+    confirmed: BTreeMap<NodeId, BTreeSet<TailPosition>>,
+    began: Mono,
+    ask_due: Mono,
+}
+
+impl Writer {
+    fn is_with(&self, keeper: &NodeId) -> bool {
+        self.confirmed.get(keeper).is_some_and(|places| places.len() == self.pieces.len())
+    }
+
+    fn copies(&self) -> usize {
+        if self.pieces.is_empty() { COPIES } else { self.confirmed.keys().filter(|it| self.is_with(it)).count() }
+    }
+}
+
+impl Default for Writers {
+    fn default() -> Self {
+        Self { waiting: BTreeMap::new(), due: Mono::NEVER, confirming: BTreeSet::new(), absent: COPIES }
+    }
+}
+
+impl History {
+    /// The place of the newest piece. What is taken from now on is in later ones.
+    pub fn last(&self) -> TailPosition {
+        self.last
+    }
+
+    /// Reports by [`Fact::Secured`] when all that was taken after the piece `after` is safe.
+    pub fn secure(&mut self, cx: &mut Cx<'_>, request: RequestId, after: TailPosition, safety: Safety) {
+        let safety = Safety { copies: safety.copies.min(COPIES), ..safety };
+        if safety.copies == 0 {
+            self.cut(cx);
+        } else {
+            // The keepers get the piece with the request to confirm it.
+            self.cut_unsent(cx);
+        }
+        let first = self.tail.partition_point(|piece| piece.place <= after);
+        let pieces = self.tail.range(first..).filter(|_| safety.copies > 0).cloned().collect();
+        let (began, confirmed) = (cx.now.mono, BTreeMap::new());
+        let writer = Writer { safety, pieces, last: self.last, confirmed, began, ask_due: began };
+        self.writers.waiting.insert(request, writer);
+        self.ask_keepers(cx, request);
+        self.answer_writers(cx);
+    }
+
+    /// Asks keepers again if that is due, or in any case if they are `new`.
+    pub(super) fn remind_keepers(&mut self, cx: &mut Cx<'_>, new: bool) {
+        let now = cx.now.mono;
+        for (request, _) in self.writers.waiting.extract_if(.., |_, writer| now.since(writer.began) >= WAIT_MAX) {
+            let outcome = Err("too few of the gateways that keep copies have confirmed it".to_owned());
+            self.facts.push(Fact::Secured { request, outcome });
+        }
+        let due = self.writers.waiting.iter().filter(|(_, writer)| new || writer.ask_due <= now);
+        for request in due.map(|(request, _)| *request).collect::<Vec<_>>() {
+            self.ask_keepers(cx, request);
+        }
+        self.writers.due = self.writers.waiting.values().map(|writer| writer.ask_due).fold(Mono::NEVER, Mono::min);
+        self.answer_writers(cx);
+    }
+
+    fn ask_keepers(&mut self, cx: &Cx<'_>, request: RequestId) {
+        let Some(writer) = self.writers.waiting.get_mut(&request) else { return };
+        writer.ask_due = cx.now.mono + cx.now.mono.since(writer.began).clamp(ASK_AGAIN[0], ASK_AGAIN[1]);
+        self.writers.due = self.writers.due.min(writer.ask_due);
+        if writer.copies() >= writer.safety.copies {
+            return;
+        }
+        for to in self.ring.keepers_of(&self.me.node).filter(|keeper| !writer.is_with(keeper)) {
+            let (pieces, confirm) = (writer.pieces.clone(), Some(writer.safety.medium));
+            let tail = HistoryTail { chain: self.me.clone(), before: self.before, pieces, confirm };
+            self.facts.push(Fact::Send { to: to.clone(), message: HistoryMessage::HistoryTail(tail) });
+        }
+    }
+
+    /// A keeper holds pieces of our tail.
+    pub(super) fn on_confirmed(&mut self, cx: &mut Cx<'_>, from: &NodeId, confirm: &HistoryConfirm) {
+        for writer in self.writers.waiting.values_mut().filter(|writer| writer.safety.medium <= confirm.medium) {
+            for piece in writer.pieces.iter().filter(|piece| confirm.places.contains(&piece.place)) {
+                writer.confirmed.entry(from.clone()).or_default().insert(piece.place);
+            }
+        }
+        self.answer_writers(cx);
+    }
+
+    /// Number of keepers whose confirmation is worth waiting for.
+    fn copies_possible(&self) -> usize {
+        let confirming = self.keepers().filter(|keeper| self.writers.confirming.contains(*keeper)).count();
+        confirming + self.writers.absent.min(COPIES - self.keepers().count())
+    }
+
+    pub(super) fn answer_writers(&mut self, cx: &mut Cx<'_>) {
+        if self.writers.waiting.is_empty() {
+            return;
+        }
+        let (possible, durable) = (self.copies_possible(), self.storing.durable);
+        let mut wanted = TailPosition::default();
+        let is_safe = |_: &RequestId, writer: &mut Writer| {
+            writer.safety.own_disk |= writer.copies().max(possible) < writer.safety.copies;
+            if writer.safety.own_disk && writer.last > durable {
+                wanted = wanted.max(writer.last);
+                return false;
+            }
+            writer.copies() >= writer.safety.copies.min(possible)
+        };
+        let safe = self.writers.waiting.extract_if(.., is_safe);
+        self.facts.extend(safe.map(|(request, _)| Fact::Secured { request, outcome: Ok(()) }));
+        if self.writers.waiting.is_empty() {
+            self.writers.due = Mono::NEVER;
+        }
+        if wanted > self.storing.asked {
+            self.keep_own(cx, None);
+        }
+    }
+
+    /// The own disk has failed: so do the writes that need it.
+    pub(super) fn refuse_writers(&mut self, why: &str) {
+        let durable = self.storing.durable;
+        let failed = self.writers.waiting.extract_if(.., |_, writer| writer.safety.own_disk && writer.last > durable);
+        self.facts.extend(failed.map(|(request, _)| Fact::Secured { request, outcome: Err(why.to_owned()) }));
+    }
+}

@@ -1,0 +1,36 @@
+//! Publishes and stores how far the targets of outputs have got. The decisions are those of [`crate::delivery`].
+
+use crate::cx::Cx;
+use crate::id::Channel;
+use crate::node::Node;
+use crate::state::entry::{KeyedEntry, Value};
+use crate::system;
+use crate::system::Serving;
+
+impl Node {
+    /// Takes up the progress that was stored before this start.
+    pub(super) fn recall_deliveries(&mut self, own: &[KeyedEntry]) {
+        for keyed in own.iter().filter(|keyed| keyed.channel.as_str().starts_with(system::OUTPUT)) {
+            if let Ok(serving) = keyed.value.read() {
+                self.deliveries.insert(keyed.channel.clone(), serving);
+            }
+        }
+    }
+
+    /// Progress goes to disk with the readings: to lose some of it costs duplicates. Where a target or a chain begins is
+    /// written at once: to lose that would cost readings.
+    pub(super) fn on_serving(&mut self, cx: &mut Cx<'_>, channel: Channel, serving: Serving) {
+        let beginning = |serving: &Serving| (serving.since, serving.readings.len(), serving.acknowledges);
+        let begins = self.deliveries.get(&channel).is_none_or(|known| beginning(known) != beginning(&serving));
+        self.sharing.publish(cx, channel.clone(), Value::of(&serving));
+        self.deliveries.insert(channel, serving);
+        if begins {
+            self.sharing.write_own(cx);
+        }
+    }
+
+    /// What this node has last published of a target, also before its start.
+    pub(crate) fn serving(&self, channel: &Channel) -> Option<&Serving> {
+        self.deliveries.get(channel)
+    }
+}

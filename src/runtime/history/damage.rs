@@ -1,0 +1,78 @@
+//! Blocks that this disk has lost: found at the start, by a reader, or by a check of one block after the other.
+//!
+//! A block counts as damaged until it is written again, with its payload or because nobody has that any more.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::time::Duration;
+
+use crate::clock::Clock;
+use crate::history::History;
+use crate::history::folder::Folder;
+use sensorctl_core::id::{Hash, Voter};
+use sensorctl_core::time::{Mono, Wall};
+
+/// The file that tells a deleted file of payloads from a lost one: a number a line.
+const THINNED: &str = "thinned";
+
+/// A block that is lost here.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Damage {
+    pub chain: Voter,
+    pub number: u64,
+    /// The time that it tells of. Of a block whose header is lost too, the time of the blocks around it.
+    pub from: Wall,
+    pub to: Wall,
+    pub(super) id: Hash,
+    pub(super) found: Mono,
+    pub(super) is_reported: bool,
+}
+
+impl Damage {
+    pub(super) fn new(chain: Voter, number: u64, id: Hash, (from, to): (Wall, Wall)) -> Self {
+        Self { chain, number, from, to, id, found: Clock::default().now().mono, is_reported: false }
+    }
+
+    /// The time since it was found.
+    pub fn age(&self) -> Duration {
+        Clock::default().now().mono.since(self.found)
+    }
+}
+
+impl History {
+    /// The blocks that are lost here.
+    #[doc(hidden)]
+    pub fn damage(&self) -> Vec<Damage> {
+        self.index().damage.values().cloned().collect()
+    }
+
+    /// The blocks that were found damaged since the last call: other gateways have them.
+    pub fn take_damaged(&self) -> Vec<(Voter, u64, Hash)> {
+        let mut index = self.index();
+        let new = index.damage.values_mut().filter(|damage| !damage.is_reported);
+        let report = |damage: &mut Damage| {
+            damage.is_reported = true;
+            (damage.chain.clone(), damage.number, damage.id)
+        };
+        new.map(report).collect()
+    }
+
+    /// Reads and checks the block after this one, or the first. Returns its key and its bytes; `None` after the last.
+    pub(crate) fn check_next(&self, after: Option<(u32, u64)>) -> Option<((u32, u64), u64)> {
+        let entry = self.index().next_after(after)?;
+        Some((entry.key, self.load(entry).and_then(|block| block.payload).map_or(0, |payload| payload.len() as u64)))
+    }
+}
+
+/// The files of payloads that were deleted on purpose; `None` if the history is of a version that did not note them.
+pub(super) fn thinned(folder: &Folder) -> Option<BTreeSet<u32>> {
+    let text = folder.read(THINNED).ok()?;
+    Some(String::from_utf8_lossy(&text).lines().filter_map(|line| line.parse().ok()).collect())
+}
+
+/// Notes that these files of payloads are deleted on purpose.
+pub(super) fn note_thinned(folder: &Folder, numbers: impl IntoIterator<Item = u32>) -> io::Result<()> {
+    let lines: String = numbers.into_iter().map(|number| format!("{number}\n")).collect();
+    let end = folder.read(THINNED).map_or(0, |text| text.len());
+    folder.write_at(THINNED, end as u64, lines.as_bytes())
+}
