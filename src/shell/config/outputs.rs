@@ -41,9 +41,23 @@ pub struct OutputConfig {
     /// The region of S3 that the bucket is in.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub s3_region: String,
+    /// Take the credentials for S3 from the environment, or from the role of the machine or container.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub s3_role: bool,
+    /// The file with the JWT and the key of a NATS user.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub credentials_file: String,
+    /// Whether a stream of JetStream acknowledges the messages. Without it, one is expected once one has answered.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stream: Option<bool>,
 }
 
 impl OutputConfig {
+    /// The addresses in `url`. NATS may have several, with commas between them.
+    pub(crate) fn urls(&self) -> impl Iterator<Item = &str> {
+        self.url.split(|c| c == ',' && self.kind == OutputKind::Nats).map(str::trim)
+    }
+
     /// The single sensors that are wanted, if any.
     pub fn wanted(&self) -> Option<Pattern> {
         // Files hold all of them unless somebody says otherwise.
@@ -90,7 +104,9 @@ pub(super) fn check(raw: &RawNode, folder: &Path, mut add: impl FnMut(&[&str], S
         let place = place.to_string();
         let mut add = |key: &str, why: String| add(&["outputs", &place, key], why);
         files::check(output, raw.history.keep, &mut add);
-        if let Some(Err(why)) = (output.kind != OutputKind::Parquet).then(|| address(output.kind, &output.url)) {
+        if let Some(Err(why)) =
+            (output.kind != OutputKind::Parquet).then(|| output.urls().try_for_each(|url| address(output.kind, url)))
+        {
             add("url", why);
         } else if !seen.insert(output.url.clone()) {
             add("url", "stands there twice; one entry is enough".to_owned());
@@ -106,8 +122,22 @@ pub(super) fn check(raw: &RawNode, folder: &Path, mut add: impl FnMut(&[&str], S
         } else if !output.sensors.is_empty() && !raw.history.keep {
             add("sensors", "needs the history, from which they are sent; set history.keep = true".to_owned());
         }
+        for (key, is_set) in
+            [("credentials_file", !output.credentials_file.is_empty()), ("stream", output.stream.is_some())]
+        {
+            if is_set && output.kind != OutputKind::Nats {
+                add(key, "belongs to kind = \"nats\"".to_owned());
+            }
+        }
+        let has_login = !output.user.is_empty() || !output.token_file.is_empty();
+        for (key, is_set) in [("credentials_file", !output.credentials_file.is_empty()), ("s3_role", output.s3_role)] {
+            if is_set && has_login {
+                add(key, "cannot stand beside user or token_file; choose one".to_owned());
+            }
+        }
         let [_, secure] = output.kind.schemes();
-        let url = if output.s3_endpoint.is_empty() { &output.url } else { &output.s3_endpoint };
+        let url =
+            if output.s3_endpoint.is_empty() { output.urls().next().unwrap_or_default() } else { &output.s3_endpoint };
         let is_secure = url.parse().is_ok_and(|url: Url| url.scheme() == secure || url.scheme() == "s3");
         if !output.ca_file.is_empty() && !is_secure {
             add("ca_file", format!("belongs to a url that begins with {secure}://"));
@@ -116,6 +146,7 @@ pub(super) fn check(raw: &RawNode, folder: &Path, mut add: impl FnMut(&[&str], S
             ("password_file", &mut output.password_file),
             ("token_file", &mut output.token_file),
             ("ca_file", &mut output.ca_file),
+            ("credentials_file", &mut output.credentials_file),
         ];
         for (key, file) in files.into_iter().filter(|(_, file)| !file.is_empty()) {
             match paths::of_source(file, folder) {
@@ -135,7 +166,7 @@ pub(super) fn check(raw: &RawNode, folder: &Path, mut add: impl FnMut(&[&str], S
 
 /// Names the files of an entry by their whole paths if they are there, in the working directory or in `folder`.
 pub(super) fn settle(output: &mut Value, folder: &Path) {
-    for key in ["password_file", "token_file", "ca_file"] {
+    for key in ["password_file", "token_file", "ca_file", "credentials_file"] {
         let Some(Value::String(file)) = output.get_mut(key).filter(|file| file.as_str() != Some("")) else { continue };
         let found = paths::of_source(file, folder).ok().filter(|path| path.is_file());
         if let Some(path) = found.and_then(|path| std::path::absolute(path).ok()) {

@@ -26,5 +26,6 @@ pub fn client(url: &str, ca_file: &str, timeout: Duration) -> Result<Client, Str
         false => ca_file::trusting(RootCertStore::empty()),
     };
     let client = Client::builder().timeout(timeout).redirect(Policy::none()).no_proxy().tls_backend_preconfigured(tls);
+    let client = client.user_agent(concat!("sensorctl/", env!("CARGO_PKG_VERSION")));
     client.build().map_err(|error| chain(&error))
 }

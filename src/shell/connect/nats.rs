@@ -1,37 +1,35 @@
-//! Publishes by NATS' text protocol: <https://docs.nats.io/reference/nats-protocol/nats-protocol>.
+//! Publishes to NATS by `async-nats`, and learns what became of each message.
 //!
-//! A stream answers each message that it has taken. Where no stream takes a subject nobody answers, and a message has arrived once
-//! the server has read it: it answers a `PING` after all that came before. So a subject that nobody answers for is asked about once.
-
-mod reply;
-mod wire;
+//! A stream answers each message that it has taken. Where no stream takes a subject nobody answers, and a message has
+//! arrived once the server has answered a later question: whether a stream takes that subject.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::Write as _;
 use std::path::PathBuf;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use async_nats::connection::State;
+use async_nats::{Client, ConnectOptions, Event, HeaderMap, ServerError, StatusCode, Subscriber};
+use futures_util::StreamExt as _;
 use serde::Deserialize;
 use serde_json::json;
+use tokio::sync::mpsc;
 use tokio::time::timeout;
 
 use crate::connect::login::Login;
-use sensorctl_runtime::entropy;
-
-use reply::ServerReply;
-use wire::Wire;
+use crate::tls::ca_file::{client_config, explain};
 
 /// How long a server may take to let a client in, and to take what is published at a time.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 /// A stream that answers within this time need not be asked about.
 const QUICK_ACK: Duration = Duration::from_millis(250);
-/// Messages that may wait for their answers.
-const IN_FLIGHT: usize = 500;
+/// Messages that may wait for their answers. The client holds 128 errors of the server, and drops further ones.
+const IN_FLIGHT: usize = 100;
+/// Bytes of the headers of a message, without its id.
+const HEAD_BYTES: usize = 27;
 /// Where JetStream says which streams take a subject.
 const STREAMS: &str = "$JS.API.STREAM.NAMES";
-/// The status of an answer that nobody gives, since nobody listens.
-const NOBODY: u16 = 503;
 /// JetStream's errors if it is off, for all or for this client.
 const OFF: [u32; 2] = [10_039, 10_076];
 /// The class of errors that stay: the message itself is wrong.
@@ -70,14 +68,29 @@ pub enum PublishError {
     Refused(String),
 }
 
+/// What is known of the streams behind a server.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Streams {
+    /// None has answered yet.
+    #[default]
+    Unknown,
+    /// There is one, so JetStream is down if it does not answer.
+    Expected,
+    /// Nothing is waited for.
+    Ignored,
+}
+
 /// A connection that stands.
 pub struct Link {
-    wire: Wire,
+    client: Client,
+    answers: Subscriber,
+    /// What the server has objected to.
+    errors: mpsc::UnboundedReceiver<String>,
     /// With what subjects begin on which others answer.
     inbox: String,
     /// The number of the next answer.
     number: u64,
-    max_payload: usize,
+    pub(crate) streams: Streams,
     /// Subjects that no stream takes.
     plain: BTreeSet<String>,
 }
@@ -107,8 +120,10 @@ struct Round<'a> {
     silent: BTreeMap<u64, &'a str>,
     /// Subjects that nobody listens to.
     unheard: BTreeSet<&'a str>,
-    /// Why the first of those was refused that will never be taken.
-    refused: Option<String>,
+    /// Subjects of which it was asked whether a stream takes them, by the number of the answer.
+    asked: BTreeMap<u64, &'a str>,
+    /// Why each of those was refused that will never be taken.
+    refused: Vec<String>,
 }
 
 impl Link {
@@ -117,57 +132,57 @@ impl Link {
     /// # Errors
     /// Why there is no connection.
     pub async fn open(server: &Server, login: &Login, name: &str) -> Result<Self, String> {
-        let opened = timeout(CONNECT_TIMEOUT, Self::enter(server, login, name)).await;
-        opened.map_err(|_| format!("no answer in {} s", CONNECT_TIMEOUT.as_secs()))?
+        Self::open_any(std::slice::from_ref(server), login, None, name).await
     }
 
-    async fn enter(server: &Server, login: &Login, name: &str) -> Result<Self, String> {
-        let mut wire = Wire::open(server).await?;
-        let ServerReply::Info(info) = wire.hear().await? else {
-            return Err("the server does not say what it is".to_owned());
+    /// Connects to one of several servers. `credentials` is the text of a credentials file.
+    pub(crate) async fn open_any(
+        servers: &[Server],
+        login: &Login,
+        credentials: Option<&str>,
+        name: &str,
+    ) -> Result<Self, String> {
+        let (objections, errors) = mpsc::unbounded_channel();
+        let on_event = move |event| {
+            if let Event::ServerError(ServerError::Other(why)) = event {
+                let _ = objections.send(why);
+            }
+            std::future::ready(())
         };
-        if !info.headers {
-            return Err("the server is too old; it takes no headers before version 2.2".to_owned());
+        // Passwords go to the servers of the configuration, and to no others.
+        let options = ConnectOptions::new().name(name).ignore_discovered_servers().max_reconnects(1);
+        let mut options = options.connection_timeout(CONNECT_TIMEOUT).event_callback(on_event);
+        if let Some(secure) = servers.iter().find(|server| server.is_secure) {
+            options = options.require_tls(true).tls_client_config(client_config(secure.ca_file.as_deref())?);
         }
-        if server.is_secure && !info.tls_required && !info.tls_available {
-            return Err("the server speaks no TLS".to_owned());
-        }
-        let is_secure = server.is_secure || info.tls_required;
-        if is_secure {
-            wire = wire.secured(server).await?;
-        }
-        let mut hello = json!({
-            "verbose": false, "pedantic": false, "tls_required": is_secure, "protocol": 1, "headers": true,
-            "no_responders": true, "name": name, "lang": "rust", "version": env!("CARGO_PKG_VERSION"),
-        });
-        match login {
-            Login::Nobody => {}
-            Login::User(user, password) => (hello["user"], hello["pass"]) = (json!(user), json!(password)),
-            Login::Token(token) => hello["auth_token"] = json!(token),
-        }
-        let inbox = format!("_INBOX.{:032x}", entropy::bits());
-        wire.write(&format!("CONNECT {hello}\r\nSUB {inbox}.* 1\r\n")).await?;
-        let mut link = Self { wire, inbox, number: 0, max_payload: info.max_payload, plain: BTreeSet::new() };
-        link.ping().await?;
-        Ok(link)
+        options = match (credentials, login.clone()) {
+            (Some(text), _) => {
+                options.credentials(text).map_err(|error| format!("credentials_file is none: {error}"))?
+            }
+            (None, Login::Nobody) => options,
+            (None, Login::User(user, password)) => options.user_and_password(user, password),
+            (None, Login::Token(token)) => options.token(token),
+        };
+        let addr = |Server { host, port, .. }: &Server| match host.contains(':') {
+            true => format!("[{host}]:{port}"),
+            false => format!("{host}:{port}"),
+        };
+        let client = options.connect(servers.iter().map(addr).collect::<Vec<_>>()).await.map_err(|it| explain(&it))?;
+        let inbox = client.new_inbox();
+        let answers = client.subscribe(format!("{inbox}.*")).await.map_err(|error| error.to_string())?;
+        Ok(Self { client, answers, errors, inbox, number: 0, streams: Streams::Unknown, plain: BTreeSet::new() })
     }
 
-    /// Asks whether the server is there.
+    /// Says whether the connection still stands.
     ///
     /// # Errors
-    /// If it is not, or does not agree with what was said before.
+    /// If it was broken. What was published before may be lost, also if there is a new one by now.
     pub async fn ping(&mut self) -> Result<(), String> {
-        let pong = async {
-            self.wire.write("PING\r\n").await?;
-            while let Some((_, answer)) = self.answer().await? {
-                if answer.is_some_and(|answer| answer.stream.is_some()) {
-                    // A stream has been made since the last messages.
-                    self.plain.clear();
-                }
-            }
-            Ok(())
-        };
-        timeout(CONNECT_TIMEOUT, pong).await.map_err(|_| format!("no answer in {} s", CONNECT_TIMEOUT.as_secs()))?
+        let is_first = self.client.statistics().connects.load(Ordering::Relaxed) <= 1;
+        match is_first && self.client.connection_state() == State::Connected {
+            true => Ok(()),
+            false => Err("the server has closed the connection".to_owned()),
+        }
     }
 
     /// Publishes messages in their order, and waits until they are taken.
@@ -175,43 +190,43 @@ impl Link {
     /// # Errors
     /// If a message was not accepted.
     pub async fn publish(&mut self, messages: &[Message]) -> Result<(), PublishError> {
-        let is_long = |message: &&Message| head(message).len() + message.payload.len() > self.max_payload;
-        if let Some(message) = messages.iter().find(is_long) {
-            let why = format!("a message on {} is longer than the server's max_payload", message.subject);
-            return Err(PublishError::Refused(why));
-        }
+        self.publish_each(messages).await?.into_iter().next().map_or(Ok(()), |why| Err(PublishError::Refused(why)))
+    }
+
+    /// The same, and returns the reason for each message that will never be taken.
+    pub(crate) async fn publish_each(&mut self, messages: &[Message]) -> Result<Vec<String>, PublishError> {
+        let mut refused = Vec::new();
         for (part, place) in messages.chunks(IN_FLIGHT).zip((0..).step_by(IN_FLIGHT)) {
             let (mut round, first) = (Round::default(), self.number + 1);
             let published = timeout(ANSWER_TIMEOUT, self.publish_part(part, &mut round)).await;
-            if let Err(why) = published.unwrap_or_else(|_| Err(format!("no answer in {} s", ANSWER_TIMEOUT.as_secs())))
-            {
+            let silence =
+                || format!("no answer in {} s; if its stream has no_ack, set stream = false", ANSWER_TIMEOUT.as_secs());
+            if let Err(why) = published.unwrap_or_else(|_| Err(silence())) {
                 let open = round.silent.keys().next().map_or(0, |number| number - first);
                 return Err(PublishError::Later(why, place + open as usize));
             }
-            if let Some(why) = round.refused {
-                return Err(PublishError::Refused(why));
-            }
+            refused.append(&mut round.refused);
         }
-        Ok(())
+        Ok(refused)
     }
 
-    /// Publishes messages at once.
     async fn publish_part<'a>(&mut self, messages: &'a [Message], round: &mut Round<'a>) -> Result<(), String> {
-        let mut text = String::new();
-        for message in messages {
-            let (to, head) = (self.answer_to(), head(message));
-            let (subject, whole) = (&message.subject, head.len() + message.payload.len());
-            let _ = write!(text, "HPUB {subject} {to} {} {whole}\r\n{head}{}\r\n", head.len(), message.payload);
+        for Message { subject, id, payload } in messages {
+            let to = self.answer_to();
+            if HEAD_BYTES + id.len() + payload.len() > self.client.max_payload() {
+                round.refused.push(format!("a message on {subject} is longer than the server's max_payload"));
+                continue;
+            }
+            let mut headers = HeaderMap::new();
+            headers.insert("Nats-Msg-Id", id.as_str());
+            let published =
+                self.client.publish_with_reply_and_headers(subject.clone(), to, headers, payload.clone().into());
+            published.await.map_err(|error| error.to_string())?;
             round.silent.insert(self.number, subject);
         }
-        self.wire.write(&format!("{text}PING\r\n")).await?;
-        while let Some((number, answer)) = self.answer().await? {
-            self.note(round, number, answer)?;
-        }
         while round.silent.values().any(|subject| !self.plain.contains(*subject)) {
-            let Ok(answer) = timeout(QUICK_ACK, self.answer()).await else { break };
-            let Some((number, answer)) = answer? else { continue };
-            self.note(round, number, answer)?;
+            let Ok(heard) = timeout(QUICK_ACK, self.hear(round)).await else { break };
+            heard?;
         }
         self.ask_streams(round).await?;
         round.silent.retain(|_, subject| !self.plain.contains(*subject));
@@ -219,62 +234,83 @@ impl Link {
             return Err(format!("the stream that takes {subject} does not answer; its cluster may lack a leader"));
         }
         while !round.silent.is_empty() {
-            let Some((number, answer)) = self.answer().await? else { continue };
-            self.note(round, number, answer)?;
+            self.hear(round).await?;
         }
-        Ok(())
+        self.ping().await
     }
 
-    /// Finds out which of those subjects no stream takes that nobody has answered for.
+    /// Finds out which of those subjects no stream takes that nobody has answered for. One is asked about in any case: the
+    /// answer shows that the server has read all messages.
     async fn ask_streams(&mut self, round: &mut Round<'_>) -> Result<(), String> {
-        let open = round.silent.values().chain(&round.unheard).copied();
-        let open: BTreeSet<&str> = open.filter(|subject| !self.plain.contains(*subject)).collect();
-        let (mut asked, mut text) = (BTreeMap::new(), String::new());
-        for subject in open {
+        let unanswered = || round.silent.values().chain(&round.unheard).copied();
+        let unknown = unanswered().filter(|subject| !self.plain.contains(*subject));
+        for subject in unknown.chain(unanswered().take(1)).collect::<BTreeSet<&str>>() {
             let (to, question) = (self.answer_to(), json!({"subject": subject}).to_string());
-            let _ = write!(text, "PUB {STREAMS} {to} {}\r\n{question}\r\n", question.len());
-            asked.insert(self.number, subject);
+            self.client.publish_with_reply(STREAMS, to, question.into()).await.map_err(|error| error.to_string())?;
+            round.asked.insert(self.number, subject);
         }
-        self.wire.write(&text).await?;
-        while !asked.is_empty() {
-            let Some((number, answer)) = self.answer().await.map_err(allowed)? else { continue };
-            let Some(subject) = asked.remove(&number) else {
-                self.note(round, number, answer)?;
-                continue;
-            };
-            let is_plain = match answer {
-                None => true,
-                Some(Answer { error: Some(error), .. }) if OFF.contains(&error.err_code) => true,
-                Some(Answer { error: Some(error), .. }) => {
-                    return Err(format!("JetStream says: {}", error.description));
-                }
-                Some(answer) => answer.streams.is_none_or(|streams| streams.is_empty()),
-            };
-            if is_plain {
-                self.plain.insert(subject.to_owned());
-            }
+        while !round.asked.is_empty() {
+            self.hear(round).await?;
         }
-        Ok(())
+        // Errors come by way of another task.
+        tokio::task::yield_now().await;
+        std::iter::from_fn(|| self.errors.try_recv().ok()).try_for_each(|why| on_error(round, why))
     }
 
-    /// Notes an answer to a message; `None` if nobody listens.
-    fn note(&mut self, round: &mut Round<'_>, number: u64, answer: Option<Answer>) -> Result<(), String> {
+    /// Notes the next answer or error.
+    async fn hear(&mut self, round: &mut Round<'_>) -> Result<(), String> {
+        let message = tokio::select! {
+            Some(why) = self.errors.recv() => return on_error(round, why),
+            message = self.answers.next() => message.ok_or("the server has closed the connection")?,
+        };
+        let Some(number) = message.subject.rsplit('.').next().and_then(|number| number.parse().ok()) else {
+            return Ok(());
+        };
+        let is_heard = message.status != Some(StatusCode::NO_RESPONDERS);
+        let answer = is_heard.then(|| serde_json::from_slice::<Answer>(&message.payload).unwrap_or_default());
+        if let Some(subject) = round.asked.remove(&number) {
+            return self.on_streams(subject, answer);
+        }
         match answer {
             None => round.unheard.extend(round.silent.remove(&number)),
             Some(Answer { error: Some(error), .. }) if error.code == WRONG => {
-                round.silent.remove(&number);
-                round.refused.get_or_insert(format!("its stream says: {}", error.description));
+                round
+                    .refused
+                    .extend(round.silent.remove(&number).map(|_| format!("its stream says: {}", error.description)));
             }
             Some(Answer { error: Some(error), .. }) => return Err(format!("its stream says: {}", error.description)),
-            Some(Answer { stream: Some(_), .. }) => {
+            Some(Answer { stream: Some(_), .. }) if self.streams != Streams::Ignored => {
+                self.streams = Streams::Expected;
                 if round.silent.remove(&number).is_none_or(|subject| self.plain.contains(subject)) {
                     // A stream has been made since.
                     self.plain.clear();
                 }
             }
+            Some(Answer { stream: Some(_), .. }) => drop(round.silent.remove(&number)),
             // Somebody else who listens has answered.
             Some(_) => {}
         }
+        Ok(())
+    }
+
+    /// JetStream has said which streams take a subject; `None` if it is not there.
+    fn on_streams(&mut self, subject: &str, answer: Option<Answer>) -> Result<(), String> {
+        let is_off = |answer: &Answer| answer.error.as_ref().is_some_and(|error| OFF.contains(&error.err_code));
+        let is_plain = match (answer.filter(|answer| !is_off(answer)), self.streams) {
+            (_, Streams::Ignored) | (None, Streams::Unknown) => true,
+            (None, Streams::Expected) => {
+                let why = "JetStream does not answer, as behind a leaf node that has lost its hub";
+                return Err(format!("{why}; if there is no stream any more, set stream = false"));
+            }
+            (Some(Answer { error: Some(error), .. }), _) => {
+                return Err(format!("JetStream says: {}", error.description));
+            }
+            (Some(answer), _) => answer.streams.is_none_or(|streams| streams.is_empty()),
+        };
+        match is_plain {
+            true => self.plain.insert(subject.to_owned()),
+            false => self.plain.remove(subject),
+        };
         Ok(())
     }
 
@@ -283,34 +319,21 @@ impl Link {
         self.number += 1;
         format!("{}.{}", self.inbox, self.number)
     }
+}
 
-    /// The next answer and its number, or `None` once the server has read all before a `PING`.
-    async fn answer(&mut self) -> Result<Option<(u64, Option<Answer>)>, String> {
-        loop {
-            let (subject, status, payload) = match self.wire.hear().await? {
-                ServerReply::Pong => return Ok(None),
-                ServerReply::Message { subject, status, payload } => (subject, status, payload),
-                _ => continue,
-            };
-            let number = subject.rsplit('.').next().and_then(|number| number.parse().ok());
-            let Some(number) = number else { continue };
-            let answer = (status != Some(NOBODY)).then(|| serde_json::from_slice(&payload).unwrap_or_default());
-            return Ok(Some((number, answer)));
+/// The server objects to something. A subject that may not be published on costs its own messages, and no others.
+fn on_error(round: &mut Round<'_>, why: String) -> Result<(), String> {
+    match why.split('"').nth(1).filter(|_| why.to_lowercase().contains("violation for publish")) {
+        Some(STREAMS) => {
+            Err(format!("the server says: {why}; allow it, so that nothing is lost while a stream has no leader"))
         }
+        Some(denied) => {
+            let denied = round.silent.extract_if(.., |_, subject| *subject == denied);
+            round.refused.extend(denied.map(|_| format!("the server says: {why}")));
+            Ok(())
+        }
+        None => Err(format!("the server says: {why}")),
     }
-}
-
-/// Tells somebody who may not ask about streams why he should.
-fn allowed(why: String) -> String {
-    match why.contains(STREAMS) {
-        true => format!("{why}; allow it, so that nothing is lost while a stream has no leader"),
-        false => why,
-    }
-}
-
-/// The headers of a message.
-fn head(message: &Message) -> String {
-    format!("NATS/1.0\r\nNats-Msg-Id: {}\r\n\r\n", message.id)
 }
 
 #[cfg(test)]

@@ -1,15 +1,20 @@
-//! S3, as Amazon and many others speak it: files go into a bucket by requests that are signed (AWS' signature, version 4).
+//! S3, as Amazon and many others speak it, by `object_store` over the HTTP client of all outputs.
 
+use std::pin::Pin;
+use std::sync::OnceLock;
 use std::time::Duration;
 
-use data_encoding::HEXLOWER;
-use reqwest::{Method, Url};
-use ring::hmac;
+use object_store::aws::{AmazonS3, AmazonS3Builder, Checksum};
+use object_store::client::{
+    HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService,
+};
+use object_store::path::Path;
+use object_store::{ClientOptions, ObjectStoreExt as _, RetryConfig};
 
 use crate::config::outputs::OutputConfig;
+use crate::connect::http;
 use crate::connect::login::Login;
-use crate::connect::web::{Answer, Target, ask};
-use sensorctl_core::id::Hash;
+use crate::tls::ca_file::explain;
 use sensorctl_core::time::Wall;
 
 /// The region that most services take which have none.
@@ -18,12 +23,15 @@ const REGION: &str = "us-east-1";
 const TIMEOUT: Duration = Duration::from_secs(300);
 /// A key that nothing has: asking for it tells whether the bucket is there and knows who asks.
 const NOTHING: &str = "sensorctl-asks-whether-this-bucket-is-there";
+/// Bytes of an answer that are read. Answers are errors or credentials.
+const ANSWER_BYTES_MAX: usize = 64 << 10;
 
 /// A bucket, and how to come in.
 pub struct Bucket {
-    target: Target,
+    builder: AmazonS3Builder,
     config: OutputConfig,
-    region: String,
+    /// The client of a role, which keeps its temporary credentials.
+    with_role: OnceLock<AmazonS3>,
 }
 
 impl Bucket {
@@ -32,104 +40,98 @@ impl Bucket {
     /// # Errors
     /// What is wrong with the address or the authorities.
     pub fn new(config: &OutputConfig, bucket: &str) -> Result<Self, String> {
-        let region = if config.s3_region.is_empty() { REGION } else { &config.s3_region };
-        let url = match config.s3_endpoint.trim_end_matches('/') {
+        let endpoint = config.s3_endpoint.trim_end_matches('/');
+        let scheme = if endpoint.is_empty() { "https:" } else { endpoint };
+        let builder = if config.s3_role { AmazonS3Builder::from_env() } else { AmazonS3Builder::new() };
+        let builder = builder
+            .with_bucket_name(bucket)
+            .with_region(if config.s3_region.is_empty() { REGION } else { &config.s3_region })
+            // Object Lock demands a checksum.
+            .with_checksum_algorithm(Checksum::SHA256)
+            // The output tries again, with pauses that fit an outage of days.
+            .with_retry(RetryConfig { max_retries: 0, ..RetryConfig::default() })
+            .with_http_connector(Connector(http::client(scheme, &config.ca_file, TIMEOUT)?));
+        let builder = match endpoint {
             // No certificate is good for a name with another dot.
-            "" if bucket.contains('.') => format!("https://s3.{region}.amazonaws.com/{bucket}/"),
-            "" => format!("https://{bucket}.s3.{region}.amazonaws.com/"),
-            endpoint => format!("{endpoint}/{bucket}/"),
+            "" => builder.with_virtual_hosted_style_request(!bucket.contains('.')),
+            endpoint => builder.with_endpoint(endpoint).with_allow_http(true),
         };
-        let target = Target::new(OutputConfig { url, ..config.clone() })?;
-        Ok(Self { target, config: config.clone(), region: region.to_owned() })
+        Ok(Self { builder, config: config.clone(), with_role: OnceLock::new() })
     }
 
     /// Writes a file, or the same one again.
     ///
     /// # Errors
     /// Why the object was not stored.
-    pub async fn put(&self, key: &str, bytes: Vec<u8>, now: Wall) -> Result<(), String> {
-        match self.ask(Method::PUT, key, bytes, now).await {
-            Answer::Taken => Ok(()),
-            Answer::Later(why) | Answer::Refused(_, why) => Err(in_words(&why)),
-        }
+    pub async fn put(&self, key: &str, bytes: Vec<u8>, _now: Wall) -> Result<(), String> {
+        let path = Path::parse(key).map_err(|error| error.to_string())?;
+        self.store()?.put(&path, bytes.into()).await.map(drop).map_err(|error| in_words(&error.to_string()))
     }
 
-    /// Asks whether the bucket is there and knows who asks. Whether it lets him write is known when he does.
+    /// Asks whether the bucket is there and knows who asks. Whether it may be written is known when that is tried.
     ///
     /// # Errors
     /// Why the bucket cannot be used.
-    pub async fn find(&self, now: Wall) -> Result<(), String> {
-        match self.ask(Method::GET, NOTHING, Vec::new(), now).await {
-            Answer::Later(why) | Answer::Refused(_, why)
-                if !why.contains("<Code>NoSuchKey<") && !why.contains("<Code>AccessDenied<") =>
-            {
+    pub async fn find(&self, _now: Wall) -> Result<(), String> {
+        match self.store()?.get(&Path::from(NOTHING)).await.map_err(|error| error.to_string()) {
+            Err(why) if !why.contains("<Code>NoSuchKey<") && !why.contains("<Code>AccessDenied<") => {
                 Err(in_words(&why))
             }
             _ => Ok(()),
         }
     }
 
-    async fn ask(&self, method: Method, key: &str, bytes: Vec<u8>, now: Wall) -> Answer {
-        let url = self.target.url.join(&escaped(key)).expect("an escaped name is a path");
-        let mut request = self.target.request(method.clone(), url.clone()).timeout(TIMEOUT);
-        let login = match Login::read(&self.config) {
-            Ok(login) => login,
-            Err(why) => return Answer::Later(why),
-        };
-        if let Login::User(id, secret) = login {
-            let (payload, at) = (Hash::of(&bytes).to_string(), stamp(now));
-            let headers = [("host", host(&url)), ("x-amz-content-sha256", payload.clone()), ("x-amz-date", at.clone())];
-            let key = Key { id: &id, secret: &secret, region: &self.region };
-            let signature = sign(&key, method.as_str(), url.path(), &headers, &payload, &at);
-            request = request.header("authorization", signature);
-            request = headers.into_iter().skip(1).fold(request, |request, (name, value)| request.header(name, value));
+    /// A client with the credentials of now. Only with `s3_role` is a metadata service ever asked for them.
+    fn store(&self) -> Result<AmazonS3, String> {
+        let build = |builder: AmazonS3Builder| builder.build().map_err(|error| error.to_string());
+        let builder = self.builder.clone();
+        if self.config.s3_role {
+            let store = self.with_role.get().cloned().map_or_else(|| build(builder), Ok)?;
+            return Ok(self.with_role.get_or_init(|| store).clone());
         }
-        ask(Ok(request.body(bytes))).await
+        build(match Login::read(&self.config)? {
+            Login::User(id, secret) => builder.with_access_key_id(id).with_secret_access_key(secret),
+            Login::Nobody | Login::Token(_) => {
+                builder.with_access_key_id("").with_secret_access_key("").with_skip_signature(true)
+            }
+        })
     }
 }
 
-/// Who signs.
-struct Key<'a> {
-    id: &'a str,
-    secret: &'a str,
-    region: &'a str,
+/// Lets `object_store` use our client, which knows `ca_file` and follows no redirect.
+#[derive(Clone, Debug)]
+struct Connector(reqwest::Client);
+
+impl HttpConnector for Connector {
+    fn connect(&self, _: &ClientOptions) -> object_store::Result<HttpClient> {
+        Ok(HttpClient::new(self.clone()))
+    }
 }
 
-/// What a request says in its header `authorization`. The path is escaped, and the names of the headers are in order.
-fn sign(key: &Key, method: &str, path: &str, headers: &[(&str, String)], payload: &str, at: &str) -> String {
-    let names: Vec<&str> = headers.iter().map(|(name, _)| *name).collect();
-    let names = names.join(";");
-    let lines: String = headers.iter().map(|(name, value)| format!("{name}:{value}\n")).collect();
-    let request = Hash::of(format!("{method}\n{path}\n\n{lines}\n{names}\n{payload}").as_bytes());
-    let day = at.split('T').next().unwrap_or_default();
-    let scope = format!("{day}/{}/s3/aws4_request", key.region);
-    let hmac = |key: &[u8], text: &str| hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, key), text.as_bytes());
-    let first = hmac(format!("AWS4{}", key.secret).as_bytes(), day);
-    let last = [key.region, "s3", "aws4_request"].iter().fold(first, |key, part| hmac(key.as_ref(), part));
-    let signature = hmac(last.as_ref(), &format!("AWS4-HMAC-SHA256\n{at}\n{scope}\n{request}"));
-    let signature = HEXLOWER.encode(signature.as_ref());
-    format!("AWS4-HMAC-SHA256 Credential={}/{scope}, SignedHeaders={names}, Signature={signature}", key.id)
+impl HttpService for Connector {
+    fn call<'a: 'b, 'b>(
+        &'a self,
+        request: HttpRequest,
+    ) -> Pin<Box<dyn Future<Output = Result<HttpResponse, HttpError>> + Send + 'b>> {
+        let failed = |why: String| HttpError::new(HttpErrorKind::Unknown, std::io::Error::other(why));
+        Box::pin(async move { self.exchange(request).await.map_err(failed) })
+    }
 }
 
-/// A time as signatures have it.
-fn stamp(now: Wall) -> String {
-    let time = i64::try_from(now.as_millis()).ok().and_then(|ms| jiff::Timestamp::from_millisecond(ms).ok());
-    time.unwrap_or_default().strftime("%Y%m%dT%H%M%SZ").to_string()
-}
-
-/// The header `host` of a request.
-fn host(url: &Url) -> String {
-    let host = url.host_str().unwrap_or_default();
-    url.port().map_or_else(|| host.to_owned(), |port| format!("{host}:{port}"))
-}
-
-/// A key as it stands in an address. The signature is made of the same text.
-fn escaped(key: &str) -> String {
-    let escape = |byte: u8| match byte {
-        b'A'..=b'Z' | b'a'..=b'z' | b'0'..=b'9' | b'-' | b'.' | b'_' | b'~' | b'/' => char::from(byte).to_string(),
-        _ => format!("%{byte:02X}"),
-    };
-    key.bytes().map(escape).collect()
+impl Connector {
+    async fn exchange(&self, request: HttpRequest) -> Result<HttpResponse, String> {
+        let (head, body) = request.into_parts();
+        let body = axum::body::to_bytes(axum::body::Body::new(body), usize::MAX).await.map_err(|it| it.to_string())?;
+        let request = self.0.request(head.method, head.uri.to_string()).headers(head.headers).body(body);
+        let mut answer = request.send().await.map_err(|error| explain(&error.without_url()))?;
+        let mut body = Vec::new();
+        while let (true, Ok(Some(part))) = (body.len() < ANSWER_BYTES_MAX, answer.chunk().await) {
+            body.extend(part);
+        }
+        let mut response = HttpResponse::new(body.into());
+        (*response.status_mut(), *response.headers_mut()) = (answer.status(), answer.headers().clone());
+        Ok(response)
+    }
 }
 
 /// What an answer says, without its XML.
@@ -156,38 +158,28 @@ fn in_words(why: &str) -> String {
 mod tests {
     use super::*;
 
-    /// The example that Amazon's description of the signature has for a file that is written.
-    #[test]
-    fn a_signature_is_the_one_that_amazon_gives_as_an_example() {
-        let key =
-            Key { id: "AKIAIOSFODNN7EXAMPLE", secret: "wJalrXUtnFEMI/K7MDENG/bPxRfiCYEXAMPLEKEY", region: "us-east-1" };
-        let (at, payload) =
-            (stamp(Wall::from_millis(1_369_353_600_000)), Hash::of(b"Welcome to Amazon S3.").to_string());
-        let headers = [
-            ("date", "Fri, 24 May 2013 00:00:00 GMT".to_owned()),
-            ("host", "examplebucket.s3.amazonaws.com".to_owned()),
-            ("x-amz-content-sha256", payload.clone()),
-            ("x-amz-date", at.clone()),
-            ("x-amz-storage-class", "REDUCED_REDUNDANCY".to_owned()),
-        ];
-        let signed = sign(&key, "PUT", &format!("/{}", escaped("test$file.text")), &headers, &payload, &at);
-        assert_eq!(
-            signed,
-            "AWS4-HMAC-SHA256 Credential=AKIAIOSFODNN7EXAMPLE/20130524/us-east-1/s3/aws4_request, \
-             SignedHeaders=date;host;x-amz-content-sha256;x-amz-date;x-amz-storage-class, \
-             Signature=98ad721746da40c64f1a55b78f14c238d841ea1380cd77a1b5971af0ece108bd"
-        );
-    }
-
-    #[test]
-    fn a_bucket_is_found_at_amazon_and_elsewhere() {
-        let url = |bucket: &str, more: &str| {
-            let config = toml::from_str(&format!("kind = \"parquet\"\nurl = \"s3://{bucket}\"\n{more}")).unwrap();
-            Bucket::new(&config, bucket).unwrap().target.url.to_string()
+    #[tokio::test]
+    async fn a_file_is_signed_and_has_a_checksum() {
+        let (seen, mut requests) = tokio::sync::mpsc::unbounded_channel();
+        let take = async move |uri: axum::http::Uri, headers: axum::http::HeaderMap, body: String| {
+            seen.send((uri, headers, body)).unwrap();
+            [("etag", "\"1\"")]
         };
-        assert_eq!(url("lab", ""), "https://lab.s3.us-east-1.amazonaws.com/");
-        assert_eq!(url("lab.eu", "s3_region = \"eu-central-1\""), "https://s3.eu-central-1.amazonaws.com/lab.eu/");
-        assert_eq!(url("lab", "s3_endpoint = \"http://127.0.0.1:9000/\""), "http://127.0.0.1:9000/lab/");
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let (addr, dir) = (listener.local_addr().unwrap(), tempfile::tempdir().unwrap());
+        sensorctl_runtime::task::spawn(async { axum::serve(listener, axum::Router::new().fallback(take)).await });
+        let secret = dir.path().join("secret");
+        std::fs::write(&secret, "dummy").unwrap();
+        let text = format!(
+            "kind = 'parquet'\nurl = 's3://lab'\ns3_endpoint = 'http://{addr}/'\nuser = 'id'\npassword_file = {secret:?}"
+        );
+        let bucket = Bucket::new(&toml::from_str(&text).unwrap(), "lab").unwrap();
+        bucket.put("ü/date=1/a.parquet", b"abc".to_vec(), Wall::default()).await.unwrap();
+        let (uri, headers, body) = requests.recv().await.unwrap();
+        assert_eq!((uri.path(), &*body), ("/lab/%C3%BC/date%3D1/a.parquet", "abc"));
+        assert_eq!(headers["x-amz-checksum-sha256"], "ungWv48Bz+pBQUDeXa4iI7ADYaOWF3qctBD/YfIAFa0=");
+        assert!(headers["authorization"].to_str().unwrap().starts_with("AWS4-HMAC-SHA256 Credential=id/"));
+        assert!(headers["user-agent"].to_str().unwrap().starts_with("sensorctl/"));
     }
 
     #[test]

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use reqwest::{Client, Method, RequestBuilder, StatusCode, Url};
+use reqwest::header::{HeaderMap, RETRY_AFTER};
+use reqwest::{Client, Method, RequestBuilder, Response, StatusCode, Url};
 
 use crate::config::outputs::{OutputConfig, OutputKind};
 use crate::connect::http;
@@ -65,16 +66,41 @@ impl Target {
     }
 }
 
+/// An answer with what its head says.
+pub(crate) struct Reply {
+    pub answer: Answer,
+    /// `None` if there was no answer.
+    pub status: Option<StatusCode>,
+    pub retry_after: Option<Duration>,
+}
+
 /// Sends a request, and judges the answer.
 pub async fn ask(request: Result<RequestBuilder, String>) -> Answer {
-    let request = match request {
-        Ok(request) => request,
-        Err(why) => return Answer::Later(why),
-    };
-    let mut answer = match request.send().await {
-        Ok(answer) => answer,
-        Err(error) => return Answer::Later(explain(&error.without_url())),
-    };
+    exchange(request).await.answer
+}
+
+pub(crate) async fn exchange(request: Result<RequestBuilder, String>) -> Reply {
+    let sent = async { request?.send().await.map_err(|error| explain(&error.without_url())) };
+    match sent.await {
+        Ok(answer) => {
+            let (status, retry_after) = (Some(answer.status()), retry_after(answer.headers()));
+            Reply { answer: judge(answer).await, status, retry_after }
+        }
+        Err(why) => Reply { answer: Answer::Later(why), status: None, retry_after: None },
+    }
+}
+
+/// How long a server asks to be left alone: `Retry-After` in seconds or as a date (RFC 9110, section 10.2.3), an hour at
+/// most.
+#[doc(hidden)]
+pub fn retry_after(headers: &HeaderMap) -> Option<Duration> {
+    let text = headers.get(RETRY_AFTER)?.to_str().ok()?.trim();
+    let until = || Some(jiff::fmt::rfc2822::parse(text).ok()?.timestamp().duration_since(jiff::Timestamp::now()));
+    let seconds = text.parse::<f64>().ok().or_else(|| Some(until()?.as_secs_f64()))?;
+    Duration::try_from_secs_f64(seconds.clamp(0.0, 3600.0)).ok()
+}
+
+async fn judge(mut answer: Response) -> Answer {
     let status = answer.status();
     if status.is_success() {
         return Answer::Taken;
@@ -102,7 +128,6 @@ pub async fn ask(request: Result<RequestBuilder, String>) -> Answer {
 mod tests {
     use axum::Router;
     use axum::extract::Path as Asked;
-    use axum::http::HeaderMap;
     use tokio::net::TcpListener;
 
     use super::*;
@@ -139,6 +164,16 @@ mod tests {
                 "{status}"
             );
         }
+    }
+
+    #[test]
+    fn a_pause_is_asked_for_in_seconds_or_by_a_date() {
+        let of = |text: &str| retry_after(&HeaderMap::from_iter([(RETRY_AFTER, text.parse().unwrap())]));
+        let texts = ["7", "86400", "Sun, 06 Nov 1994 08:49:37 GMT", "Fri, 31 Dec 2100 23:59:59 GMT", "soon", "NaN"];
+        assert_eq!(
+            texts.map(|text| of(text).map(|it| it.as_secs())),
+            [Some(7), Some(3600), Some(0), Some(3600), None, None]
+        );
     }
 
     #[tokio::test]

@@ -2,19 +2,21 @@
 
 use std::fmt::Write as _;
 
-use reqwest::{StatusCode, Url};
-use tracing::warn;
+use reqwest::Url;
 
 use crate::config::outputs::OutputConfig;
 use crate::connect::web::{Answer, Target, ask};
+use crate::outputs::deliver::{Output, Sent};
+use crate::outputs::http;
 use crate::outputs::points::{Point, PointKind};
-use crate::outputs::run::{Output, Sent};
 
 /// What estimates are called there, and readings.
 const ESTIMATE: &str = "sensorctl_estimate";
 const READING: &str = "sensorctl_reading";
 /// The database, unless the address names one.
 const DATABASE: &str = "sensorctl";
+/// How it refuses points that it would delete at once.
+const TOO_OLD: [&str; 2] = ["beyond retention policy", "outside retention policy"];
 
 /// A database.
 pub struct Influx {
@@ -62,24 +64,16 @@ fn addresses(url: &Url) -> (Url, Option<Url>) {
 impl Output for Influx {
     async fn send(&self, points: &[Point]) -> Sent {
         let text = lines(points);
-        let write = || ask(self.target.post(self.write.clone()).map(|request| request.body(text.clone())));
-        let mut answer = write().await;
-        if let (Answer::Later(why), Some(url)) = (&answer, &self.make)
-            && why.contains("database not found")
+        let write =
+            || http::send(self.target.post(self.write.clone()).map(|request| request.body(text.clone())), &TOO_OLD);
+        let sent = write().await;
+        if let (Sent::Later(down), Some(url)) = (&sent, &self.make)
+            && down.why.contains("database not found")
             && ask(self.target.post(url.clone())).await == Answer::Taken
         {
-            answer = write().await;
+            return write().await;
         }
-        match answer {
-            Answer::Taken => Sent::Taken,
-            Answer::Later(why) => Sent::Later(why),
-            // The good lines are there.
-            Answer::Refused(StatusCode::BAD_REQUEST, why) if why.contains("partial write") => {
-                warn!(err = %why, "a database has refused some estimates");
-                Sent::Taken
-            }
-            Answer::Refused(_, why) => Sent::Refused(why),
-        }
+        sent
     }
 }
 

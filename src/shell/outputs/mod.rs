@@ -1,12 +1,13 @@
 //! Outputs: programs of others that the cluster tells what it knows, one file for each kind.
 //!
 //! An MQTT broker hears at once what is new, and chooses who sends ([`sender`]). Databases get the estimates of committed
-//! checkpoints, and readings of the history: [`run`] says who sends them and what has to be sent again, and [`deliver`] how targets
-//! differ.
+//! checkpoints, and readings of the history: [`sensorctl_core::delivery`] says who sends what, [`run`] does it, and
+//! [`deliver`] finds out what a refusal means.
 
 mod deliver;
 mod estimates;
 mod home_assistant;
+mod http;
 mod influx;
 mod mqtt;
 mod nats;
@@ -16,7 +17,6 @@ mod prometheus;
 mod readings;
 mod run;
 mod sender;
-mod serving;
 mod published;
 
 use std::net::IpAddr;
@@ -31,12 +31,12 @@ use crate::fusion::Fuser;
 use sensorctl_runtime::runner::NodeHandle;
 use sensorctl_runtime::task;
 
+use deliver::Output;
 use influx::Influx;
 use nats::Nats;
 use parquet::Parquet;
 use prometheus::Prometheus;
 use readings::Readings;
-use run::Output;
 
 pub use crate::status::troubles::Troubles;
 
@@ -98,7 +98,7 @@ fn name(config: &OutputConfig) -> String {
     if config.kind == OutputKind::Parquet {
         return format!("the place for files {}", config.url);
     }
-    let url = config.url.parse::<Url>().ok();
+    let url = config.urls().next().and_then(|url| url.parse::<Url>().ok());
     if config.kind == OutputKind::Nats {
         return format!("the NATS server {}", url.as_ref().and_then(Url::host_str).unwrap_or_default());
     }

@@ -1,5 +1,7 @@
 //! Tells a NATS server, each estimate and each reading by a message of its own.
 
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use reqwest::Url;
 use serde_json::{Map, Value, json};
 use tokio::sync::Mutex;
@@ -7,9 +9,9 @@ use tokio::sync::Mutex;
 use crate::api::rfc3339;
 use crate::config::outputs::OutputConfig;
 use crate::connect::login::Login;
-use crate::connect::nats::{Link, Message, PublishError, Server};
+use crate::connect::nats::{Link, Message, PublishError, Server, Streams};
+use crate::outputs::deliver::{Output, Sent};
 use crate::outputs::points::{Point, PointKind};
-use crate::outputs::run::{Output, Sent};
 use sensorctl_core::id::Hash;
 
 /// Where servers listen, unless the address says otherwise.
@@ -17,21 +19,16 @@ const PORT: u16 = 4222;
 /// Digits of the text by which streams know a message.
 const ID_DIGITS: usize = 32;
 
-/// A NATS server.
+/// One or several NATS servers.
 pub struct Nats {
     config: OutputConfig,
-    server: Server,
+    servers: Vec<Server>,
     /// What the server knows this gateway by.
     name: String,
-    state: Mutex<State>,
-}
-
-#[derive(Default)]
-struct State {
     /// The connection that was good last.
-    link: Option<Link>,
-    /// What a server that is there did not take last. By this one sees whether it does again.
-    untaken: Option<Message>,
+    link: Mutex<Option<Link>>,
+    /// Whether a stream has ever answered.
+    has_stream: AtomicBool,
 }
 
 impl Nats {
@@ -40,8 +37,9 @@ impl Nats {
     /// # Errors
     /// What is wrong with the settings.
     pub fn new(config: OutputConfig, gateway: &str) -> Result<Self, String> {
-        let server = server(&config).ok_or("the address is none")?;
-        Ok(Self { config, server, name: format!("sensorctl {gateway}"), state: Mutex::default() })
+        let servers = config.urls().map(|url| server(url, &config.ca_file)).collect::<Option<_>>();
+        let (name, servers) = (format!("sensorctl {gateway}"), servers.ok_or("the address is none")?);
+        Ok(Self { config, servers, name, link: Mutex::default(), has_stream: AtomicBool::new(false) })
     }
 
     /// A connection that stands.
@@ -51,44 +49,49 @@ impl Nats {
         {
             return Ok(link);
         }
-        // Servers hang up on those who say nothing for long.
-        Link::open(&self.server, &Login::read(&self.config)?, &self.name).await
+        let file = Some(&self.config.credentials_file).filter(|file| !file.is_empty());
+        let read = |file| std::fs::read_to_string(file).map_err(|error| format!("{file} cannot be read: {error}"));
+        let credentials = file.map(read).transpose()?;
+        Link::open_any(&self.servers, &Login::read(&self.config)?, credentials.as_deref(), &self.name).await
     }
 }
 
 impl Output for Nats {
     async fn send(&self, points: &[Point]) -> Sent {
-        let mut state = self.state.lock().await;
-        let mut link = match self.link(state.link.take()).await {
+        let mut held = self.link.lock().await;
+        let mut link = match self.link(held.take()).await {
             Ok(link) => link,
-            Err(why) => return Sent::Later(why),
+            Err(why) => return Sent::Later(why.into()),
         };
-        let messages: Vec<Message> = match points {
-            [] => state.untaken.take().into_iter().collect(),
-            points => points.iter().filter_map(message).collect(),
+        link.streams = match (self.config.stream, self.has_stream.load(Ordering::Relaxed)) {
+            (Some(false), _) => Streams::Ignored,
+            (Some(true), _) | (None, true) => Streams::Expected,
+            (None, false) => Streams::Unknown,
         };
-        let sent = match link.publish(&messages).await {
-            Ok(()) => Sent::Taken,
-            Err(PublishError::Refused(why)) => Sent::Refused(why),
-            Err(PublishError::Later(why, place)) => {
-                state.untaken = messages.into_iter().nth(place);
-                return Sent::Later(why);
-            }
+        let published = link.publish_each(&points.iter().filter_map(message).collect::<Vec<_>>()).await;
+        self.acknowledges(link.streams == Streams::Expected);
+        let refused = match published {
+            Ok(refused) => refused,
+            Err(PublishError::Later(why, _) | PublishError::Refused(why)) => return Sent::Later(why.into()),
         };
         // Whoever only asks whether the server is there keeps no connection.
-        state.link = (!points.is_empty()).then_some(link);
-        sent
+        *held = (!points.is_empty()).then_some(link);
+        refused.first().map_or(Sent::Taken, |why| Sent::AllBut(refused.len(), why.clone()))
+    }
+
+    fn acknowledges(&self, has_before: bool) -> bool {
+        self.has_stream.fetch_or(has_before, Ordering::Relaxed) || has_before
     }
 }
 
-/// Where the server of an output is.
-fn server(config: &OutputConfig) -> Option<Server> {
-    let url: Url = config.url.parse().ok()?;
+/// Where a server is.
+fn server(url: &str, ca_file: &str) -> Option<Server> {
+    let url: Url = url.parse().ok()?;
     Some(Server {
         host: url.host_str()?.trim_matches(['[', ']']).to_owned(),
         port: url.port().unwrap_or(PORT),
         is_secure: url.scheme() == "tls",
-        ca_file: (!config.ca_file.is_empty()).then(|| config.ca_file.as_str().into()),
+        ca_file: (!ca_file.is_empty()).then(|| ca_file.into()),
     })
 }
 

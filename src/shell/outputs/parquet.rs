@@ -2,14 +2,12 @@
 //!
 //! The file's name tells the block, and the same block makes the same bytes. So it does not matter who writes it, or how often.
 
-use tokio::sync::Mutex;
-
 use crate::config::files::Destination;
 use crate::config::outputs::OutputConfig;
 use crate::connect::folder::Folder;
 use crate::connect::parquet;
 use crate::connect::s3::Bucket;
-use crate::outputs::deliver::{Output, Sent};
+use crate::outputs::deliver::{Down, Output, Sent};
 use crate::outputs::points::Point;
 use sensorctl_core::id::RegionId;
 use sensorctl_core::params::Params;
@@ -25,21 +23,12 @@ pub struct Parquet {
     region: RegionId,
     clock: Clock,
     target: Target,
-    /// The file that was not taken: whether others are is known when it is.
-    refused: Mutex<Option<File>>,
 }
 
 enum Target {
     Folder(Folder),
     /// With what the keys begin with.
     Bucket(Box<Bucket>, String),
-}
-
-#[derive(Clone)]
-struct File {
-    day: String,
-    name: String,
-    bytes: Vec<u8>,
 }
 
 impl Parquet {
@@ -55,19 +44,7 @@ impl Parquet {
                 Target::Bucket(Box::new(Bucket::new(config, &bucket)?), path)
             }
         };
-        Ok(Self { region: me.region.clone(), clock, target, refused: Mutex::default() })
-    }
-
-    async fn put(&self, file: File) -> Sent {
-        let File { day, name, bytes } = file.clone();
-        let done = match &self.target {
-            Target::Folder(folder) => folder.put(&day, &name, bytes).await,
-            Target::Bucket(bucket, path) => {
-                bucket.put(&format!("{path}{day}/{name}"), bytes, self.clock.now().wall).await
-            }
-        };
-        *self.refused.lock().await = done.is_err().then_some(file);
-        sent(done)
+        Ok(Self { region: me.region.clone(), clock, target })
     }
 }
 
@@ -75,28 +52,26 @@ impl Output for Parquet {
     const HAS_BLOCKS: bool = true;
 
     async fn send(&self, _points: &[Point]) -> Sent {
-        let refused = self.refused.lock().await.clone();
-        match (refused, &self.target) {
-            (Some(file), _) => self.put(file).await,
-            (None, Target::Folder(folder)) => sent(folder.find().await),
-            (None, Target::Bucket(bucket, _)) => sent(bucket.find(self.clock.now().wall).await),
-        }
+        let found = match &self.target {
+            Target::Folder(folder) => folder.find().await,
+            Target::Bucket(bucket, _) => bucket.find(self.clock.now().wall).await,
+        };
+        found.map_or_else(|why| Sent::Later(why.into()), |()| Sent::Taken)
     }
 
-    async fn keep(&self, block: &Header, samples: Series) -> Sent {
-        if samples.is_empty() {
-            return Sent::Taken;
-        }
+    /// Files are never refused for good: what is wrong is the way to where they go.
+    async fn keep(&self, block: &Header, samples: Series) -> Result<(), Down> {
         let region = self.region.clone();
         let write = move || parquet::write(region.as_str(), &samples);
         let bytes = task::spawn_blocking(write).await.expect("writing does not panic");
-        self.put(File { day: day(block.from), name: name(block), bytes }).await
+        let (day, name) = (day(block.from), name(block));
+        Ok(match &self.target {
+            Target::Folder(folder) => folder.put(&day, &name, bytes).await,
+            Target::Bucket(bucket, path) => {
+                bucket.put(&format!("{path}{day}/{name}"), bytes, self.clock.now().wall).await
+            }
+        }?)
     }
-}
-
-/// Files are never refused for good: what is wrong is the way to where they go.
-fn sent(done: Result<(), String>) -> Sent {
-    done.map_or_else(Sent::Later, |()| Sent::Taken)
 }
 
 /// The folder of a day, named so that DuckDB and others make a column `date` of it. A block is of one day.
@@ -149,21 +124,22 @@ mod tests {
         let output = output(dir.path());
         for (node, name) in [("gw-2", "gw-2-3f2a9c01-000017.parquet"), ("._gw", "gw-3f2a9c01-000017.parquet")] {
             let (header, samples) = block(node, 17);
-            assert_eq!(output.keep(&header, samples).await, Sent::Taken);
+            assert_eq!(output.keep(&header, samples).await, Ok(()));
             assert!(dir.path().join("date=2025-12-24").join(name).is_file(), "{name}");
         }
     }
 
     #[tokio::test]
-    async fn a_file_that_was_not_taken_says_when_others_are() {
+    async fn a_folder_that_is_not_there_is_not_made() {
         let dir = tempfile::tempdir().unwrap();
         let away = dir.path().join("away");
         let output = output(&away);
         let (header, samples) = block("gw-1", 1);
-        assert!(matches!(output.keep(&header, samples).await, Sent::Later(why) if why.contains("is not there")));
+        assert!(output.keep(&header, samples.clone()).await.unwrap_err().why.contains("is not there"));
         assert!(matches!(output.send(&[]).await, Sent::Later(_)));
         std::fs::create_dir(&away).unwrap();
         assert_eq!(output.send(&[]).await, Sent::Taken);
+        assert_eq!(output.keep(&header, samples).await, Ok(()));
         assert!(away.join("date=2025-12-24/gw-1-3f2a9c01-000001.parquet").is_file());
     }
 }

@@ -6,9 +6,10 @@ use reqwest::Url;
 
 use crate::config::outputs::OutputConfig;
 use crate::connect::remote_write::{STALE, Series, request};
-use crate::connect::web::{Answer, Target, ask};
+use crate::connect::web::Target;
+use crate::outputs::deliver::{Output, Sent};
+use crate::outputs::http;
 use crate::outputs::points::{Field, Point, PointKind};
-use crate::outputs::run::{Output, Sent};
 
 /// Where it takes samples, unless the address has a path.
 const PATH: &str = "/api/v1/write";
@@ -40,13 +41,11 @@ impl Output for Prometheus {
             let post = post.header("content-type", "application/x-protobuf").header("content-encoding", "snappy");
             post.header("x-prometheus-remote-write-version", "0.1.0").body(request(&series(points)))
         });
-        match ask(request).await {
-            Answer::Taken => Sent::Taken,
-            Answer::Later(why) => Sent::Later(why),
-            Answer::Refused(_, why) if why.contains("out of bounds") || why.contains("too old") => {
+        match http::send(request, &["out of bounds", "too old"]).await {
+            Sent::TooOld(why) => {
                 Sent::TooOld(format!("{why}; it takes older ones if out_of_order_time_window is longer there"))
             }
-            Answer::Refused(_, why) => Sent::Refused(why),
+            sent => sent,
         }
     }
 }

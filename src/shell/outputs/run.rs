@@ -1,45 +1,41 @@
-//! Tells a database all estimates that were committed, and readings, whatever fails in between.
+//! Sends to one target what [`Delivery`] plans, backs off while the target is down, and says how it is doing.
 //!
-//! The ledger and the history keep them, so nothing has to be put aside while the target is away. What the target has taken is told
-//! to the other gateways, and the next one goes on from there.
+//! Only a real write shows that a target is well. An empty one at the start can only show that it is not.
 
-use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use tokio::time::{MissedTickBehavior, interval};
-use tracing::{info, warn};
+use tracing::warn;
 
-use crate::outputs::deliver::{Delivered, deliver};
-pub use crate::outputs::deliver::{Output, Sent};
+use crate::outputs::deliver::{Delivered, Deliverer, Down, Output, Sent};
 use crate::outputs::estimates::{Batch, taken_at};
 use crate::outputs::points::PointKind;
-use crate::outputs::readings::{Readings, tasks, unsent};
-use crate::outputs::serving::{Table, channel, is_due};
+use crate::outputs::readings::Readings;
 use crate::status::troubles::Troubles;
 use crate::text::duration;
-use sensorctl_core::id::{Channel, ClusterId, GroupId, Index, Voter};
-use sensorctl_core::node::Node;
-use sensorctl_core::system::{ChainProgress, Serving};
-use sensorctl_core::time::{Mono, Now};
+use sensorctl_core::delivery::{ChainTask, Delivery, PLAN_INTERVAL, Table, channel, unsent};
+use sensorctl_core::id::{Channel, GroupId, Index};
+use sensorctl_core::system::ChainProgress;
+use sensorctl_core::time::Mono;
 use sensorctl_runtime::backoff::Backoff;
 use sensorctl_runtime::runner::{AskError, NodeHandle};
 use sensorctl_runtime::storage::ReadError;
 use sensorctl_runtime::task;
 
-/// Time between two looks at what is new.
-const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+/// Time between two plans until the first progress is published: a restart before that would begin anew.
+const FIRST_INTERVAL: Duration = Duration::from_millis(10);
 /// First wait before a target is tried again, and the longest.
 const RETRY_MIN: Duration = Duration::from_secs(1);
-const RETRY_MAX: Duration = Duration::from_secs(60);
-/// Whoever is to send begins after this time: the one before may still be sending.
-const HANDOVER_DELAY: Duration = Duration::from_secs(2);
-/// A gateway that starts hears within this time what the others have sent, or is alone.
-const ALONE_AFTER: Duration = Duration::from_secs(10);
+const RETRY_MAX: Duration = Duration::from_secs(30);
+/// A failed write is forgotten if there has been nothing to send for this long: another gateway has sent it.
+const FAILURE_FORGOTTEN: Duration = Duration::from_secs(300);
 /// Time between two looks for gateways whose readings nobody sends, and how many of them are named.
 const COUNTED_EVERY: Duration = Duration::from_secs(30);
 const NAMED: usize = 5;
 /// A gateway that was away fetches what it has missed. For what nobody holds any more it waits no longer than this.
 const HOLE_MAX: Duration = Duration::from_secs(300);
+/// Skipped points are shown for this long after the last one.
+const SKIPPED_SHOWN: Duration = Duration::from_secs(3600);
 
 /// Sends for as long as the gateway runs. `target` is the same text on all gateways that speak to the same one, and `name` is
 /// what people call it.
@@ -52,36 +48,28 @@ pub async fn run<O: Output>(
     troubles: Troubles,
 ) {
     let channel = channel(&node.params().region, &target);
-    let group = GroupId::Region(node.params().region.clone());
-    let started = node.clock().now().mono;
-    let mut sending = Sending {
-        output,
-        readings,
+    let now = node.clock().now().mono;
+    let progress = Progress {
+        delivery: Arc::new(Mutex::new(Delivery::new(channel.clone(), readings.is_some(), now))),
+        group: GroupId::Region(node.params().region.clone()),
+        health: TargetHealth::Unknown(now),
+        backoff: Backoff::new(RETRY_MIN, RETRY_MAX),
+        skipped: 0,
         name,
         node,
         troubles,
-        channel,
-        group,
-        started,
-        counted: started,
-        is_heard: false,
-        reach: Reach::Unknown,
-        backoff: Backoff::new(RETRY_MIN, RETRY_MAX),
-        told: None,
-        taken: None,
-        passed: BTreeMap::new(),
-        chosen: None,
-        hole: None,
     };
-    let mut looks = interval(LOOK_INTERVAL);
-    looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let to = Deliverer::new(output);
+    let mut sending = Sending { to, readings, progress, channel, has_published: false, counted: now, hole: None };
     loop {
-        looks.tick().await;
-        match sending.look().await {
+        match sending.turn().await {
             Ok(()) => {}
             Err(OutputError::Node(_)) => return,
-            Err(OutputError::Store(error)) => warn!(target = sending.name, err = %error, "estimates cannot be read"),
+            Err(OutputError::Store(error)) => {
+                warn!(target = sending.progress.name, err = %error, "estimates cannot be read")
+            }
         }
+        tokio::time::sleep(if sending.has_published { PLAN_INTERVAL } else { FIRST_INTERVAL }).await;
     }
 }
 
@@ -94,225 +82,199 @@ enum OutputError {
     Store(#[from] ReadError),
 }
 
-/// Whether the target answers.
+/// What is known of a target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Reach {
-    Unknown,
-    Yes,
-    /// It is tried again at this time, and the next wait is this long.
-    No(Mono),
+enum TargetHealth {
+    /// Nothing was written yet. It is asked at this time whether it is there.
+    Unknown(Mono),
+    Well,
+    /// The last write has failed, and the next may follow from this time on.
+    Down(Mono),
 }
 
 struct Sending<O> {
-    output: O,
+    to: Deliverer<O>,
     /// What sends single sensors, if some are wanted.
     readings: Option<Readings>,
-    name: String,
-    node: NodeHandle,
-    troubles: Troubles,
+    progress: Progress,
     channel: Channel,
-    group: GroupId,
-    started: Mono,
+    has_published: bool,
     /// When it was looked last for readings that nobody sends.
     counted: Mono,
-    /// Whether the other gateways' progress has arrived.
-    is_heard: bool,
-    reach: Reach,
-    backoff: Backoff,
-    /// The progress that was published last, and when.
-    told: Option<(Serving, Mono)>,
-    /// What the target has taken from this gateway.
-    taken: Option<Index>,
-    /// How far the target has the chains that this gateway has sent.
-    passed: BTreeMap<Voter, ChainProgress>,
-    /// Since when this gateway is to send.
-    chosen: Option<Mono>,
     /// Since when checkpoints are missing that should be here.
     hole: Option<Mono>,
 }
 
+/// Takes note of what has come of writes.
+struct Progress {
+    delivery: Arc<Mutex<Delivery>>,
+    name: String,
+    node: NodeHandle,
+    group: GroupId,
+    troubles: Troubles,
+    health: TargetHealth,
+    backoff: Backoff,
+    /// Points that the target has refused since the start.
+    skipped: usize,
+}
+
 impl<O: Output> Sending<O> {
-    async fn look(&mut self) -> Result<(), OutputError> {
-        let (channel, is_heard) = (self.channel.clone(), self.is_heard);
-        let look = move |node: &Node, now: Now| {
-            let is_heard = is_heard || node.view(now).converged.is_some();
-            (Table::of(node, &channel), node.cluster(), is_heard, now.mono)
+    async fn turn(&mut self) -> Result<(), OutputError> {
+        let (node, delivery) = (self.progress.node.clone(), self.progress.delivery.clone());
+        let plan = node.inspect(move |node, now| delivery.lock().expect("no holder panics").plan(node, now)).await?;
+        if let Some(serving) = plan.publish {
+            node.serving(self.channel.clone(), serving).await?;
+            self.has_published = true;
+        }
+        if !self.has_published {
+            return Ok(());
+        }
+        self.to.output.acknowledges(plan.table.acknowledges);
+        self.look_for_unsent(&plan.table).await?;
+        let mut outcome = match plan.estimates_after.filter(|_| !O::HAS_BLOCKS) {
+            Some(position) => self.send_estimates(position).await?,
+            None => Ok(()),
         };
-        let (mut table, cluster, is_heard, now) = self.node.inspect(look).await?;
-        if !self.is_heard {
-            if !is_heard && now.since(self.started) < ALONE_AFTER {
-                return Ok(());
+        if outcome.is_ok() {
+            outcome = self.send_readings(plan.chains).await;
+        }
+        if self.to.output.acknowledges(false) {
+            self.progress.delivery().on_acknowledged();
+        }
+        match outcome {
+            Ok(()) => self.probe().await,
+            Err(down) => self.progress.on_down(plan.table.position(), down)?,
+        }
+        Ok(())
+    }
+
+    /// Asks a target to which nothing was written yet whether it is there, so that a wrong address is shown early.
+    async fn probe(&mut self) {
+        let progress = &mut self.progress;
+        match progress.health {
+            TargetHealth::Unknown(due) if due <= progress.now() => match self.to.output.send(&[]).await {
+                Sent::Later(Down { why, retry_after }) => {
+                    progress.troubles.begin(&progress.name, &why, progress.now());
+                    let again = progress.now() + retry_after.unwrap_or_default().max(RETRY_MAX / 3);
+                    if retry_after.is_some() {
+                        progress.delivery().on_down(progress.now() + retry_after.unwrap_or_default());
+                    }
+                    progress.health = TargetHealth::Unknown(again);
+                }
+                _ => progress.on_well(),
+            },
+            TargetHealth::Down(since) if progress.now().since(since) >= FAILURE_FORGOTTEN => {
+                progress.health = TargetHealth::Unknown(progress.now());
             }
-            self.is_heard = true;
-            let own = std::mem::take(&mut table.own);
-            self.passed = own.into_iter().map(|passed| (passed.chain(), passed)).collect();
+            TargetHealth::Unknown(_) | TargetHealth::Well | TargetHealth::Down(_) => {}
         }
-        if self.reach != Reach::Yes {
-            self.try_target(&table, now).await?;
-        }
-        self.publish_progress(&table, cluster, now).await?;
-        self.send_estimates(&table, now).await?;
-        self.look_for_unsent(&table, now).await?;
-        self.send_readings(table).await
     }
 
     /// Names the gateways whose readings nobody sends, now and then.
-    async fn look_for_unsent(&mut self, table: &Table, now: Mono) -> Result<(), OutputError> {
-        let Some(readings) = &self.readings else { return Ok(()) };
-        if now.since(self.counted) < COUNTED_EVERY {
+    async fn look_for_unsent(&mut self, table: &Table) -> Result<(), OutputError> {
+        let (Progress { name, node, troubles, .. }, now) = (&self.progress, self.progress.now());
+        let Some(readings) = self.readings.as_ref().filter(|_| now.since(self.counted) >= COUNTED_EVERY) else {
             return Ok(());
-        }
+        };
         self.counted = now;
-        let trouble = format!("readings for {}", self.name);
-        let (mine, wanted) = (table.sender.as_ref() == Some(&self.node.params().node), readings.wanted.clone());
+        let trouble = format!("readings for {name}");
+        let (mine, wanted) = (table.sender.as_ref() == Some(&node.params().node), readings.wanted.clone());
         let table = table.clone();
-        let unsent = self.node.inspect(move |node, _| if mine { unsent(node, &table, &wanted) } else { Vec::new() });
-        let unsent = unsent.await?;
+        let unsent = node.inspect(move |node, _| if mine { unsent(node, &table, &wanted) } else { Vec::new() }).await?;
         if unsent.is_empty() {
-            self.troubles.end(&trouble);
+            troubles.end(&trouble);
             return Ok(());
         }
         let named = unsent.iter().take(NAMED).map(ToString::to_string).collect::<Vec<_>>().join(", ");
         let more = if unsent.len() > NAMED { format!(" and {} more", unsent.len() - NAMED) } else { String::new() };
-        let why = format!("{} lacks the readings of {named}{more}; write its [[outputs]] there, too", self.name);
-        self.troubles.set(&trouble, why, now);
+        let why = format!("{name} lacks the readings of {named}{more}; write its [[outputs]] there, too");
+        troubles.set(&trouble, why, now);
         Ok(())
     }
 
-    async fn send_estimates(&mut self, table: &Table, now: Mono) -> Result<(), OutputError> {
-        let is_mine =
-            !O::HAS_BLOCKS && self.reach == Reach::Yes && table.sender.as_ref() == Some(&self.node.params().node);
-        if !is_mine {
-            self.chosen = None;
-            return Ok(());
-        }
-        let position = table.position().max(self.taken);
-        match (self.chosen, position) {
-            (None, _) => {
-                info!(target = self.name, "this gateway tells the database what the cluster knows");
-                self.chosen = Some(now);
+    /// Sends all that was committed after a checkpoint.
+    async fn send_estimates(&mut self, mut position: Index) -> Result<Result<(), Down>, OutputError> {
+        loop {
+            let Progress { node, group, .. } = &self.progress;
+            let (storage, group, cluster) = (node.storage().clone(), group.clone(), node.params().cluster.clone());
+            let now = node.clock().now();
+            let may_skip = self.hole.is_some_and(|since| now.mono.since(since) >= HOLE_MAX);
+            let read = move || Batch::read(&storage, &group, &cluster, position, now, may_skip);
+            let batch = task::spawn_blocking(read).await.expect("reading does not panic")?;
+            self.hole = batch.has_hole.then(|| self.hole.unwrap_or(now.mono));
+            let Some(last) = batch.last else { return Ok(Ok(())) };
+            match self.to.deliver(&batch.points).await {
+                Ok(delivered) => self.progress.count(PointKind::Estimate, delivered),
+                Err(down) => return Ok(Err(down)),
             }
-            (Some(since), Some(position)) if now.since(since) >= HANDOVER_DELAY => self.send_after(position).await?,
-            _ => {}
+            self.progress.delivery().on_taken(last);
+            position = last;
+        }
+    }
+
+    async fn send_readings(&mut self, chains: Vec<ChainTask>) -> Result<(), Down> {
+        let Some(readings) = &self.readings else { return Ok(()) };
+        for task in chains {
+            let on_passed = |passed: &ChainProgress, delivered| {
+                self.progress.delivery().on_passed(passed);
+                self.progress.count(PointKind::Reading, delivered);
+            };
+            readings.send(&mut self.to, task, on_passed).await?;
         }
         Ok(())
     }
+}
 
-    /// Asks a target that did not answer whether it does now.
-    async fn try_target(&mut self, table: &Table, now: Mono) -> Result<(), OutputError> {
-        if matches!(self.reach, Reach::No(again) if now < again) {
-            return Ok(());
-        }
-        match self.output.send(&[]).await {
-            Sent::Later(why) => self.fail(table.position(), &why)?,
-            Sent::Taken | Sent::Refused(_) | Sent::TooOld(_) => {
-                self.reach = Reach::Yes;
-                self.backoff.reset();
-                self.troubles.end(&self.name);
-            }
-        }
-        Ok(())
+impl Progress {
+    fn now(&self) -> Mono {
+        self.node.clock().now().mono
     }
 
-    /// The target does not answer. The next gateway may reach it.
-    fn fail(&mut self, position: Option<Index>, why: &str) -> Result<(), OutputError> {
+    fn delivery(&self) -> MutexGuard<'_, Delivery> {
+        self.delivery.lock().expect("no holder panics")
+    }
+
+    fn on_well(&mut self) {
+        self.health = TargetHealth::Well;
+        self.backoff.reset();
+        self.troubles.end(&self.name);
+    }
+
+    /// A write has failed. The target has the estimates up to `position`.
+    fn on_down(&mut self, position: Option<Index>, Down { why, retry_after }: Down) -> Result<(), OutputError> {
         let now = self.node.clock().now();
-        if !matches!(self.reach, Reach::No(..)) {
+        if !matches!(self.health, TargetHealth::Down(_)) {
             warn!(target = self.name, err = %why, "the database takes nothing; it is tried again and again");
         }
-        self.reach = Reach::No(now.mono + self.backoff.next_delay());
-        let since = match position.max(self.taken) {
-            Some(position) => taken_at(self.node.storage(), &self.group, position)?,
-            None => None,
-        };
+        let again = now.mono + self.backoff.next_delay().max(retry_after.unwrap_or_default());
+        self.health = TargetHealth::Down(again);
+        self.delivery().on_down(again);
+        let since =
+            position.map(|position| taken_at(self.node.storage(), &self.group, position)).transpose()?.flatten();
         let waiting = since.map(|since| Duration::from_millis(now.wall.millis_after(since).max(0).unsigned_abs()));
         let waiting = waiting.map(|time| format!("; the estimates of {} wait", duration(time))).unwrap_or_default();
         self.troubles.begin(&self.name, &format!("{why}{waiting}"), now.mono);
         Ok(())
     }
 
-    /// Tells the other gateways what has changed, and now and then all again, since entries expire.
-    async fn publish_progress(
-        &mut self,
-        table: &Table,
-        cluster: Option<ClusterId>,
-        now: Mono,
-    ) -> Result<(), OutputError> {
-        let newest = || self.node.storage().newest(&self.group);
-        let began = match table.began {
-            Some(began) => began,
-            None => newest()?.map_or(Index(0), |newest| newest.index),
-        };
-        let readings = self.passed.values().cloned().collect();
-        let (reaches, taken) = (self.reach == Reach::Yes, table.taken.max(self.taken));
-        let serving = Serving { reaches, cluster, began, taken, readings };
-        let sends = self.chosen.is_some();
-        let is_due = |(told, at): &(Serving, Mono)| is_due(told, &serving, sends, now.since(*at));
-        if self.told.as_ref().is_none_or(is_due) {
-            self.told = Some((serving.clone(), now));
-            self.node.serving(self.channel.clone(), serving).await?;
-        }
-        Ok(())
-    }
-
-    /// Sends all that was committed after a checkpoint.
-    async fn send_after(&mut self, mut position: Index) -> Result<(), OutputError> {
-        loop {
-            let (storage, group) = (self.node.storage().clone(), self.group.clone());
-            let cluster = self.node.params().cluster.clone();
-            let now = self.node.clock().now();
-            let may_skip = self.hole.is_some_and(|since| now.mono.since(since) >= HOLE_MAX);
-            let read = move || Batch::read(&storage, &group, &cluster, position, now, may_skip);
-            let batch = task::spawn_blocking(read).await.expect("reading does not panic")?;
-            self.hole = batch.has_hole.then(|| self.hole.unwrap_or(now.mono));
-            let Some(last) = batch.last else { return Ok(()) };
-            let delivered = match deliver(&self.output, &batch.points).await {
-                Ok(delivered) => delivered,
-                Err(why) => return self.fail(Some(position), &why),
-            };
-            count(&self.node, &self.name, PointKind::Estimate, delivered);
-            position = last;
-            self.taken = Some(last);
-        }
-    }
-
-    /// Sends the readings that are this gateway's to send.
-    async fn send_readings(&mut self, mut table: Table) -> Result<(), OutputError> {
-        if self.reach != Reach::Yes || self.readings.is_none() {
-            return Ok(());
-        }
-        table.join(self.passed.values().cloned());
-        let position = table.position();
-        let tasks = self.node.inspect(move |node, _| tasks(node, &table)).await?;
-        let (Some(readings), passed) = (&self.readings, &mut self.passed) else { return Ok(()) };
-        let mut outcome = Ok(());
-        for task in tasks {
-            // Where a chain began is where the next look goes on.
-            passed.insert(task.passed.chain(), task.passed.clone());
-            let on_passed = |now: &ChainProgress, delivered| {
-                passed.insert(now.chain(), now.clone());
-                count(&self.node, &self.name, PointKind::Reading, delivered);
-            };
-            outcome = readings.send(&self.output, task, on_passed).await;
-            if outcome.is_err() {
-                break;
+    /// Counts what became of points, and shows what the target will lack.
+    fn count(&mut self, what: PointKind, Delivered { taken, refused, why }: Delivered) {
+        for (outcome, count) in [("taken", taken), ("refused", refused)] {
+            match what {
+                PointKind::Estimate => self.node.metrics().count_told_estimates(outcome, count),
+                PointKind::Reading => self.node.metrics().count_told_readings(outcome, count),
             }
         }
-        outcome.or_else(|why| self.fail(position, &why))
-    }
-}
-
-/// Counts what became of points, and says what the target will lack.
-fn count(node: &NodeHandle, name: &str, what: PointKind, delivered: Delivered) {
-    let metrics = node.metrics();
-    for (outcome, count) in [("taken", delivered.taken), ("refused", delivered.refused)] {
-        match what {
-            PointKind::Estimate => metrics.count_told_estimates(outcome, count),
-            PointKind::Reading => metrics.count_told_readings(outcome, count),
+        if taken > 0 {
+            self.on_well();
         }
-    }
-    if let Some(why) = delivered.why {
-        warn!(target = name, count = delivered.refused, err = %why, "the database refuses some, and lacks them from now on");
+        let Some(why) = why else { return };
+        warn!(target = self.name, count = refused, err = %why, "values are skipped, and the database lacks them");
+        self.skipped += refused;
+        let (name, skipped) = (&self.name, self.skipped);
+        let sentence =
+            format!("{name} lacks {skipped} of the values for it, which were skipped; the last because {why}");
+        self.troubles.show_until(&format!("skipped for {name}"), sentence, self.now() + SKIPPED_SHOWN);
     }
 }
 

@@ -22,7 +22,7 @@ async fn server() -> Server {
 
 async fn serve(stream: tokio::net::TcpStream) -> std::io::Result<()> {
     let mut stream = BufReader::new(stream);
-    stream.write_all(b"INFO {\"headers\":true,\"max_payload\":200}\r\nPING\r\n").await?;
+    stream.write_all(b"INFO {\"headers\":true,\"max_payload\":200}\r\n").await?;
     let mut line = String::new();
     while stream.read_line(&mut line).await? > 0 {
         let fields: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
@@ -37,6 +37,9 @@ async fn serve(stream: tokio::net::TcpStream) -> std::io::Result<()> {
                 stream.read_exact(&mut said).await?;
                 let answer = answer(&fields[1], &String::from_utf8(said).unwrap());
                 let said = match answer {
+                    _ if fields[1].starts_with("denied") => {
+                        format!("-ERR 'Permissions Violation for Publish to {:?}'\r\n", fields[1])
+                    }
                     Some("") => format!("HMSG {} 1 16 16\r\nNATS/1.0 503\r\n\r\n\r\n", fields[2]),
                     Some(answer) => format!("MSG {} 1 {}\r\n{answer}\r\n", fields[2], answer.len()),
                     None => String::new(),
@@ -52,6 +55,7 @@ async fn serve(stream: tokio::net::TcpStream) -> std::io::Result<()> {
 
 fn answer(subject: &str, said: &str) -> Option<&'static str> {
     match subject.split('.').next().unwrap() {
+        "$JS" if said.contains("leaf") => Some(""),
         "$JS" if said.contains("lost") => Some(r#"{"streams":["a"]}"#),
         "$JS" => Some(r#"{"streams":null}"#),
         "kept" => Some(r#"{"stream":"a","seq":1}"#),
@@ -78,6 +82,9 @@ async fn it_is_known_what_was_taken_with_a_stream_and_without() {
     assert_eq!(link.plain.iter().collect::<Vec<_>>(), ["heard.a", "none.a", "none.b"]);
     let refused = link.publish(&messages(&["kept.a", "wrong.a", "kept.b"])).await;
     assert_eq!(refused, Err(PublishError::Refused("its stream says: it is wrong".into())));
+    assert_eq!(link.publish_each(&messages(&["denied.a", "kept.a", "denied.a"])).await.unwrap().len(), 2);
+    let away = link.publish(&messages(&["leaf.a"])).await;
+    assert!(matches!(away, Err(PublishError::Later(why, _)) if why.contains("JetStream does not answer")));
     let long = Message { payload: "x".repeat(200), ..messages(&["kept.a"])[0].clone() };
     assert!(matches!(link.publish(&[long]).await, Err(PublishError::Refused(why)) if why.contains("max_payload")));
     assert_eq!(link.publish(&messages(&["kept.a"])).await, Ok(()), "the connection is still good");
@@ -93,8 +100,8 @@ async fn it_is_known_what_was_taken_with_a_stream_and_without() {
 async fn who_is_not_let_in_hears_why() {
     let mut server = server().await;
     let why = Link::open(&server, &Login::Nobody, "gw-1").await.err().unwrap();
-    assert_eq!(why, "the server says: Authorization Violation");
-    server.is_secure = true;
-    let why = Link::open(&server, &Login::Token("open".into()), "gw-1").await.err().unwrap();
-    assert_eq!(why, "the server speaks no TLS", "and has heard no password");
+    assert!(why.contains("authorization violation"), "{why}");
+    server.port = 1;
+    let both = [server, self::server().await];
+    assert!(Link::open_any(&both, &Login::Token("open".into()), None, "gw-1").await.is_ok(), "one of two is enough");
 }

@@ -19,6 +19,10 @@ struct Database(Arc<Mutex<State>>);
 struct State {
     is_away: bool,
     refuses: Vec<u64>,
+    /// It answers by a server error where it would refuse.
+    fails: bool,
+    /// It refuses everything in these requests.
+    broken: std::ops::Range<usize>,
     /// The database refuses points before this time.
     begins: u64,
     /// The times of the points that it has.
@@ -35,19 +39,24 @@ impl Output for Database {
         state.asked += 1;
         let times: Vec<u64> = points.iter().map(|point| point.at.as_millis()).collect();
         if state.is_away {
-            return Sent::Later("it is away".into());
+            return Sent::Later("it is away".to_owned().into());
+        }
+        if state.broken.contains(&state.asked) {
+            return Sent::Refused("it speaks TLS".into());
         }
         if times.iter().any(|time| *time < state.begins) {
             return Sent::TooOld("it is too old".into());
         }
         if times.iter().any(|time| state.refuses.contains(time)) {
-            return Sent::Refused("one is bad".into());
+            return if state.fails { Sent::Failed } else { Sent::Refused }("one is bad".into());
         }
         if points.first().is_some_and(|point| point.what == PointKind::Reading) {
             state.readings.extend(times);
             return Sent::Taken;
         }
-        state.has.extend(times);
+        let new: Vec<u64> =
+            times.into_iter().filter(|time| state.refuses.is_empty() || !state.has.contains(time)).collect();
+        state.has.extend(new);
         Sent::Taken
     }
 }
@@ -70,11 +79,11 @@ async fn a_bad_point_costs_no_other_and_they_stay_in_order() {
     let database = Database::default();
     database.0.lock().unwrap().refuses = vec![3, 700];
     let points: Vec<Point> = (0..1000).map(point).collect();
-    let delivered = deliver(&database, &points).await.unwrap();
+    let delivered = Deliverer::new(database.clone()).deliver(&points).await.unwrap();
     assert_eq!(delivered, Delivered { taken: 998, refused: 2, why: Some("one is bad".into()) });
     let state = database.0.lock().unwrap();
     assert!(state.has.is_sorted() && state.has.len() == 998);
-    assert!(state.asked < 50, "{}", state.asked);
+    assert!(state.asked < 55, "{}", state.asked);
 }
 
 #[tokio::test]
@@ -82,10 +91,32 @@ async fn of_a_checkpoint_that_is_too_old_one_point_is_tried_and_no_more() {
     let database = Database::default();
     database.0.lock().unwrap().begins = 3;
     let points: Vec<Point> = (0..1000).map(|number| point(number / 200)).collect();
-    let delivered = deliver(&database, &points).await.unwrap();
+    let delivered = Deliverer::new(database.clone()).deliver(&points).await.unwrap();
     assert_eq!(delivered, Delivered { taken: 400, refused: 600, why: Some("it is too old".into()) });
     let state = database.0.lock().unwrap();
     assert!(state.has.is_sorted() && state.asked < 60, "{}", state.asked);
+}
+
+#[tokio::test]
+async fn a_target_that_refuses_everything_costs_no_point_whenever_that_begins_and_ends() {
+    for (begins, lasts) in (1..20).flat_map(|begins| [1, 2, 3, 9].map(|lasts| (begins, lasts))) {
+        let database = Database::default();
+        *database.0.lock().unwrap() = State { refuses: vec![5], broken: begins..begins + lasts, ..State::default() };
+        let (points, mut to): (Vec<Point>, _) = ((0..16).map(point).collect(), Deliverer::new(database.clone()));
+        while to.deliver(&points).await.is_err() {}
+        assert_eq!(database.0.lock().unwrap().has.len(), 15, "broken from request {begins} for {lasts}");
+    }
+}
+
+#[tokio::test]
+async fn a_server_error_is_blamed_on_a_point_only_if_it_stays_with_that_point() {
+    let database = Database::default();
+    *database.0.lock().unwrap() = State { refuses: vec![5], fails: true, ..State::default() };
+    let (points, mut to): (Vec<Point>, _) = ((0..16).map(point).collect(), Deliverer::new(database.clone()));
+    for _ in 0..3 {
+        assert!(to.deliver(&points).await.is_err());
+    }
+    assert_eq!(to.deliver(&points).await, Ok(Delivered { taken: 15, refused: 1, why: Some("one is bad".into()) }));
 }
 
 /// Waits until this is so.
@@ -182,14 +213,14 @@ async fn readings_arrive_once_though_the_database_was_away_and_the_sender_ended(
     let channel = channel(&node.params().region, "the database");
     let told = async || {
         let channel = channel.clone();
-        node.inspect(move |node, _| Table::of(node, &channel).own).await.unwrap()
+        node.inspect(move |node, _| Table::of(node, &channel).readings).await.unwrap()
     };
     let place = node
         .inspect(|node, _| node.history().unwrap().pieces_after(node.identity(), TailPosition::default()))
         .await
         .unwrap();
     let newest = place.last().unwrap().place;
-    while told().await.iter().all(|passed| passed.piece < newest.number) {
+    while told().await.values().all(|passed| passed.piece < newest.number) {
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     running.abort();

@@ -1,0 +1,112 @@
+//! Parquet files of readings, a row for each, that DuckDB, pandas, Spark and others read.
+//!
+//! Only plain and dictionary encodings are used, which all readers know.
+
+use std::sync::Arc;
+
+use parquet::basic::{Compression, GzipLevel};
+use parquet::data_type::{ByteArray, ByteArrayType, DataType, DoubleType, Int64Type};
+use parquet::errors::Result;
+use parquet::file::properties::WriterProperties;
+use parquet::file::writer::{SerializedFileWriter, SerializedRowGroupWriter};
+use parquet::schema::parser::parse_message_type;
+
+use sensorctl_core::series::{Sample, Series};
+
+/// Users have these names in their queries: they stay, and new ones come last.
+const SCHEMA: &str = "message reading {
+    required int64 time (TIMESTAMP(MILLIS, true));
+    optional binary region (STRING);
+    optional binary gateway (STRING);
+    optional binary channel (STRING);
+    optional double value;
+    optional double sigma;
+    optional binary unit (STRING);
+    optional binary quality (STRING);
+    optional binary note (STRING);
+}";
+/// Rows that are read at once, and whose columns are in memory while they are written.
+const ROWS: usize = 1 << 17;
+
+/// A reading with its gateway and its channel.
+type Row<'a> = (&'a [ByteArray; 2], &'a Sample);
+
+/// Writes the readings of a region as a file, ordered by gateway, channel and time. With one version of this program, the
+/// same readings make the same bytes.
+pub fn write(region: &str, samples: &Series) -> Vec<u8> {
+    file(region, samples).expect("the columns are those of the schema, and memory takes all")
+}
+
+fn file(region: &str, samples: &Series) -> Result<Vec<u8>> {
+    let properties = WriterProperties::builder().set_compression(Compression::GZIP(GzipLevel::default())).build();
+    let mut file = SerializedFileWriter::new(Vec::new(), Arc::new(parse_message_type(SCHEMA)?), Arc::new(properties))?;
+    let names = samples.keys().map(|(node, channel)| [node.as_str().into(), channel.to_string().as_str().into()]);
+    let (names, region): (Vec<[ByteArray; 2]>, _) = (names.collect(), ByteArray::from(region));
+    let mut all =
+        names.iter().zip(samples.values()).flat_map(|(name, all)| all.iter().map(move |it| (name, it))).peekable();
+    while all.peek().is_some() {
+        let rows: Vec<Row> = all.by_ref().take(ROWS).collect();
+        let mut group = file.next_row_group()?;
+        column::<Int64Type>(&mut group, &rows, |(_, sample)| Some(sample.time.as_millis() as i64))?;
+        column::<ByteArrayType>(&mut group, &rows, |_| Some(region.clone()))?;
+        column::<ByteArrayType>(&mut group, &rows, |([gateway, _], _)| Some(gateway.clone()))?;
+        column::<ByteArrayType>(&mut group, &rows, |([_, channel], _)| Some(channel.clone()))?;
+        column::<DoubleType>(&mut group, &rows, |(_, sample)| sample.value)?;
+        column::<DoubleType>(&mut group, &rows, |(_, sample)| sample.sigma)?;
+        column::<ByteArrayType>(&mut group, &rows, |(_, sample)| sample.unit.as_deref().map(Into::into))?;
+        column::<ByteArrayType>(&mut group, &rows, |(_, sample)| Some(sample.quality.as_str().into()))?;
+        column::<ByteArrayType>(&mut group, &rows, |(_, sample)| sample.note.as_deref().map(Into::into))?;
+        group.close()?;
+    }
+    file.into_inner()
+}
+
+/// Writes the next column.
+fn column<T: DataType>(
+    group: &mut SerializedRowGroupWriter<'_, Vec<u8>>,
+    rows: &[Row],
+    value: impl Fn(&Row) -> Option<T::T>,
+) -> Result<()> {
+    let (mut values, mut is_there) = (Vec::with_capacity(rows.len()), Vec::with_capacity(rows.len()));
+    for value in rows.iter().map(value) {
+        is_there.push(i16::from(value.is_some()));
+        values.extend(value);
+    }
+    let mut column = group.next_column()?.expect("the schema has a column for each call");
+    column.typed::<T>().write_batch(&values, Some(&is_there), None)?;
+    column.close()
+}
+
+#[cfg(test)]
+mod tests {
+    use parquet::basic::Encoding;
+    use parquet::file::reader::{FileReader, SerializedFileReader};
+
+    use super::*;
+    use sensorctl_core::reading::Quality;
+    use sensorctl_core::time::Wall;
+
+    /// What other readers make of the files is tried by `tools/connect/parquet.py`.
+    #[test]
+    fn a_file_has_each_reading_in_encodings_that_all_readers_know() {
+        let sample = |number: u64| {
+            let (time, value) = (Wall::from_millis(number), (number > 0).then(|| (number as f64).sqrt()));
+            Sample { time, value, sigma: None, unit: Some("°C".into()), quality: Quality::Good, note: None }
+        };
+        let source = ("gw-1".parse().unwrap(), "küche/temp".parse().unwrap());
+        let samples = Series::from([(source, (0..5000).map(sample).collect())]);
+        let bytes = write("main", &samples);
+        assert_eq!(bytes, write("main", &samples));
+        let file = SerializedFileReader::new(axum::body::Bytes::from(bytes)).unwrap();
+        let mut encodings = file.metadata().row_group(0).columns().iter().flat_map(|column| column.encodings());
+        assert!(encodings.all(|it| [Encoding::PLAIN, Encoding::RLE, Encoding::RLE_DICTIONARY].contains(&it)));
+        let rows: Vec<String> = file.get_row_iter(None).unwrap().map(|row| row.unwrap().to_string()).collect();
+        assert_eq!(rows.len(), 5000);
+        assert!(
+            rows[0].contains(r#"region: "main", gateway: "gw-1", channel: "küche/temp", value: null"#),
+            "{}",
+            rows[0]
+        );
+        assert!(rows[4].contains(r#"value: 2.0, sigma: null, unit: "°C", quality: "good", note: null"#), "{}", rows[4]);
+    }
+}
