@@ -14,7 +14,7 @@ use serde_json::value::RawValue;
 
 use crate::formats::names::composed;
 use crate::formats::value::ParsedValue;
-use crate::formats::{Readings, value};
+use crate::formats::{Readings, arrival, value};
 use sensorctl_core::id::Channel;
 use sensorctl_core::reading::{NOTE_BYTES_MAX, Quality, Reading};
 use sensorctl_core::time::Wall;
@@ -249,7 +249,11 @@ pub fn read_batch(body: &[u8], now: Wall) -> Result<Readings, String> {
     }
     let check =
         |(i, pushed): (usize, PushReading)| pushed.check(now).map_err(|why| format!("reading {}: {why}", i + 1));
-    batch.into_iter().enumerate().map(check).collect()
+    let mut readings: Readings = batch.into_iter().enumerate().map(check).collect::<Result<_, _>>()?;
+    if readings.len() > 1 {
+        arrival::spread(&mut readings, now, Wall::default());
+    }
+    Ok(readings)
 }
 
 /// Cuts a text into readings that [`read_line`] takes one by one: lines, an array, or objects that take several lines.

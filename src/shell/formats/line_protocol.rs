@@ -148,7 +148,8 @@ impl<'a> Lines<'a> {
                 note: None,
                 time: time.clone(),
                 device,
-                recorded: false,
+                // A time in 1970 is the uptime of a device, or was sent in another precision than the request names.
+                recorded: time.as_deref().is_some_and(|time| time >= "1971"),
             };
             readings.push(pushed.check(now)?);
         }

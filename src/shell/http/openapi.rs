@@ -48,6 +48,7 @@ pub(super) fn describe(routes: &[Route]) -> Value {
         let names = path.split('{').skip(1).filter_map(|rest| rest.split_once('}'));
         let of_path = names
             .map(|(name, _)| json!({ "name": name, "in": "path", "required": true, "schema": { "type": "string" } }));
+        let error = influx_error(route.path).unwrap_or_else(|| json!(error));
         let mut operation = json!({
             "operationId": name(&route.method, &path),
             "parameters": of_path.chain(query).collect::<Vec<_>>(),
@@ -81,6 +82,17 @@ pub(super) fn describe(routes: &[Route]) -> Value {
             } },
         },
     })
+}
+
+/// The schema of the errors of a route that answers as InfluxDB does.
+fn influx_error(path: &str) -> Option<Value> {
+    let fields: &[&str] = match path {
+        "/write" | "/query" => &["error"],
+        "/api/v2/write" => &["code", "message"],
+        _ => return None,
+    };
+    let properties: Map<_, _> = fields.iter().map(|name| ((*name).to_owned(), json!({ "type": "string" }))).collect();
+    Some(json!({ "type": "object", "required": fields, "properties": properties }))
 }
 
 /// What clients call an operation: `get_checkpoints_index_body`.

@@ -11,10 +11,10 @@ use std::time::Duration;
 
 use tokio::sync::{mpsc, oneshot};
 
-use crate::formats::Readings;
+use crate::formats::{Readings, arrival};
 use crate::intake::diagnosis::Diagnoser;
 use sensorctl_core::event::{Ack, Command, Reply};
-use sensorctl_core::time::Mono;
+use sensorctl_core::time::{Mono, Wall};
 use sensorctl_runtime::runner::{AskError, NodeHandle};
 use sensorctl_runtime::task;
 use sensorctl_runtime::telemetry::fusion::StandingFault;
@@ -68,6 +68,15 @@ impl Intake {
         let answered = self.node.order(Command::Put { readings, ack }).await?;
         // Checked last: a put that was queued before the node left is written to disk.
         if self.node.is_leaving() { Err(AskError::Stopped) } else { Ok(answered) }
+    }
+
+    /// Moves readings apart that arrived together at `now`, and after the `previous` ones of their sender: see
+    /// [`arrival::spread`]. Waits while that takes them into the future.
+    pub(crate) async fn spread(&self, readings: &mut Readings, now: Wall, previous: &mut Wall) {
+        *previous = arrival::spread(readings, now, (*previous).min(now));
+        if *previous > now {
+            tokio::time::sleep(Duration::from_millis(previous.millis_after(now).unsigned_abs())).await;
+        }
     }
 
     /// Gives what the sources say to the node until it stops, or the last source does.
@@ -131,6 +140,5 @@ async fn is_kept(node: &NodeHandle) -> Result<bool, AskError> {
     }
     let nothing = Command::Put { readings: Readings::new(), ack: Ack::Disk };
     let reply = node.ask(nothing, DISK_TIMEOUT).await?;
-    let has_trouble = node.inspect(|node, _| node.history().is_some_and(|history| history.trouble().is_some())).await?;
-    Ok(matches!(reply, Reply::Put { .. }) && !has_trouble)
+    Ok(matches!(reply, Reply::Put { .. }))
 }

@@ -27,6 +27,7 @@ use crate::http::budget::Budget;
 use crate::http::error::Failure;
 use crate::http::state::Api;
 use sensorctl_core::event::{Ack, Reply};
+use sensorctl_core::time::Wall;
 use sensorctl_runtime::runner::answer;
 
 /// The version of InfluxDB whose way of writing this is. Clients ask for it.
@@ -61,12 +62,14 @@ pub(crate) async fn write(
     let body = unpacked(&api.budget, &headers, body)?;
     let text = std::str::from_utf8(&body).map_err(|error| Failure::bad_request(format!("not UTF-8 text: {error}")))?;
     let mut lines = Lines::new(text, &database, precision);
-    let mut is_any_taken = false;
+    let (mut is_any_taken, mut previous) = (false, Wall::default());
     loop {
-        let readings = lines.next(BATCH_MAX, api.node.clock().now().wall);
+        let now = api.node.clock().now().wall;
+        let mut readings = lines.next(BATCH_MAX, now);
         if readings.is_empty() {
             break;
         }
+        api.intake.spread(&mut readings, now, &mut previous).await;
         if let Reply::Refused { why } = answer(api.intake.put(readings, Ack::Memory).await?, TIMEOUT).await? {
             return Err(why.into());
         }

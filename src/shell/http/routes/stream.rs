@@ -51,6 +51,7 @@ pub(super) async fn push(
         lines: Lines::default(),
         waiting: FuturesUnordered::new(),
         told: VecDeque::new(),
+        arrived: Wall::default(),
         taken: 0,
         refused: 0,
         ended: None,
@@ -77,6 +78,8 @@ struct Taker {
     waiting: FuturesUnordered<Pin<Box<dyn Future<Output = BatchOutcome> + Send>>>,
     /// Answers to be sent.
     told: VecDeque<String>,
+    /// The last time of arrival that a reading was given.
+    arrived: Wall,
     taken: u64,
     refused: u64,
     /// Why nothing more is read.
@@ -145,8 +148,8 @@ impl Taker {
 
     /// Gives lines to the node, in order.
     async fn take(&mut self, lines: Vec<Line>) {
-        let now = self.api.node.clock().now().wall;
         for batch in lines.chunks(BATCH_MAX) {
+            let now = self.api.node.clock().now().wall;
             let mut readings = Readings::with_capacity(batch.len());
             for line in batch {
                 match reading(line, now) {
@@ -158,6 +161,7 @@ impl Taker {
             if readings.is_empty() {
                 continue;
             }
+            self.api.intake.spread(&mut readings, now, &mut self.arrived).await;
             let (lines, count, timeout) = (first.number..=last.number, readings.len() as u64, self.timeout);
             match self.api.intake.put(readings, self.ack).await {
                 Ok(answered) if !answered.is_empty() => self.on_answer((lines, count, answer(answered, timeout).await)),
