@@ -1,8 +1,21 @@
-//! Reads a backup file.
+//! The backup file: a checkpoint's document, its readings, and the history, each thing on a line of JSON.
+//!
+//! The SHA-256 of the first line is the checkpoint's hash, and that of the readings stands in it as `body`. Lines of the
+//! history begin with `{"history":`, and the last of them has the hash of all others.
+
+use std::fs::File;
+use std::io::{self, BufRead, BufReader, Write};
+use std::path::Path;
+
+use data_encoding::BASE64;
+use serde::{Deserialize, Serialize};
 
 use sensorctl_core::id::Hash;
+use sensorctl_core::keeping::{Block, Keep, TailPosition};
 use sensorctl_core::ledger::body::Body;
 use sensorctl_core::ledger::document::Document;
+use sensorctl_core::message::history::HistoryReturn;
+use sensorctl_core::series::Header;
 
 /// A checkpoint's document, and its readings if they stand below it.
 ///
@@ -20,5 +33,129 @@ pub fn read(text: &str) -> Result<(Document, Option<Body>), String> {
         Some(body) if body == found => Ok((document, Some(Body::of_text(readings.as_bytes())))),
         Some(body) => Err(format!("its readings hash to {}, not to {}", found.short(), body.short())),
         None => Err("its checkpoint names no readings".to_owned()),
+    }
+}
+
+/// What each line of the history begins with.
+const HISTORY: &str = "{\"history\":";
+
+#[derive(Serialize, Deserialize)]
+#[serde(tag = "history", rename_all = "lowercase")]
+enum Line {
+    /// A sealed block. Its payload is in base64, unless it was thinned.
+    Block { header: Header, payload: Option<String> },
+    /// Readings that were in no block yet.
+    Tail(HistoryReturn),
+    /// The last line, with the hash over all before.
+    End { sum: Hash },
+}
+
+/// Adds a line to the hash over those before.
+fn chained(sum: Hash, line: &str) -> Hash {
+    Hash::of(format!("{sum}{line}").as_bytes())
+}
+
+/// Writes the lines of the history.
+pub struct HistoryWriter<W> {
+    file: W,
+    sum: Hash,
+}
+
+impl<W: Write> HistoryWriter<W> {
+    /// Goes on behind the readings.
+    pub fn new(file: W) -> Self {
+        Self { file, sum: Hash::of(&[]) }
+    }
+
+    /// # Errors
+    /// If the file cannot be written.
+    pub fn block(&mut self, header: Header, payload: Option<&[u8]>) -> io::Result<()> {
+        self.write(&Line::Block { header, payload: payload.map(|payload| BASE64.encode(payload)) })
+    }
+
+    /// # Errors
+    /// If the file cannot be written.
+    pub fn tail(&mut self, tail: HistoryReturn) -> io::Result<()> {
+        self.write(&Line::Tail(tail))
+    }
+
+    /// # Errors
+    /// If the file cannot be written.
+    pub fn finish(mut self) -> io::Result<()> {
+        self.write(&Line::End { sum: self.sum })
+    }
+
+    fn write(&mut self, line: &Line) -> io::Result<()> {
+        let text = serde_json::to_string(line)?;
+        self.sum = chained(self.sum, &text);
+        writeln!(self.file, "{text}")
+    }
+}
+
+/// Reads a file line by line, gives each part of its history to `keep`, and returns the text before the history.
+///
+/// # Errors
+/// What is damaged, or what `keep` says. Earlier parts were given to `keep` by then.
+pub fn read_file(path: &Path, mut keep: impl FnMut(Keep) -> Result<(), String>) -> Result<String, String> {
+    let unreadable = |error: io::Error| format!("it cannot be read: {error}");
+    let mut file = BufReader::new(File::open(path).map_err(unreadable)?);
+    let (mut checkpoint, mut line) = (String::new(), String::new());
+    let (mut sum, mut is_whole) = (Hash::of(&[]), true);
+    for number in 1.. {
+        line.clear();
+        if file.read_line(&mut line).map_err(unreadable)? == 0 {
+            break;
+        }
+        if !line.starts_with(HISTORY) {
+            checkpoint.push_str(&line);
+            continue;
+        }
+        let damaged = |why: &dyn std::fmt::Display| format!("line {number} is damaged: {why}");
+        is_whole = false;
+        match serde_json::from_str(&line).map_err(|error| damaged(&error))? {
+            Line::Block { header, payload } => {
+                let payload = payload.map(|text| BASE64.decode(text.as_bytes())).transpose();
+                let payload = payload.map_err(|error| damaged(&error))?;
+                if payload.as_ref().is_some_and(|payload| !header.holds(payload)) {
+                    return Err(damaged(&"its readings are not those that its header names"));
+                }
+                keep(Keep::Block(Block { header, covers: TailPosition::default(), payload }.into()))?;
+            }
+            Line::Tail(HistoryReturn { chain, pieces }) => keep(Keep::Copy { chain, pieces })?,
+            Line::End { sum: written } if written == sum => is_whole = true,
+            Line::End { .. } => return Err("lines of its history are missing or changed".to_owned()),
+        }
+        sum = chained(sum, line.trim_end());
+    }
+    if is_whole { Ok(checkpoint) } else { Err("its history is cut short".to_owned()) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use sensorctl_core::id::{StoreId, Voter};
+    use sensorctl_core::keeping::Piece;
+
+    #[test]
+    fn a_history_comes_back_whole_or_is_refused() {
+        let chain = Voter { node: "gw-1".parse().unwrap(), store: StoreId(1) };
+        let pieces = vec![Piece { place: TailPosition::default(), samples: vec![1, 2, 3] }.into()];
+        let mut bytes = b"{}\n".to_vec();
+        let mut writer = HistoryWriter::new(&mut bytes);
+        writer.tail(HistoryReturn { chain: chain.clone(), pieces: pieces.clone() }).unwrap();
+        writer.finish().unwrap();
+        let (text, dir) = (String::from_utf8(bytes).unwrap(), tempfile::tempdir().unwrap());
+        let read = |text: &str| {
+            let (path, mut kept) = (dir.path().join("backup"), Vec::new());
+            std::fs::write(&path, text).unwrap();
+            let keep = |item| {
+                kept.push(item);
+                Ok(())
+            };
+            read_file(&path, keep).map(|checkpoint| (checkpoint, kept))
+        };
+        assert_eq!(read(&text), Ok(("{}\n".to_owned(), vec![Keep::Copy { chain, pieces }])));
+        assert!(read(&text.replace("AQID", "AQIE")).unwrap_err().contains("changed"));
+        assert!(read(&text[..text.rfind(HISTORY).unwrap()]).unwrap_err().contains("cut short"));
     }
 }

@@ -1,23 +1,26 @@
-//! `sensorctl backup` and `restore`: a checkpoint with its readings in one file.
-//!
-//! The first line is the checkpoint's document, whose SHA-256 is its hash. The other lines are its readings, whose
-//! SHA-256 stands in the document as `body`.
+//! `sensorctl backup` and `restore`: a checkpoint with its readings and the history in one [file](crate::backup_file).
 
+use std::collections::BTreeMap;
+use std::io::{BufWriter, Write};
 use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
 use serde::Serialize;
 
-use crate::backup_file::read;
+use crate::backup_file::{HistoryWriter, read, read_file};
+use crate::client::Client;
 use crate::context::Context;
-use crate::error::CliError;
+use crate::error::{CliError, Kind};
 use crate::print::output;
 use crate::print::output::{Column, number, text};
 use crate::values;
 use crate::verbs::cluster::{ClusterName, recover};
+use crate::verbs::history::verify::{headers, path};
+use sensorctl_core::id::Voter;
+use sensorctl_core::message::history::HistoryReturn;
 use sensorctl_runtime::file;
-use sensorctl_shell::api::model::Latest;
+use sensorctl_shell::api::model::{BlockChains, Latest, Status, Tails};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -26,6 +29,9 @@ pub struct BackupArgs {
     /// File to write
     #[arg(value_parser = values::path())]
     file: PathBuf,
+    /// Leave the history out
+    #[arg(long)]
+    no_history: bool,
 }
 
 #[derive(Args)]
@@ -48,6 +54,8 @@ struct BackupSummary {
     index: u64,
     hash: String,
     readings: u64,
+    /// Blocks of the history.
+    blocks: u64,
 }
 
 const COLUMNS: &[Column<BackupSummary>] = &[
@@ -55,6 +63,7 @@ const COLUMNS: &[Column<BackupSummary>] = &[
     text("ledger", |written| written.group.clone()),
     number("checkpoint", |written| written.index.to_string()),
     number("readings", |written| written.readings.to_string()),
+    number("blocks", |written| written.blocks.to_string()),
 ];
 
 pub async fn backup(cx: &Context, args: BackupArgs) -> Result<(), CliError> {
@@ -70,13 +79,14 @@ pub async fn backup(cx: &Context, args: BackupArgs) -> Result<(), CliError> {
     let mut bytes = client.get_bytes(&format!("/v1/documents/{}", latest.hash), TIMEOUT).await?;
     bytes.push(b'\n');
     bytes.extend(client.get_bytes(&format!("/v1/checkpoints/{}/body", latest.hash), TIMEOUT).await?);
-    let written = BackupSummary {
+    let mut written = BackupSummary {
         schema: "sensorctl/backup/v1",
         file: args.file.display().to_string(),
         group: latest.group,
         index: latest.index,
         hash: latest.hash,
         readings: latest.readings,
+        blocks: 0,
     };
     read(&String::from_utf8_lossy(&bytes))
         .and_then(|(document, _)| match document.hash().to_string() == written.hash {
@@ -84,15 +94,92 @@ pub async fn backup(cx: &Context, args: BackupArgs) -> Result<(), CliError> {
             false => Err("it is another checkpoint than the one that was asked for".to_owned()),
         })
         .map_err(|why| CliError::failed(format!("the gateway's answer is damaged: {why}")))?;
-    file::replace(&args.file, &bytes)
-        .map_err(|error| CliError::because(format!("cannot write {}", args.file.display()), &error))?;
-    output::print(cx.format, &written, std::slice::from_ref(&written), COLUMNS)
+    let mut part = args.file.clone().into_os_string();
+    part.push(".part");
+    let (part, mut missing) = (PathBuf::from(part), Vec::new());
+    let write = async {
+        let mut file = BufWriter::new(std::fs::File::create(&part)?);
+        file.write_all(&bytes)?;
+        if !args.no_history {
+            written.blocks = write_history(&client, HistoryWriter::new(&mut file), &mut missing).await?;
+        }
+        file.flush()?;
+        file.get_ref().sync_all()?;
+        std::fs::rename(&part, &args.file)?;
+        Ok::<_, CliError>(std::path::absolute(&args.file)?.parent().map_or(Ok(()), file::sync_dir)?)
+    };
+    if let Err(mut error) = write.await {
+        let _ = std::fs::remove_file(&part);
+        error.message = format!("cannot write {}: {}", args.file.display(), error.message);
+        return Err(error);
+    }
+    output::print(cx.format, &written, std::slice::from_ref(&written), COLUMNS)?;
+    match missing.is_empty() {
+        true => Ok(()),
+        false => {
+            Err(CliError::new(Kind::Unreachable, format!("the backup is written, and lacks {}", missing.join("; "))))
+        }
+    }
+}
+
+/// Writes the history of the region, and returns the number of its blocks. What nobody has given is added to `missing`.
+async fn write_history(
+    client: &Client,
+    mut file: HistoryWriter<impl Write>,
+    missing: &mut Vec<String>,
+) -> Result<u64, CliError> {
+    // The tails come first: what is sealed meanwhile is then there twice, and not missing.
+    let tails = tails(client, missing).await?;
+    let (found, mut blocks): (BlockChains, _) = (client.get("/v1/history/blocks", TIMEOUT).await?, 0);
+    for chain in found.chains {
+        let (newest, chain) = (chain.number, Voter { node: chain.node, store: chain.store });
+        let headers = match headers(client, &chain).await {
+            Err(error) if error.kind == Kind::Unreachable => Vec::new(),
+            headers => headers?,
+        };
+        let mut lost = newest.saturating_sub(headers.len() as u64);
+        for header in headers {
+            let mut payload = client.get_if_kept(&format!("{}/{}", path(&chain), header.number), TIMEOUT).await?;
+            lost += u64::from(payload.take_if(|payload| !header.holds(payload)).is_some());
+            file.block(header, payload.as_deref())?;
+            blocks += 1;
+        }
+        if lost > 0 {
+            missing.push(format!("{lost} blocks of {}, which are damaged or whose keepers do not answer", chain.node));
+        }
+    }
+    tails.into_iter().try_for_each(|tail| file.tail(tail))?;
+    file.finish()?;
+    Ok(blocks)
+}
+
+/// The readings of the region that are in no block yet.
+async fn tails(client: &Client, missing: &mut Vec<String>) -> Result<Vec<HistoryReturn>, CliError> {
+    let status: Status = client.get("/v1/status", TIMEOUT).await?;
+    let home = status.nodes.iter().find(|node| node.id == status.answered_by).map(|node| &node.region);
+    let (mut all, mut silent) = (BTreeMap::<Voter, BTreeMap<_, _>>::new(), Vec::new());
+    for node in status.nodes.iter().filter(|node| Some(&node.region) == home) {
+        match client.get::<Tails>(&format!("/via/{}/v1/history/tails", node.id), TIMEOUT).await {
+            Ok(found) => {
+                for HistoryReturn { chain, pieces } in found.tails {
+                    all.entry(chain).or_default().extend(pieces.into_iter().map(|piece| (piece.place, piece)));
+                }
+            }
+            Err(_) => silent.push(node.id.as_str()),
+        }
+    }
+    // Two others keep the readings of each gateway, so they are missing only if three are silent.
+    if silent.len() > 2 || silent.contains(&status.answered_by.as_str()) {
+        missing
+            .push(format!("readings of the last hour: {} do not answer, or run an older version", silent.join(", ")));
+    }
+    Ok(all.into_iter().map(|(chain, pieces)| HistoryReturn { chain, pieces: pieces.into_values().collect() }).collect())
 }
 
 pub fn restore(cx: &Context, args: RestoreArgs) -> Result<(), CliError> {
-    let text = std::fs::read_to_string(&args.file)
+    std::fs::File::open(&args.file)
         .map_err(|error| CliError::because(format!("cannot read {}", args.file.display()), &error))?;
-    match read(&text) {
+    match read_file(&args.file, |_| Ok(())).and_then(|text| read(&text)) {
         Ok((_, Some(_))) => recover::from_file(cx, &args.file, args.config, args.named),
         Ok((_, None)) => Err(CliError::failed(format!("{} has no readings", args.file.display()))
             .hint("`sensorctl cluster recover --from FILE` begins with a checkpoint alone")),
@@ -102,10 +189,8 @@ pub fn restore(cx: &Context, args: RestoreArgs) -> Result<(), CliError> {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
-
     use super::*;
-    use sensorctl_core::id::{Hash, NodeId, RegionId, StoreId, Voter};
+    use sensorctl_core::id::{Hash, NodeId, RegionId, StoreId};
     use sensorctl_core::ledger::document::Document;
 
     /// A checkpoint that names these readings.

@@ -1,6 +1,7 @@
 //! `sensorctl cluster recover`: a new cluster from an old checkpoint, when a majority of disks is gone.
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use clap::Args;
 
@@ -11,10 +12,12 @@ use crate::local::process;
 use crate::print::time;
 use crate::verbs::cluster::ClusterName;
 use sensorctl_core::hard_state::Record;
-use sensorctl_core::id::{GroupId, Index, PersistSeq};
+use sensorctl_core::id::{GroupId, Index, PersistSeq, StoreId, Voter};
+use sensorctl_core::keeping::Keep;
 use sensorctl_core::ledger::body::Body;
 use sensorctl_core::ledger::document::Document;
-use sensorctl_runtime::storage::{Recovery, Storage, hash_prefix};
+use sensorctl_runtime::history::{self, History};
+use sensorctl_runtime::storage::{Depth, Recovery, Storage, hash_prefix};
 use sensorctl_shell::api::{hash_or_index, rfc3339};
 use sensorctl_shell::config::{NodeConfig, Overrides};
 
@@ -86,6 +89,7 @@ fn recover(config: &NodeConfig, from: &str) -> Result<(), CliError> {
         let kept = opened.storage.commit(vec![(PersistSeq(1), vec![Record::Body(body)])]);
         kept.map_err(|error| CliError::failed(chain(&error)))?;
     }
+    let blocks = restore_history(config, dir, Path::new(from))?;
     let params = &config.params;
     let recovery = Recovery {
         cluster: &params.cluster,
@@ -114,6 +118,9 @@ fn recover(config: &NodeConfig, from: &str) -> Result<(), CliError> {
             params.node
         ),
     }
+    if blocks > 0 {
+        eprintln!("  with {blocks} blocks of history from the file");
+    }
     if let Some(newest) = newest.filter(|newest| newest.index > header.index) {
         eprintln!("  LOST: checkpoints {} to {} that this node knew of", header.index.get() + 1, newest.index.get());
     }
@@ -123,12 +130,35 @@ fn recover(config: &NodeConfig, from: &str) -> Result<(), CliError> {
     Ok(())
 }
 
+/// Adds the history of a backup to that which the gateway holds. Returns the number of blocks that were new.
+fn restore_history(config: &NodeConfig, dir: &Path, file: &Path) -> Result<u64, CliError> {
+    let Some(bytes_max) = config.history_bytes_max.filter(|_| file.is_file()) else { return Ok(0) };
+    // The gateway gets a new store, so no chain is its own.
+    let nobody = Voter { node: config.params.node.clone(), store: StoreId(0) };
+    let (history, _) = History::open(Some(dir), &nobody, history::room(Some(dir), bytes_max), Depth::Disk);
+    let mut blocks = 0;
+    let keep = |mut item| {
+        if let Keep::Block(block) = &mut item {
+            if let Some(held) = history.block(&block.chain(), block.header.number) {
+                if held.payload.is_some() || block.payload.is_none() {
+                    return Ok(());
+                }
+                Arc::make_mut(block).covers = held.covers;
+            }
+            blocks += 1;
+        }
+        history.keep(&[item])
+    };
+    backup_file::read_file(file, keep)
+        .map_err(|why| CliError::failed(format!("the history is not restored: {why}")))?;
+    Ok(blocks)
+}
+
 fn find(storage: &Storage, config: &NodeConfig, from: &str) -> Result<(Document, Option<Body>), CliError> {
     let path = Path::new(from);
     if path.is_file() {
-        let text =
-            std::fs::read_to_string(path).map_err(|error| CliError::because(format!("cannot read {from}"), &error))?;
-        return backup_file::read(&text).map_err(|why| CliError::failed(format!("{from}: {why}")));
+        let read = backup_file::read_file(path, |_| Ok(())).and_then(|text| backup_file::read(&text));
+        return read.map_err(|why| CliError::failed(format!("{from}: {why}")));
     }
     let group = GroupId::Region(config.params.region.clone());
     let failed = |error: sensorctl_runtime::storage::ReadError| CliError::failed(chain(&error));
