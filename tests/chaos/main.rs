@@ -19,7 +19,9 @@ fn clients_of_a_cluster_under_faults_see_one_ledger_and_lose_nothing() {
     let ground = Ground::prepare();
     ground.ok(&["cluster", "start", "--detach", "--config", &ground.file()]);
     let kept = ground.home.path().join("history.jsonl").display().to_string();
-    let output = ground.run(&["chaos", "--duration", &duration, "--history", &kept, "-o", "json"]);
+    let faults = "--faults=kill,storm,pause,restart,clock,disk,cut,one-way,stop-all,outage,wipe";
+    let database = format!("--database={}", ground.database);
+    let output = ground.run(&["chaos", "--duration", &duration, faults, &database, "--history", &kept, "-o", "json"]);
     let said = String::from_utf8_lossy(&output.stderr).into_owned();
     eprintln!("{said}");
     let found: Value = serde_json::from_slice(&output.stdout).unwrap_or_else(|_| panic!("no JSON: {said}"));
@@ -34,7 +36,7 @@ fn clients_of_a_cluster_under_faults_see_one_ledger_and_lose_nothing() {
     for kind in ["put disk", "put peers=2", "put checkpoint", "latest", "ledger", "body"] {
         assert!(answered(kind) > 5, "{kind} was never put to the test: {found:#}");
     }
-    assert_eq!(answered("held"), NODES as u64, "{found:#}");
+    assert_eq!(["held", "history", "output"].map(answered), [NODES as u64, NODES as u64, 1], "{found:#}");
     let struck = found["faults"].as_object().unwrap().len() + found["skipped"].as_object().unwrap().len();
     assert!(struck >= 2, "{found:#}");
     ground.ok(&["chaos", "--judge", &kept]);
@@ -70,6 +72,8 @@ struct Ground {
     home: tempfile::TempDir,
     net: Option<Net>,
     disks: Vec<PathBuf>,
+    /// The address of the database of the outputs.
+    database: String,
 }
 
 impl Ground {
@@ -79,7 +83,9 @@ impl Ground {
         if net.is_none() {
             eprintln!("SKIPPED network namespaces: no right to make them here; links are not cut");
         }
-        let mut ground = Self { home, net, disks: Vec::new() };
+        let host = net.as_ref().map_or_else(|| "127.0.0.1".to_owned(), |net| net.host(253));
+        let taken = std::net::TcpListener::bind((host, 0)).unwrap();
+        let mut ground = Self { home, net, disks: Vec::new(), database: taken.local_addr().unwrap().to_string() };
         std::fs::write(ground.file(), ground.config()).unwrap();
         for node in ["gw-1", "gw-2"] {
             let disk = ground.home.path().join("home/clusters/chaos/nodes").join(node).join("data");
@@ -98,6 +104,8 @@ impl Ground {
         let held: Vec<_> = (0..2 * NODES).map(free).collect();
         let port = |i: usize| held[i].local_addr().unwrap().port();
         let mut text = "name = \"chaos\"\n[defaults.consensus]\ncheckpoint_interval = \"500ms\"\n".to_owned();
+        write!(text, "[[defaults.outputs]]\nkind = 'influx'\nurl = 'http://{}'\nsensors = '**'\n", self.database)
+            .unwrap();
         for i in 0..NODES {
             let place = match &self.net {
                 Some(net) => format!(

@@ -8,14 +8,16 @@ use reqwest::Method;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
+use crate::chaos::database::Database;
 use crate::chaos::history::{Action, FaultEvent, History, Level, Op, SeenCheckpoint};
+use crate::chaos::oracles;
 use sensorctl_cli::client::home::LocalNode;
 use sensorctl_cli::client::{Client, Target};
 use sensorctl_cli::error::CliError;
 use sensorctl_core::rng::Rng;
 use sensorctl_core::spelling::encode;
 use sensorctl_runtime::clock::machine_micros;
-use sensorctl_shell::api::model::{CheckpointRow, Checkpoints, Latest, PutReply, Readings};
+use sensorctl_shell::api::model::{CheckpointRow, Checkpoints, HistoryPage, Latest, PutReply, Readings};
 use sensorctl_shell::formats::json::PushReading;
 
 /// How long a client waits for an answer. After that it does not know whether the operation worked.
@@ -28,6 +30,8 @@ const LOOK: Duration = Duration::from_millis(500);
 const LOOK_ROWS: u64 = 50;
 /// After this share of the reads, the client also reads what the checkpoint holds.
 const BODIES_READ: f64 = 0.2;
+/// The clients give their readings times of this long ago. A gateway whose clock is set back would give two the same time.
+const AGE: Duration = Duration::from_secs(2 * 3600);
 /// Prefix of the channels that the clients write.
 const CHANNELS: &str = "sensorctl-chaos/";
 
@@ -112,6 +116,44 @@ impl Clients {
         }
         Ok(())
     }
+
+    /// Records what the history of every gateway and the database have, as soon as nothing is missing or after `timeout`.
+    ///
+    /// # Errors
+    /// If a gateway does not answer.
+    pub async fn look_at_past(&self, database: Option<&Database>, timeout: Duration) -> Result<(), CliError> {
+        let (http, began) = (Client::new(no_target()), tokio::time::Instant::now());
+        loop {
+            let op = |node: &str, what| {
+                let at = machine_micros();
+                Op { node: node.to_owned(), invoked_us: at, answered_us: Some(at), what }
+            };
+            let mut seen = Vec::new();
+            for node in &self.nodes {
+                seen.push(op(&node.id, Action::Past { values: past(&http.at(&node.api)).await? }));
+            }
+            seen.extend(database.map(|database| op(&database.addr, Action::Delivered { values: database.values() })));
+            let mut history = self.recorder.history();
+            history.ops.extend(seen.iter().cloned());
+            if oracles::kept(&history).is_empty() || began.elapsed() > timeout {
+                seen.into_iter().for_each(|op| self.recorder.op(op));
+                return Ok(());
+            }
+            tokio::time::sleep(4 * LOOK).await;
+        }
+    }
+}
+
+/// All values of the clients that a gateway finds in the history.
+async fn past(client: &Client) -> Result<Vec<(String, String, u64)>, CliError> {
+    let (mut values, mut next) = (Vec::new(), Some("2020-01-01T00:00:00Z".to_owned()));
+    while let Some(since) = next {
+        let path = format!("/v1/history?pattern={}&since={since}&limit=100000", encode(&format!("*:{CHANNELS}*")));
+        let page: HistoryPage = client.get(&path, 12 * TIMEOUT).await?;
+        values.extend(page.rows.into_iter().filter_map(|row| Some((row.node, row.channel, row.value? as u64))));
+        next = page.next;
+    }
+    Ok(values)
 }
 
 async fn stopped(enough: CancellationToken, asking: impl Future<Output = ()>) {
@@ -178,7 +220,7 @@ impl Worker {
                 sigma: None,
                 quality: None,
                 note: None,
-                time: None,
+                time: Some((jiff::Timestamp::now() - AGE).to_string()),
                 device: None,
                 recorded: false,
             };

@@ -13,6 +13,7 @@ use clap::ValueEnum;
 use rustix::process::Signal;
 
 use crate::chaos::clients::Recorder;
+use crate::chaos::database::Database;
 use sensorctl_cli::client::home::{LocalCluster, LocalNode};
 use sensorctl_cli::error::CliError;
 use sensorctl_cli::local::process;
@@ -38,11 +39,28 @@ pub enum Fault {
     Cut,
     /// Cut one direction of the network between two gateways
     OneWay,
+    /// Stop all gateways in order, and start them again
+    StopAll,
+    /// Take the database of --database down until the next such fault
+    Outage,
+    /// Kill a gateway, delete all its data, and start it again; once in a run, and only if it is named
+    Wipe,
 }
 
 impl Fault {
-    pub const ALL: [Self; 8] =
-        [Self::Kill, Self::Storm, Self::Pause, Self::Restart, Self::Clock, Self::Disk, Self::Cut, Self::OneWay];
+    /// Those that destroy nothing.
+    pub const USUAL: [Self; 10] = [
+        Self::Kill,
+        Self::Storm,
+        Self::Pause,
+        Self::Restart,
+        Self::Clock,
+        Self::Disk,
+        Self::Cut,
+        Self::OneWay,
+        Self::StopAll,
+        Self::Outage,
+    ];
 
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -54,6 +72,9 @@ impl Fault {
             Self::Disk => "disk",
             Self::Cut => "cut",
             Self::OneWay => "one-way",
+            Self::StopAll => "stop-all",
+            Self::Outage => "outage",
+            Self::Wipe => "wipe",
         }
     }
 }
@@ -70,6 +91,7 @@ const BALLAST: &str = "ballast";
 /// Causes faults in one cluster, one after another, and ends them.
 pub struct Injector {
     nodes: Vec<LocalNode>,
+    database: Option<Database>,
     recorder: Recorder,
     rng: Rng,
     /// How often each kind of fault was caused.
@@ -82,15 +104,17 @@ pub struct Injector {
 }
 
 impl Injector {
-    pub fn new(cluster: &LocalCluster, recorder: Recorder, rng: Rng) -> Self {
+    pub fn new(cluster: &LocalCluster, database: Option<Database>, recorder: Recorder, rng: Rng) -> Self {
         let (done, cuts, odd) = (BTreeMap::new(), BTreeSet::new(), BTreeSet::new());
-        Self { nodes: cluster.nodes.clone(), recorder, rng, done, cuts, odd, children: Vec::new() }
+        Self { nodes: cluster.nodes.clone(), database, recorder, rng, done, cuts, odd, children: Vec::new() }
     }
 
     /// Why this fault cannot be caused here; `None` if it can.
     pub fn obstacle(&self, fault: Fault) -> Option<String> {
         match fault {
-            Fault::Kill | Fault::Storm | Fault::Pause | Fault::Restart | Fault::Clock => None,
+            Fault::Kill | Fault::Storm | Fault::Pause | Fault::Restart | Fault::Clock | Fault::StopAll => None,
+            Fault::Outage => self.database.is_none().then(|| "there is no --database".to_owned()),
+            Fault::Wipe => (self.nodes.len() < 3).then(|| "fewer than three gateways do not survive it".to_owned()),
             Fault::Disk => self.small_disks().is_empty().then(|| {
                 let most = DISK_BYTES_MAX / 1024 / 1024;
                 format!("no gateway has its data directory on a file system of its own with at most {most} MiB")
@@ -125,6 +149,7 @@ impl Injector {
     /// # Errors
     /// If that fails, for instance because a process does not start again.
     pub async fn strike(&mut self, fault: Fault) -> Result<(), CliError> {
+        let fault = if fault == Fault::Wipe && self.done.contains_key(fault.as_str()) { Fault::Kill } else { fault };
         *self.done.entry(fault.as_str()).or_default() += 1;
         self.children.retain_mut(|child| matches!(child.try_wait(), Ok(None)));
         let victim = self.rng.pick(&self.nodes).expect("a cluster has nodes").clone();
@@ -164,6 +189,28 @@ impl Injector {
                 self.start(&victim, &[]).await
             }
             Fault::Disk => self.fill().await,
+            Fault::StopAll => {
+                let all: Vec<&LocalNode> = self.nodes.iter().collect();
+                self.recorder.fault(fault.as_str(), &all, false);
+                process::stop(&all).await;
+                self.start_missing().await
+            }
+            Fault::Outage => {
+                // It lasts through the next faults.
+                self.recorder.fault(fault.as_str(), &[], false);
+                self.database.iter().for_each(|database| database.set_down(self.done[fault.as_str()] % 2 == 1));
+                Ok(())
+            }
+            Fault::Wipe => {
+                self.kill(&[&victim]).await?;
+                self.recorder.fault(fault.as_str(), &[&victim], true);
+                // The directory itself may be a mount point.
+                for entry in fs::read_dir(victim.dir.join("data"))? {
+                    let path = entry?.path();
+                    if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) }?;
+                }
+                self.start(&victim, &[]).await
+            }
             Fault::Cut => {
                 let mut order = self.nodes.clone();
                 self.rng.shuffle(&mut order);
@@ -191,6 +238,7 @@ impl Injector {
     /// If a gateway does not start.
     pub async fn heal(&mut self) -> Result<(), CliError> {
         self.mend()?;
+        self.database.iter().for_each(|database| database.set_down(false));
         for node in &self.nodes {
             process::signal(node, Signal::CONT);
             let _ = fs::remove_file(node.dir.join("data").join(BALLAST));

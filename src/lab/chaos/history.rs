@@ -42,6 +42,10 @@ pub enum Action {
     Body { index: u64, values: Vec<(String, String, u64)> },
     /// Reads the keys of the clients from a gateway in the end, when everything works again.
     Held { values: Vec<(String, String, u64)> },
+    /// Reads all values of the clients' keys from the history, as a gateway answers for it in the end.
+    Past { values: Vec<(String, String, u64)> },
+    /// Reads all values of the clients' keys that the database of the outputs has in the end.
+    Delivered { values: Vec<(String, String, u64)> },
 }
 
 /// How safe an acknowledged write is.
@@ -170,6 +174,8 @@ impl Action {
             Self::Ledger { .. } => "ledger",
             Self::Body { .. } => "body",
             Self::Held { .. } => "held",
+            Self::Past { .. } => "history",
+            Self::Delivered { .. } => "output",
         }
     }
 }

@@ -2,6 +2,7 @@
 //! promises.
 
 mod clients;
+mod database;
 mod faults;
 mod history;
 mod oracles;
@@ -15,6 +16,7 @@ use indicatif::{ProgressBar, ProgressStyle};
 use serde::Serialize;
 
 use crate::chaos::clients::{Clients, Recorder};
+use crate::chaos::database::Database;
 use crate::chaos::faults::{Fault, Injector};
 use crate::chaos::history::History;
 use crate::chaos::oracles::Violation;
@@ -39,7 +41,7 @@ pub struct ChaosArgs {
     /// How long faults are caused, for instance 90s or 30m
     #[arg(long, default_value = "60s", value_parser = parse_span)]
     duration: Duration,
-    /// Kinds of faults [default: all that this machine can cause]
+    /// Kinds of faults [default: all that this machine can cause, except wipe]
     #[arg(long, value_enum, value_delimiter = ',')]
     faults: Vec<Fault>,
     /// Number of clients that read the latest checkpoint
@@ -52,6 +54,10 @@ pub struct ChaosArgs {
     /// Write everything that the clients saw to this file [default: chaos-SEED.jsonl, only if a promise was broken]
     #[arg(long, value_name = "FILE")]
     history: Option<PathBuf>,
+    /// Be the database at this address, and check that it gets every acknowledged reading. The cluster needs an output
+    /// of kind influx that leads there, with sensors = "**"
+    #[arg(long, value_name = "HOST:PORT")]
+    database: Option<String>,
     /// Check the history in this file again, without touching a cluster
     #[arg(long, value_name = "FILE", conflicts_with_all = ["name", "faults", "history"])]
     judge: Option<PathBuf>,
@@ -113,11 +119,15 @@ async fn run_faults(args: &ChaosArgs, cluster: &LocalCluster) -> Result<(ChaosRe
         return Err(CliError::failed(format!("not all gateways of cluster {} run", cluster.name))
             .hint(format!("`sensorctl cluster start --detach --name {}` starts them", cluster.name)));
     }
+    let database = match &args.database {
+        Some(addr) => Some(Database::serve(addr).await?),
+        None => None,
+    };
     become_healthy(&client, cluster).await?;
     let seed = args.seed.unwrap_or_else(machine_micros);
     let mut rng = Rng::new(seed);
     let recorder = Recorder::default();
-    let mut injector = Injector::new(cluster, recorder.clone(), rng.fork());
+    let mut injector = Injector::new(cluster, database.clone(), recorder.clone(), rng.fork());
     let (faults, skipped) = choose(args, &injector)?;
     for (fault, why) in &skipped {
         eprintln!("SKIPPED {fault}: {why}");
@@ -140,6 +150,7 @@ async fn run_faults(args: &ChaosArgs, cluster: &LocalCluster) -> Result<(ChaosRe
     let clients = clients.stop().await;
     agree(&client, cluster).await?;
     clients.look_at_all().await?;
+    clients.look_at_past(database.as_ref(), HEALTHY_TIMEOUT).await?;
     bar.done();
     let history = recorder.history();
     Ok((ChaosReport::of(&cluster.name, seed, duration_s, &history, injector.done, skipped), history))
@@ -147,7 +158,7 @@ async fn run_faults(args: &ChaosArgs, cluster: &LocalCluster) -> Result<(ChaosRe
 
 /// The faults to cause, and those that cannot be caused here, with the reason.
 fn choose(args: &ChaosArgs, injector: &Injector) -> Result<(Vec<Fault>, BTreeMap<&'static str, String>), CliError> {
-    let asked = if args.faults.is_empty() { Fault::ALL.to_vec() } else { args.faults.clone() };
+    let asked = if args.faults.is_empty() { Fault::USUAL.to_vec() } else { args.faults.clone() };
     let mut skipped = BTreeMap::new();
     let mut faults = Vec::new();
     for fault in asked {

@@ -27,7 +27,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
 
-use crate::chaos::history::{Action, History, Key, Level, Op, SeenCheckpoint};
+use crate::chaos::history::{Action, FaultEvent, History, Key, Level, Op, SeenCheckpoint};
 
 /// A broken promise.
 #[derive(Clone, Debug, PartialEq, Serialize)]
@@ -53,12 +53,13 @@ pub fn checkpoints(history: &History) -> u64 {
 type Oracle = fn(&History) -> Vec<String>;
 
 /// All oracles with their names.
-const ORACLES: [(&str, Oracle); 5] = [
+const ORACLES: [(&str, Oracle); 6] = [
     ("one chain", one_chain),
     ("no rollback", no_rollback),
     ("linearizable", linearizable),
     ("no invention", no_invention),
     ("acknowledged", acknowledged),
+    ("kept", kept),
 ];
 
 /// Finds everything in a history that breaks a promise.
@@ -80,7 +81,11 @@ fn places(history: &History) -> impl Iterator<Item = (&Op, &SeenCheckpoint)> {
         let rows: &[SeenCheckpoint] = match &op.what {
             Action::Latest { found } => found.as_slice(),
             Action::Ledger { rows } => rows,
-            Action::Put { .. } | Action::Body { .. } | Action::Held { .. } => &[],
+            Action::Put { .. }
+            | Action::Body { .. }
+            | Action::Held { .. }
+            | Action::Past { .. }
+            | Action::Delivered { .. } => &[],
         };
         rows.iter().map(move |place| (op, place))
     })
@@ -117,7 +122,10 @@ fn no_rollback(history: &History) -> Vec<String> {
             Action::Ledger { rows } => Some((op.invoked_us, at, rows.first().map(|place| place.index))),
             _ => None,
         });
-        let shown: Vec<_> = shown.collect();
+        // An empty disk begins with an empty ledger, which is judged from there on.
+        let wipes = history.faults.iter().filter(|fault| fault.fault == "wipe" && fault.nodes.contains(node));
+        let wiped = wipes.map(|fault| fault.at_us).max().unwrap_or(0);
+        let shown: Vec<_> = shown.filter(|(invoked, ..)| *invoked >= wiped).collect();
         let shown_before = HighestShown::of(shown.iter().filter_map(|(_, at, index)| Some((*at, (*index)?))));
         for (invoked, _, index) in &shown {
             if let Some(before) =
@@ -157,7 +165,7 @@ fn shows(op: &Op) -> Option<u64> {
         Action::Latest { found } => found.as_ref().map(|place| place.index),
         Action::Ledger { rows } => rows.first().map(|place| place.index),
         Action::Body { index, .. } => Some(*index),
-        Action::Put { .. } | Action::Held { .. } => None,
+        Action::Put { .. } | Action::Held { .. } | Action::Past { .. } | Action::Delivered { .. } => None,
     }
 }
 
@@ -281,30 +289,60 @@ fn acknowledged(history: &History) -> Vec<String> {
     broken
 }
 
-/// The largest acknowledged value of each key that must have survived all faults.
-fn promised(history: &History) -> BTreeMap<Key, u64> {
-    let crashes: Vec<(u64, &[String])> =
-        history.faults.iter().filter(|fault| fault.crash).map(|fault| (fault.at_us, fault.nodes.as_slice())).collect();
-    let survives = |op: &Op, at: u64, ack: Level| match ack {
-        Level::Memory => false,
-        Level::Disk | Level::Checkpoint => true,
-        // The value is on three gateways. If more than two crash before the origin has written it to disk, it may be
-        // lost.
-        Level::Peers => {
-            let near = crashes.iter().filter(|(when, _)| (op.invoked_us..at + SETTLED_US).contains(when));
-            near.flat_map(|(_, nodes)| nodes.iter()).collect::<BTreeSet<_>>().len() <= 2
-        }
-    };
-    let mut promised: BTreeMap<Key, u64> = BTreeMap::new();
-    for (op, at) in answered(history) {
-        if let Action::Put { channel, value, ack } = &op.what
-            && survives(op, at, *ack)
-        {
-            let known = promised.entry((op.node.clone(), channel.clone())).or_default();
-            *known = (*known).max(*value);
+/// In the end, the history of every gateway and the database have every acknowledged value.
+pub fn kept(history: &History) -> Vec<String> {
+    let (lasting, mut broken) = (lasting(history), Vec::new());
+    for (op, _) in answered(history) {
+        let (whose, values) = match &op.what {
+            Action::Past { values } => ("the history of", values),
+            Action::Delivered { values } => ("the database at", values),
+            _ => continue,
+        };
+        let has: BTreeSet<_> =
+            values.iter().map(|(node, channel, value)| (node.as_str(), channel.as_str(), *value)).collect();
+        let mut lacking = lasting.iter().filter(|written| !has.contains(*written));
+        if let Some((node, channel, value)) = lacking.next() {
+            let more = lacking.count();
+            broken.push(format!(
+                "{whose} {} lacks {value} of {node}:{channel}, and {more} more acknowledged values",
+                op.node
+            ));
         }
     }
+    broken
+}
+
+/// The largest acknowledged value of each key that must have survived all faults.
+fn promised(history: &History) -> BTreeMap<Key, u64> {
+    let mut promised: BTreeMap<Key, u64> = BTreeMap::new();
+    for (node, channel, value) in lasting(history) {
+        let known = promised.entry((node.to_owned(), channel.to_owned())).or_default();
+        *known = (*known).max(value);
+    }
     promised
+}
+
+/// The acknowledged values that must have survived all faults, with their gateway and channel.
+fn lasting(history: &History) -> Vec<(&str, &str, u64)> {
+    // The gateways that such faults hit between the start of a write and some time after its answer.
+    let hit = |op: &Op, until: u64, is_meant: fn(&FaultEvent) -> bool| {
+        let near = history.faults.iter().filter(|it| is_meant(it) && (op.invoked_us..until).contains(&it.at_us));
+        near.flat_map(|fault| &fault.nodes).collect::<BTreeSet<_>>()
+    };
+    let survives = |op: &Op, at: u64, ack: Level| match ack {
+        Level::Memory => false,
+        Level::Disk => !hit(op, u64::MAX, |fault| fault.fault == "wipe").contains(&op.node),
+        Level::Checkpoint => true,
+        // The value is in the memory of three gateways, and on their disks a minute later.
+        Level::Peers => hit(op, at + SETTLED_US, |fault| fault.crash).len() <= 2,
+    };
+    let puts = answered(history).filter_map(|(op, at)| match &op.what {
+        Action::Put { channel, value, ack } if survives(op, at, *ack) => {
+            Some((op.node.as_str(), channel.as_str(), *value))
+        }
+        _ => None,
+    });
+    puts.collect()
 }
 
 #[cfg(test)]
@@ -411,6 +449,17 @@ mod tests {
             (0, 1),
             "a value on three gateways survives two crashes, not three"
         );
+    }
+
+    #[test]
+    fn an_acknowledged_value_that_the_history_or_the_database_lacks_is_seen() {
+        let written = [put(1, 2, 1, Level::Disk), put(3, 4, 2, Level::Disk)];
+        let Action::Put { channel, .. } = &written[0].what else { unreachable!("it is a put") };
+        let values = |all: &[u64]| all.iter().map(|value| (written[0].node.clone(), channel.clone(), *value)).collect();
+        let ended = |what| [&written[..], &[Op { what, ..held(2) }]].concat();
+        assert_eq!(seen(ended(Action::Past { values: values(&[2]) })), ["kept"]);
+        assert_eq!(seen(ended(Action::Delivered { values: values(&[1]) })), ["kept"]);
+        assert_eq!(seen(ended(Action::Past { values: values(&[1, 2]) })), Vec::<&str>::new());
     }
 
     #[test]

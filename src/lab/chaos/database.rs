@@ -1,0 +1,57 @@
+//! A database for the cluster's outputs: takes InfluxDB's lines, remembers the clients' values, and can be down.
+
+use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+
+use axum::Router;
+use axum::http::StatusCode;
+use tokio::net::TcpListener;
+
+use sensorctl_cli::error::CliError;
+use sensorctl_runtime::task;
+
+/// The database. Cheap to clone.
+#[derive(Clone, Default)]
+pub struct Database {
+    pub addr: String,
+    /// Gateway, channel and value of each reading.
+    values: Arc<Mutex<BTreeSet<(String, String, u64)>>>,
+    is_down: Arc<AtomicBool>,
+}
+
+impl Database {
+    /// Serves at this address until the program ends.
+    ///
+    /// # Errors
+    /// If the address is taken.
+    pub async fn serve(addr: &str) -> Result<Self, CliError> {
+        let listener =
+            TcpListener::bind(addr).await.map_err(|it| CliError::because(format!("cannot listen on {addr}"), &it))?;
+        let database = Self { addr: addr.to_owned(), ..Self::default() };
+        let served = database.clone();
+        let routes = Router::new().fallback(async move |lines: String| served.write(&lines));
+        task::spawn(async { axum::serve(listener, routes).await });
+        Ok(database)
+    }
+
+    pub fn set_down(&self, is_down: bool) {
+        self.is_down.store(is_down, Ordering::Relaxed);
+    }
+
+    pub fn values(&self) -> Vec<(String, String, u64)> {
+        self.values.lock().expect("no holder panics").iter().cloned().collect()
+    }
+
+    fn write(&self, lines: &str) -> StatusCode {
+        if self.is_down.load(Ordering::Relaxed) {
+            return StatusCode::SERVICE_UNAVAILABLE;
+        }
+        let reading = |line: &str| {
+            let part = |name| line.split([',', ' ']).find_map(|part| part.strip_prefix(name));
+            Some((part("node=")?.to_owned(), part("channel=")?.to_owned(), part("value=")?.parse::<f64>().ok()? as u64))
+        };
+        self.values.lock().expect("no holder panics").extend(lines.lines().filter_map(reading));
+        StatusCode::NO_CONTENT
+    }
+}
