@@ -150,7 +150,7 @@ impl Link {
             std::future::ready(())
         };
         // Passwords go to the servers of the configuration, and to no others.
-        let options = ConnectOptions::new().name(name).ignore_discovered_servers().max_reconnects(1);
+        let options = ConnectOptions::new().name(name).ignore_discovered_servers().max_reconnects(servers.len());
         let mut options = options.connection_timeout(CONNECT_TIMEOUT).event_callback(on_event);
         if let Some(secure) = servers.iter().find(|server| server.is_secure) {
             options = options.require_tls(true).tls_client_config(client_config(secure.ca_file.as_deref())?);
