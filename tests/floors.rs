@@ -45,7 +45,7 @@ const SHELL: Floors = &[
     &["text", "offload", "ports", "regions", "new_regions", "rekey"],
     &["formats", "tls", "process"],
     &["api", "config", "fusion"],
-    &["connect", "intake"],
+    &["connect", "intake", "spans"],
     &["alarms", "status"],
     &["events", "manager", "outputs", "sensors"],
     &["http"],

@@ -160,6 +160,7 @@ impl Gateway {
         let history = config.history_bytes_max.map(|bytes_max| {
             let dir = config.data_dir.as_deref();
             let (history, found) = History::open(dir, &me, history::room(dir, bytes_max), depth);
+            history.follow(config.params.fusion.clone(), config.params.region.clone());
             opened.recovered.history = Some(found);
             history
         });

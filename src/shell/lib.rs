@@ -22,6 +22,8 @@ pub mod connect;
 pub mod intake;
 // What is reported to people.
 pub mod alarms;
+#[doc(hidden)]
+pub mod spans;
 pub mod status;
 // Tasks of a gateway.
 pub mod events;

@@ -5,10 +5,6 @@
 pub const READING: &[&str] =
     &["node", "region", "channel", "value", "unit", "sigma", "quality", "stamp", "time", "age_ms", "liveness", "note"];
 
-/// A reading of the past, or what those of some time come to.
-pub const PAST: &[&str] =
-    &["time", "node", "region", "channel", "value", "unit", "sigma", "quality", "note", "min", "max", "last", "count"];
-
 /// A gateway.
 pub const GATEWAY: &[&str] = &[
     "id",

@@ -7,7 +7,10 @@ use jiff::civil::{DateTime, Time};
 use jiff::tz::TimeZone;
 use jiff::{Timestamp, Zoned};
 
+use sensorctl_core::spelling::encode;
+use sensorctl_core::time::Wall;
 use sensorctl_shell::config::Span;
+use sensorctl_shell::spans::Spans;
 
 /// Where the user's clock is.
 static ZONE: OnceLock<TimeZone> = OnceLock::new();
@@ -64,6 +67,45 @@ pub fn minute_at(ms: u64) -> String {
 pub fn moment(text: &str) -> Result<Timestamp, String> {
     moment_at(text, &Timestamp::now().to_zoned(zone().clone()))
         .ok_or_else(|| format!("{text:?} is no time; write 1h, yesterday, noon, 14:30, 2026-01-31 or 2026-01-31T14:30"))
+}
+
+/// A time that was asked for, and the calendar in which it was.
+#[derive(Clone, Copy)]
+pub struct Since {
+    pub time: Timestamp,
+    is_utc: bool,
+}
+
+impl Since {
+    /// Reads it as [`moment`] does.
+    ///
+    /// # Errors
+    /// What may be written.
+    pub fn parse(text: &str) -> Result<Self, String> {
+        Ok(Self { time: moment(text)?, is_utc: text.ends_with(['Z', 'z']) || text.ends_with("+00:00") })
+    }
+
+    /// The parameters of a request for spans of this length: those of the user's zone, unless the time was given in UTC.
+    pub fn spans(&self, every: &str) -> String {
+        let name = zone().iana_name().map_or_else(|| zone().to_offset(self.time).to_string(), str::to_owned);
+        let (local, utc) = (Spans::parse(every, Some(&name)), Spans::parse(every, None));
+        // Released gateways know no zone, so it is named only where it matters.
+        let differs = |(local, utc): (&Spans, &Spans)| {
+            let times =
+                [0, 183].map(|days| Wall::from_millis(self.time.as_millisecond().unsigned_abs() + days * 86_400_000));
+            times.into_iter().any(|time| local.around(time) != utc.around(time))
+        };
+        match local.as_ref().ok().zip(utc.as_ref().ok()).filter(|both| !self.is_utc && differs(*both)) {
+            Some((local, _)) => local.query(),
+            None => format!("&every={}", encode(every)),
+        }
+    }
+}
+
+impl From<Timestamp> for Since {
+    fn from(time: Timestamp) -> Self {
+        Self { time, is_utc: true }
+    }
 }
 
 fn moment_at(text: &str, now: &Zoned) -> Option<Timestamp> {

@@ -1,6 +1,5 @@
 //! `sensorctl backup` and `restore`: a checkpoint with its readings and the history in one [file](crate::backup_file).
 
-use std::collections::BTreeMap;
 use std::io::{BufWriter, Write};
 use std::path::PathBuf;
 use std::time::Duration;
@@ -16,11 +15,11 @@ use crate::print::output;
 use crate::print::output::{Column, number, text};
 use crate::values;
 use crate::verbs::cluster::{ClusterName, recover};
+use crate::verbs::history::tails::tails;
 use crate::verbs::history::verify::{headers, path};
 use sensorctl_core::id::Voter;
-use sensorctl_core::message::history::HistoryReturn;
 use sensorctl_runtime::file;
-use sensorctl_shell::api::model::{BlockChains, Latest, Status, Tails};
+use sensorctl_shell::api::model::{BlockChains, Latest};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -129,7 +128,11 @@ async fn write_history(
     missing: &mut Vec<String>,
 ) -> Result<u64, CliError> {
     // The tails come first: what is sealed meanwhile is then there twice, and not missing.
-    let tails = tails(client, missing).await?;
+    let (tails, silent) = tails(client).await?;
+    if !silent.is_empty() {
+        missing
+            .push(format!("readings of the last hour: {} do not answer, or run an older version", silent.join(", ")));
+    }
     let (found, mut blocks): (BlockChains, _) = (client.get("/v1/history/blocks", TIMEOUT).await?, 0);
     for chain in found.chains {
         let (newest, chain) = (chain.number, Voter { node: chain.node, store: chain.store });
@@ -153,29 +156,6 @@ async fn write_history(
     Ok(blocks)
 }
 
-/// The readings of the region that are in no block yet.
-async fn tails(client: &Client, missing: &mut Vec<String>) -> Result<Vec<HistoryReturn>, CliError> {
-    let status: Status = client.get("/v1/status", TIMEOUT).await?;
-    let home = status.nodes.iter().find(|node| node.id == status.answered_by).map(|node| &node.region);
-    let (mut all, mut silent) = (BTreeMap::<Voter, BTreeMap<_, _>>::new(), Vec::new());
-    for node in status.nodes.iter().filter(|node| Some(&node.region) == home) {
-        match client.get::<Tails>(&format!("/via/{}/v1/history/tails", node.id), TIMEOUT).await {
-            Ok(found) => {
-                for HistoryReturn { chain, pieces } in found.tails {
-                    all.entry(chain).or_default().extend(pieces.into_iter().map(|piece| (piece.place, piece)));
-                }
-            }
-            Err(_) => silent.push(node.id.as_str()),
-        }
-    }
-    // Two others keep the readings of each gateway, so they are missing only if three are silent.
-    if silent.len() > 2 || silent.contains(&status.answered_by.as_str()) {
-        missing
-            .push(format!("readings of the last hour: {} do not answer, or run an older version", silent.join(", ")));
-    }
-    Ok(all.into_iter().map(|(chain, pieces)| HistoryReturn { chain, pieces: pieces.into_values().collect() }).collect())
-}
-
 pub fn restore(cx: &Context, args: RestoreArgs) -> Result<(), CliError> {
     std::fs::File::open(&args.file)
         .map_err(|error| CliError::because(format!("cannot read {}", args.file.display()), &error))?;
@@ -189,6 +169,8 @@ pub fn restore(cx: &Context, args: RestoreArgs) -> Result<(), CliError> {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
+
     use super::*;
     use sensorctl_core::id::{Hash, NodeId, RegionId, StoreId};
     use sensorctl_core::ledger::document::Document;

@@ -25,6 +25,7 @@ use crate::verbs::fuse::history;
 use crate::verbs::fuse::history::BandArgs;
 use crate::verbs::get::history::{Pages, PastArgs};
 use crate::verbs::watch::{Events, WatchEvent};
+use sensorctl_core::fusion::units::Conversion;
 use sensorctl_core::pattern::Pattern;
 use sensorctl_core::spelling::encode;
 use sensorctl_core::time::Wall;
@@ -38,6 +39,9 @@ const SERIES_MAX: usize = 12;
 const FRAME: Duration = Duration::from_millis(250);
 /// Points of a line over a long time.
 const POINTS_MAX: i64 = 400;
+/// A silence is a gap if it is so many times as long as those around it, and longer than a value holds by default.
+const GAP: i64 = 3;
+const GAP_MS_MIN: i64 = 300_000;
 const COLORS: [Color; 6] = [Color::Cyan, Color::Yellow, Color::Green, Color::Magenta, Color::Blue, Color::Red];
 /// Size of a chart where no terminal tells its own.
 const SIZE: (u16, u16) = (100, 24);
@@ -68,6 +72,9 @@ struct Series {
     unit: Option<String>,
     /// When it was read, in milliseconds since 1970, and the value; ascending.
     points: Vec<(i64, f64)>,
+    /// The times at which its sensor had no good value; ascending.
+    #[serde(skip)]
+    breaks: Vec<i64>,
 }
 
 #[derive(Serialize)]
@@ -82,9 +89,9 @@ type Lines = BTreeMap<(String, String), Series>;
 pub async fn run(cx: &Context, args: PlotArgs) -> Result<(), CliError> {
     let client = cx.client()?;
     let mut lines = Lines::new();
-    match args.past.since {
+    match args.past.begin {
         Some(since) if args.fused => fused(&client, &args, since, &mut lines).await?,
-        Some(since) => past(&client, &args, &args.pattern, since, &mut lines).await?,
+        Some(since) => past(&client, &args, &args.pattern, since.time, &mut lines).await?,
         None => history(&client, &args, &mut lines).await?,
     }
     if let Some(seconds) = args.follow {
@@ -121,7 +128,10 @@ async fn past(
     let every = args.past.every.clone().or_else(|| (each_ms > 1000).then(|| format!("{}s", each_ms / 1000)));
     let mut pages = Pages::new(client, pattern, &PastArgs { every, ..args.past.clone() }, since);
     while let Some(page) = pages.next().await? {
-        page.rows.iter().for_each(|row| add_point(lines, &row.node, &row.channel, &row.unit, row.value, &row.time));
+        for row in &page.rows {
+            let value = row.value.filter(|_| row.count.is_some() || row.quality == "good");
+            add_point(lines, &row.node, &row.channel, &row.unit, value, &row.time);
+        }
     }
     answered(&pages.silent)
 }
@@ -134,7 +144,7 @@ fn answered(silent: &[String]) -> Result<(), CliError> {
 }
 
 /// Estimates since a time, each with a line above and one below.
-async fn fused(client: &Client, args: &PlotArgs, since: Timestamp, lines: &mut Lines) -> Result<(), CliError> {
+async fn fused(client: &Client, args: &PlotArgs, since: time::Since, lines: &mut Lines) -> Result<(), CliError> {
     let PastArgs { until, every, .. } = args.past.clone();
     let query = format!("quantity={}", encode(&args.pattern));
     let found = history::ask(client, &query, since, &BandArgs { since: None, until, every }).await?;
@@ -233,17 +243,43 @@ fn add(lines: &mut Lines, row: &ReadingRow) {
 }
 
 fn add_point(lines: &mut Lines, node: &str, channel: &str, unit: &Option<String>, value: Option<f64>, time: &str) {
-    let (Some(value), Ok(time)) = (value, time.parse::<Timestamp>()) else { return };
-    let line = lines.entry((node.to_owned(), channel.to_owned())).or_insert_with(|| Series {
+    let Ok(at) = time.parse::<Timestamp>().map(Timestamp::as_millisecond) else { return };
+    let mut key = (node.to_owned(), channel.to_owned());
+    let Some(mut value) = value else { return lines.get_mut(&key).into_iter().for_each(|line| line.breaks.push(at)) };
+    if let Some(line) = lines.get(&key).filter(|line| line.unit != *unit) {
+        match line.unit.as_deref().and_then(|to| Conversion::between(Some(unit.as_deref()?), to).ok()) {
+            Some(conversion) => value = conversion.value(value),
+            // A line of its own, on another axis.
+            None => key.1 = format!("{channel} {unit:?}"),
+        }
+    }
+    let line = lines.entry(key).or_insert_with(|| Series {
         node: node.to_owned(),
         channel: channel.to_owned(),
         unit: unit.clone(),
         points: Vec::new(),
+        breaks: Vec::new(),
     });
-    let at = time.as_millisecond();
     if line.points.last().is_none_or(|(last, _)| *last < at) {
         line.points.push((at, value));
     }
+}
+
+/// The parts of a line. It has a gap where its sensor had no good value, or was silent for much longer than around it.
+fn parts(line: &Series) -> Vec<Vec<(f64, f64)>> {
+    let distance = |to: usize| Some(line.points.get(to)?.0 - line.points.get(to.checked_sub(1)?)?.0);
+    let mut parts: Vec<Vec<(f64, f64)>> = Vec::new();
+    for (place, (at, value)) in line.points.iter().enumerate() {
+        let usual = (place.saturating_sub(2)..=place + 2).filter(|other| *other != place).filter_map(distance).max();
+        let is_gap = distance(place).is_none_or(|distance| {
+            let next_break = line.breaks.get(line.breaks.partition_point(|time| *time <= at - distance));
+            next_break.is_some_and(|time| time < at)
+                || usual.is_some_and(|usual| distance > (GAP * usual).max(GAP_MS_MIN))
+        });
+        parts.extend(is_gap.then(Vec::new));
+        parts.last_mut().expect("the first point begins a part").push((*at as f64, *value));
+    }
+    parts
 }
 
 /// Columns of `-o csv`.
@@ -261,7 +297,7 @@ struct Point<'a> {
 
 fn points(series: &[Series]) -> Vec<Point<'_>> {
     let mut points = Vec::new();
-    for Series { node, channel, unit, points: line } in series {
+    for Series { node, channel, unit, points: line, .. } in series {
         points.extend(line.iter().map(|(at, value)| Point {
             time: rfc3339(Wall::from_millis(u64::try_from(*at).unwrap_or_default())),
             node,
@@ -315,9 +351,9 @@ fn chart(lines: &[&Series], area: Rect) -> Buffer {
     let points = || lines.iter().flat_map(|line| line.points.iter());
     let (from, to) = bounds(points().map(|(at, _)| *at as f64), 0.0);
     let (low, high) = bounds(points().map(|(_, value)| *value), 0.05);
-    let scaled: Vec<Vec<(f64, f64)>> =
-        lines.iter().map(|line| line.points.iter().map(|(at, value)| (*at as f64, *value)).collect()).collect();
-    let datasets = scaled.iter().enumerate().map(|(i, points)| {
+    let scaled: Vec<_> = lines.iter().map(|line| parts(line)).collect();
+    let scaled = scaled.iter().enumerate().flat_map(|(i, parts)| parts.iter().map(move |points| (i, points)));
+    let datasets = scaled.map(|(i, points)| {
         Dataset::default()
             .marker(Marker::Braille)
             .graph_type(GraphType::Line)
@@ -423,6 +459,7 @@ mod tests {
     #[test]
     fn each_unit_has_an_axis_of_its_own() {
         let line = |channel: &str, unit: Option<&str>| Series {
+            breaks: Vec::new(),
             node: "gw-1".to_owned(),
             channel: channel.to_owned(),
             unit: unit.map(str::to_owned),
@@ -438,5 +475,31 @@ mod tests {
     fn equal_and_absent_values_have_bounds_too() {
         assert_eq!(bounds([5.0, 5.0].into_iter(), 0.05), (4.0, 6.0));
         assert_eq!(bounds(std::iter::empty(), 0.05), (0.0, 1.0));
+    }
+
+    #[test]
+    fn a_line_has_gaps_and_one_unit() {
+        let mut lines = Lines::new();
+        let said = [
+            (0, Some(1.0), "W"),
+            (1, Some(0.002), "kW"),
+            (2, None, "W"),
+            (3, Some(3.0), "W"),
+            (4, Some(4.0), "W"),
+            (50, Some(5.0), "W"),
+        ];
+        for (minute, value, unit) in said {
+            add_point(
+                &mut lines,
+                "gw-1",
+                "power",
+                &Some(unit.to_owned()),
+                value,
+                &format!("2026-01-01T00:{minute:02}:00Z"),
+            );
+        }
+        let values = |part: Vec<(f64, f64)>| part.into_iter().map(|(_, value)| value).collect::<Vec<_>>();
+        let found: Vec<_> = lines.values().flat_map(parts).map(values).collect();
+        assert_eq!(found, [vec![1.0, 2.0], vec![3.0, 4.0], vec![5.0]]);
     }
 }

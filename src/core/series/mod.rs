@@ -5,9 +5,11 @@
 //! Invariant: what was packed comes back bit for bit, in this version and in all later ones.
 
 pub mod block;
+mod detail;
 mod due;
 pub mod rows;
 mod sample;
+mod summarizer;
 mod payload;
 mod picker;
 mod directory;
@@ -18,12 +20,19 @@ mod bits;
 mod tests;
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 pub use block::{Header, Kind, Sealed};
 pub use due::{Due, Mark, due};
 pub use picker::Picker;
 pub use rows::{Row, Span, Summary, coarser, fuller, rows};
 pub use sample::Sample;
+#[doc(hidden)]
+pub use {
+    detail::{Detail, has_details},
+    rows::{coarser_by, rows_by},
+    summarizer::{Profile, Summarizer},
+};
 
 use crate::id::{Channel, NodeId};
 use crate::time::Wall;
@@ -79,15 +88,66 @@ pub fn unpack(bytes: &[u8], wanted: impl FnMut(&NodeId, &Channel) -> bool) -> Re
 
 /// Writes rows down, as [`pack`] does samples.
 pub fn pack_rows(table: &Table) -> Vec<u8> {
-    payload::pack(table)
+    let mut bytes = payload::pack(table);
+    detail::append(table, &mut bytes);
+    bytes
 }
 
 /// Reads the rows of the wanted channels, as [`unpack`] does samples.
 ///
 /// # Errors
 /// [`SeriesError`] says why the bytes are no rows.
-pub fn unpack_rows(bytes: &[u8], wanted: impl FnMut(&NodeId, &Channel) -> bool) -> Result<Table, SeriesError> {
-    payload::unpack(bytes, wanted)
+pub fn unpack_rows(bytes: &[u8], mut wanted: impl FnMut(&NodeId, &Channel) -> bool) -> Result<Table, SeriesError> {
+    let mut table = Table::new();
+    each_rows(bytes, &mut wanted, None, |source, rows| drop(table.insert(source, rows)))?;
+    Ok(table)
+}
+
+/// Gives the samples of each wanted channel within a time to `take`, one channel after the other.
+///
+/// # Errors
+/// As [`unpack`]. Earlier channels were given by then.
+#[doc(hidden)]
+pub fn each_samples(
+    bytes: &[u8],
+    wanted: impl FnMut(&NodeId, &Channel) -> bool,
+    within: Range<Wall>,
+    mut take: impl FnMut(Source, Vec<Sample>),
+) -> Result<(), SeriesError> {
+    let mut all = payload::channels(bytes, payload::named(wanted), Some(within))?;
+    all.try_for_each(|found| found.map(|(source, samples)| take(source, samples)))
+}
+
+/// The same for rows.
+///
+/// # Errors
+/// As [`unpack_rows`].
+#[doc(hidden)]
+pub fn each_rows(
+    bytes: &[u8],
+    wanted: impl FnMut(&NodeId, &Channel) -> bool,
+    within: Option<Range<Wall>>,
+    mut take: impl FnMut(Source, Vec<Row>),
+) -> Result<(), SeriesError> {
+    let (rows, details) = detail::split(bytes).map_or((bytes, None), |(rows, details)| (rows, Some(details)));
+    // The details are read one step behind the rows, and so are those of the channel that was read last.
+    let current = core::cell::RefCell::new(None::<Source>);
+    let is_current = |node: &NodeId, channel: &Channel| {
+        current.borrow().as_ref().is_some_and(|it| (&it.0, &it.1) == (node, channel))
+    };
+    let details =
+        details.map(|bytes| payload::channels::<(Wall, Detail)>(bytes, payload::named(is_current), within.clone()));
+    let mut details = details.transpose()?;
+    for found in payload::channels::<Row>(rows, payload::named(wanted), within)? {
+        let (source, mut rows) = found?;
+        current.replace(Some(source.clone()));
+        if let Some(details) = &mut details {
+            let (_, details) = details.next().ok_or(SeriesError::Malformed("the details of rows"))??;
+            rows.iter_mut().zip(details).for_each(|(row, (_, detail))| row.detail = Some(detail));
+        }
+        take(source, rows);
+    }
+    Ok(())
 }
 
 /// Puts records in order of time. Of several at one time, the last one given stays.

@@ -10,6 +10,7 @@
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use smol_str::SmolStr;
 
@@ -87,23 +88,32 @@ pub fn pack<R: Record>(channels: &BTreeMap<Source, Vec<R>>) -> Vec<u8> {
 /// [`SeriesError`] if the bytes are no such payload, or not a whole one.
 pub fn unpack<R: Record>(
     bytes: &[u8],
-    mut wanted: impl FnMut(&NodeId, &Channel) -> bool,
+    wanted: impl FnMut(&NodeId, &Channel) -> bool,
 ) -> Result<BTreeMap<Source, Vec<R>>, SeriesError> {
-    pick(bytes, |contents, entry| {
+    channels(bytes, named(wanted), None)?.collect()
+}
+
+/// Judges channels by their names.
+pub fn named(
+    mut wanted: impl FnMut(&NodeId, &Channel) -> bool,
+) -> impl FnMut(&Contents, &Entry) -> Result<(Source, bool), SeriesError> {
+    move |contents, entry| {
         let source = contents.source(entry)?;
         let is_wanted = wanted(&source.0, &source.1);
         Ok((source, is_wanted))
-    })
+    }
 }
 
-/// The same. `judge` names a channel and says whether it is wanted.
+/// Reads one channel after the other, so that memory is needed for one alone. `judge` names a channel and says whether it
+/// is wanted. With a time, only the records within it are given.
 ///
 /// # Errors
-/// As [`unpack`].
-pub fn pick<R: Record>(
+/// As [`unpack`], here or for any channel.
+pub fn channels<R: Record>(
     bytes: &[u8],
     mut judge: impl FnMut(&Contents, &Entry) -> Result<(Source, bool), SeriesError>,
-) -> Result<BTreeMap<Source, Vec<R>>, SeriesError> {
+    within: Option<Range<Wall>>,
+) -> Result<impl Iterator<Item = Result<(Source, Vec<R>), SeriesError>>, SeriesError> {
     let [format, kind, rest @ ..] = bytes else { return Err(SeriesError::Cut) };
     if *format != FORMAT {
         return Err(SeriesError::Format(*format));
@@ -117,8 +127,9 @@ pub fn pick<R: Record>(
     for [records, length] in &contents.times {
         times.push(TimesRead { records: *records, bytes: split(&mut rest, *length)?, read: None });
     }
-    let (mut found, mut records, mut last) = (BTreeMap::new(), 0usize, None);
-    for entry in &contents.channels {
+    let (mut records, mut last, all) = (0usize, None, 0..contents.channels.len());
+    let mut read = move |place: usize| {
+        let entry = &contents.channels[place];
         let packed = split(&mut rest, entry.bytes)?;
         let times = times.get_mut(entry.times).ok_or(SeriesError::Malformed("a column of times"))?;
         records = records.saturating_add(times.records);
@@ -126,15 +137,25 @@ pub fn pick<R: Record>(
             return Err(SeriesError::TooMany { bytes: bytes.len() });
         }
         let (source, is_wanted) = judge(&contents, entry)?;
-        if last.as_ref().is_some_and(|last| *last >= source) {
+        if last.replace(source.clone()).is_some_and(|last| last >= source) {
             return Err(SeriesError::Malformed("the order of channels"));
         }
-        if is_wanted {
-            found.insert(source.clone(), take_records(packed, times.get()?, &contents.labels)?);
+        if !is_wanted {
+            return Ok(None);
         }
-        last = Some(source);
-    }
-    Ok(found)
+        let times = times.get()?;
+        let place = |time: Wall| times.partition_point(|at| (*at as u64) < time.as_millis());
+        let part = within.as_ref().map_or(0..times.len(), |within| place(within.start)..place(within.end));
+        if within.is_some() && part.is_empty() {
+            return Ok(None);
+        }
+        let mut found = take_records(packed, times, &contents.labels)?;
+        if part.len() < found.len() {
+            found = found.drain(part).collect();
+        }
+        Ok(Some((source, found)))
+    };
+    Ok(all.filter_map(move |place| read(place).transpose()))
 }
 
 /// Reads what one channel had to say at these times.
@@ -146,7 +167,8 @@ fn take_records<R: Record>(bytes: &[u8], times: &[i64], labels: &[Label<SmolStr>
         let label = label(number).ok_or(SeriesError::Malformed("a label's number"))?;
         Ok(R::blank(Wall::from_millis(*time as u64), label))
     };
-    let mut records = times.iter().zip(numbers).map(blank).collect::<Result<Vec<R>, _>>()?;
+    let mut records = Vec::with_capacity(times.len());
+    times.iter().zip(numbers).try_for_each(|record| blank(record).map(|record| records.push(record)))?;
     R::take_numbers(&mut records, &mut bits)?;
     bits.check()?;
     Ok(records)

@@ -24,7 +24,7 @@ impl<W: FnMut(&NodeId, &Channel) -> bool> Picker<W> {
     /// # Errors
     /// [`SeriesError`] says why the bytes are no samples.
     pub fn unpack(&mut self, bytes: &[u8]) -> Result<Series, SeriesError> {
-        payload::pick(bytes, |contents, entry| self.judge(contents, entry))
+        payload::channels(bytes, |contents, entry| self.judge(contents, entry), None)?.collect()
     }
 
     fn judge(&mut self, contents: &Contents, entry: &Entry) -> Result<(Source, bool), SeriesError> {

@@ -5,9 +5,12 @@
 use smol_str::SmolStr;
 
 use super::bits::{Reader, Writer};
+use crate::fusion::kind::Kind;
 
+use super::detail::Detail;
 use super::directory::Label;
 use super::payload::Record;
+use super::summarizer::{Profile, Summarizer};
 use super::{Dated, Sample, SeriesError, Table, arrange, column, numbers};
 use crate::reading::Quality;
 use crate::time::Wall;
@@ -35,21 +38,24 @@ impl Span {
 pub struct Row {
     /// Its beginning.
     pub from: Wall,
-    /// Samples that count for nothing else here: without a value, or in another unit than the last one.
+    /// Samples that count for nothing else here: not good, or in a unit that cannot be converted into the last one.
     pub missing: u64,
     /// What the others come to; `None` if there are none.
     pub values: Option<Summary>,
+    /// `None` in rows of released versions.
+    #[doc(hidden)]
+    pub detail: Option<Detail>,
 }
 
-/// Values of one unit, summed up.
+/// Good values, summed up in the unit of the last one.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Summary {
-    /// How many there are; never 0.
+    /// How many there are; never 0 in a stored row.
     pub count: u64,
     pub min: f64,
     pub max: f64,
-    /// Their mean, rounded to more decimal places than `min`, `max` and `last` have: one more in a minute, two in an
-    /// hour. The rest is noise, and would take most of a row's bytes.
+    /// Their mean by time. In a stored row it is rounded to three more decimal places than `min`, `max` and `last` have if
+    /// those are whole numbers, as of switches, and else to one more in a minute and two in an hour. The rest is noise, and would take most of a row's bytes.
     pub mean: f64,
     /// The latest one.
     pub last: f64,
@@ -60,24 +66,41 @@ pub struct Summary {
     pub unit: Option<SmolStr>,
 }
 
-/// Sums up samples, which must be in order.
+/// Sums up samples, which must be in order. Values hold for the default `ttl`.
 pub fn rows(samples: &[Sample], span: Span) -> Vec<Row> {
-    let minute = |sample: &Sample| Span::Minute.start(sample.time);
-    let minutes = samples.chunk_by(|a, b| minute(a) == minute(b)).map(|samples| {
-        let parts: Vec<Row> = samples.iter().map(Row::from).collect();
-        joined(minute(&samples[0]), Span::Minute, &parts)
-    });
-    match span {
-        Span::Minute => minutes.collect(),
-        Span::Hour => coarser(&minutes.collect::<Vec<_>>(), Span::Hour),
-    }
+    rows_by(samples, span, Profile::default())
 }
 
 /// Sums up rows, which must be in order: hours from minutes. Several of one minute become one, so late readings can be
-/// added to a row whose samples are gone; `last` is then that of the row given last.
+/// added to a row whose samples are gone.
 pub fn coarser(rows: &[Row], span: Span) -> Vec<Row> {
-    let groups = rows.chunk_by(|a, b| span.start(a.from) == span.start(b.from));
-    groups.map(|rows| joined(span.start(rows[0].from), span, rows)).collect()
+    coarser_by(rows, span, Profile::default())
+}
+
+/// [`rows`] for a channel with this profile.
+#[doc(hidden)]
+pub fn rows_by(samples: &[Sample], span: Span, profile: Profile) -> Vec<Row> {
+    let minute = |sample: &Sample| Span::Minute.start(sample.time);
+    let minutes = samples.chunk_by(|a, b| minute(a) == minute(b)).filter_map(|samples| {
+        let mut summarizer = Summarizer::new(profile, minute(&samples[0]));
+        samples.iter().for_each(|sample| summarizer.add_sample(sample));
+        (!summarizer.is_empty()).then(|| rounded(summarizer.row(None), Span::Minute, profile))
+    });
+    match span {
+        Span::Minute => minutes.collect(),
+        Span::Hour => coarser_by(&minutes.collect::<Vec<_>>(), Span::Hour, profile),
+    }
+}
+
+/// [`coarser`] for a channel with this profile.
+#[doc(hidden)]
+pub fn coarser_by(rows: &[Row], span: Span, profile: Profile) -> Vec<Row> {
+    let joined = |rows: &[Row]| {
+        let mut summarizer = Summarizer::new(profile, span.start(rows[0].from));
+        rows.iter().for_each(|row| summarizer.add(row));
+        rounded(summarizer.row(None), span, profile)
+    };
+    rows.chunk_by(|a, b| span.start(a.from) == span.start(b.from)).map(joined).collect()
 }
 
 /// Adds the rows of another chain. If both have one of the same time, that of more samples stays: chains tell the same,
@@ -92,56 +115,40 @@ pub fn fuller(into: &mut Table, other: Table) {
 }
 
 impl Row {
+    /// By how much a counter has risen: from the last value before, or else from its first.
+    #[doc(hidden)]
+    pub fn increase(&self) -> Option<f64> {
+        let (values, detail) = self.values.as_ref().zip(self.detail)?;
+        let (first, resets) = detail.counted(values);
+        Some(values.last - first + resets)
+    }
+
     fn samples(&self) -> u64 {
         self.missing.saturating_add(self.values.as_ref().map_or(0, |values| values.count))
     }
 }
 
-impl From<&Sample> for Row {
-    fn from(sample: &Sample) -> Self {
-        let values = sample.value.map(|value| Summary {
-            count: 1,
-            min: value,
-            max: value,
-            mean: value,
-            last: value,
-            sigma: sample.sigma,
-            unit: sample.unit.clone(),
-        });
-        Self { from: sample.time, missing: values.is_none().into(), values }
+/// A row as it is stored: with its mean rounded as [`Summary::mean`] says, and without what only counters need.
+fn rounded(mut row: Row, span: Span, profile: Profile) -> Row {
+    let (Some(values), Some(detail)) = (&mut row.values, &mut row.detail) else { return row };
+    let places = numbers::places([values.min, values.max, values.last].iter());
+    let more = if places == Some(0) {
+        3
+    } else if span == Span::Minute {
+        1
+    } else {
+        2
+    };
+    let mean = places.and_then(|places| numbers::rounded(values.mean, places + more)).unwrap_or(values.mean);
+    values.mean = match detail.resultant == 1.0 && (values.min..=values.max).contains(&values.mean) {
+        true => mean.clamp(values.min, values.max),
+        false => profile.turn(values.unit.as_deref()).map_or(mean, |turn| mean % turn),
+    };
+    if profile.kind != Kind::Counter {
+        (detail.counts, detail.first, detail.resets) = (false, 0.0, 0.0);
     }
-}
-
-/// One row for several.
-fn joined(from: Wall, span: Span, rows: &[Row]) -> Row {
-    let all = || rows.iter().filter_map(|row| row.values.as_ref());
-    let missing: u64 = rows.iter().map(|row| row.missing).fold(0, u64::saturating_add);
-    let Some(last) = all().next_back() else { return Row { from, missing, values: None } };
-    let (same, others): (Vec<_>, Vec<_>) = all().partition(|values| values.unit == last.unit);
-    let count = |all: &[&Summary]| all.iter().map(|values| values.count).fold(0, u64::saturating_add);
-    let least = |a: f64, b: f64| if b.total_cmp(&a).is_lt() { b } else { a };
-    let largest = |a: f64, b: f64| if b.total_cmp(&a).is_gt() { b } else { a };
-    let mut values = Summary { count: count(&same), ..last.clone() };
-    for part in &same {
-        values.min = least(values.min, part.min);
-        values.max = largest(values.max, part.max);
-        values.sigma = values.sigma.into_iter().chain(part.sigma).reduce(largest);
-    }
-    values.mean = mean(&same, &values, span);
-    Row { from, missing: missing.saturating_add(count(&others)), values: Some(values) }
-}
-
-/// The mean of several rows, rounded as [`Summary::mean`] says. `all` has the rest of their summary.
-fn mean(parts: &[&Summary], all: &Summary, span: Span) -> f64 {
-    let count = all.count as f64;
-    let sum: f64 = parts.iter().map(|part| part.mean * part.count as f64).sum();
-    // Numbers near the largest there is are divided first, as their sum is infinite.
-    let shares = || parts.iter().map(|part| part.mean * (part.count as f64 / count)).sum();
-    let mean = if sum.is_finite() { sum / count } else { shares() };
-    let more = if span == Span::Minute { 1 } else { 2 };
-    let places = numbers::places([all.min, all.max, all.last].iter());
-    let rounded = places.and_then(|places| numbers::rounded(mean, places + more)).unwrap_or(mean);
-    rounded.max(all.min).min(all.max)
+    detail.resultant = numbers::rounded(detail.resultant, 4).unwrap_or(detail.resultant);
+    row
 }
 
 impl Dated for Row {
@@ -167,7 +174,7 @@ impl Record for Row {
     fn blank(from: Wall, label: &Label<SmolStr>) -> Self {
         let (sigma, unit) = (label.has_sigma.then_some(0.0), label.unit.clone());
         let values = Summary { count: 0, min: 0.0, max: 0.0, mean: 0.0, last: 0.0, sigma, unit };
-        Self { from, missing: 0, values: label.has_value.then_some(values) }
+        Self { from, missing: 0, values: label.has_value.then_some(values), detail: None }
     }
 
     fn put_numbers(rows: &[Self], bits: &mut Writer) {

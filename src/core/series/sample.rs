@@ -27,6 +27,23 @@ pub struct Sample {
     pub note: Option<SmolStr>,
 }
 
+/// The note of a sample that takes the place of one that a correction has struck out.
+const STRUCK: &str = "struck out by a correction";
+
+impl Sample {
+    /// What is written over the sample of this time to strike it out. The block with the original stays as it is.
+    #[doc(hidden)]
+    pub fn struck(time: Wall) -> Self {
+        Self { time, value: None, sigma: None, unit: None, quality: Quality::Bad, note: Some(STRUCK.into()) }
+    }
+
+    /// True if it is no reading, and stands for one that was struck out.
+    #[doc(hidden)]
+    pub fn is_struck(&self) -> bool {
+        self.value.is_none() && self.note.as_deref() == Some(STRUCK)
+    }
+}
+
 impl From<&Reading> for Sample {
     fn from(reading: &Reading) -> Self {
         let text = |text: &Option<String>| text.as_deref().map(SmolStr::new);

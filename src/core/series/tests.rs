@@ -117,36 +117,6 @@ proptest! {
         prop_assert_eq!(&union(&all, &a), &all);
         prop_assert_eq!(union(&all, &c), union(&a, &union(&b, &c)));
     }
-
-    #[test]
-    fn rows_say_what_the_samples_say(samples in samples()) {
-        let minutes = rows(&samples, Span::Minute);
-        prop_assert_eq!(coarser(&minutes, Span::Hour), rows(&samples, Span::Hour));
-        for row in &minutes {
-            let within = samples.iter().filter(|sample| Span::Minute.start(sample.time) == row.from);
-            let last = within.clone().rev().find(|sample| sample.value.is_some());
-            let unit = last.map(|sample| &sample.unit);
-            let same = within.clone().filter(|sample| sample.value.is_some() && Some(&sample.unit) == unit);
-            let numbers: Vec<f64> = same.clone().filter_map(|sample| sample.value).collect();
-            prop_assert_eq!(row.missing as usize, within.count() - numbers.len());
-            let Some(values) = &row.values else {
-                prop_assert!(numbers.is_empty());
-                continue;
-            };
-            prop_assert_eq!(values.count as usize, numbers.len());
-            prop_assert_eq!(values.min, numbers.iter().copied().fold(f64::INFINITY, f64::min));
-            prop_assert_eq!(values.max, numbers.iter().copied().fold(f64::NEG_INFINITY, f64::max));
-            prop_assert_eq!(Some(values.last), last.and_then(|sample| sample.value));
-            prop_assert_eq!(Some(&values.unit), unit);
-            prop_assert_eq!(values.sigma, same.filter_map(|sample| sample.sigma).reduce(f64::max));
-            let mean: f64 = numbers.iter().map(|number| number / numbers.len() as f64).sum();
-            let largest = values.min.abs().max(values.max.abs());
-            // It has one decimal place more than these, and is rounded to the nearest.
-            let places = numbers::places([values.min, values.max, values.last].iter());
-            let error = places.map_or(0.0, |places| 0.05 / 10f64.powi(places as i32));
-            prop_assert!((values.mean - mean).abs() <= error + largest * 1e-12, "{} {}", values.mean, mean);
-        }
-    }
 }
 
 /// Two sensors that were read together, one of which failed once, and one of another gateway.
@@ -182,10 +152,21 @@ fn history_that_was_stored_still_opens() {
     let table: Table = block().iter().map(|(source, samples)| (source.clone(), rows(samples, Span::Minute))).collect();
     let stored: Vec<&str> = include_str!("stored.txt").lines().collect();
     assert_eq!(unpack(&unhex(stored[0]), |_, _| true), Ok(block()));
-    assert_eq!(unpack_rows(&unhex(stored[1]), |_, _| true), Ok(table.clone()));
     assert_eq!(bits(&unpack(&unhex(stored[0]), |_, _| true).unwrap()), bits(&block()));
+    let old = unpack_rows(&unhex(stored[1]), |_, _| true).unwrap();
+    let totals = |table: &Table| {
+        let of = |row: &Row| (row.from, row.missing, row.values.as_ref().map(|it| (it.count, it.min, it.max, it.last)));
+        table.values().flatten().map(of).collect::<Vec<_>>()
+    };
+    assert_eq!(totals(&old), totals(&table));
     // If packing becomes better, this check goes; the stored bytes stay.
-    assert_eq!([hex(&pack(&block())), hex(&pack_rows(&table))], [stored[0], stored[1]]);
+    assert_eq!([hex(&pack(&block())), hex(&pack_rows(&old))], [stored[0], stored[1]]);
+    // Released versions read the rows, and pass over their details.
+    let (new, stored_details) = (pack_rows(&table), include_str!("stored_details.txt").trim());
+    assert!(has_details(&new) && !has_details(&unhex(stored[1])));
+    assert_eq!(totals(&payload::unpack(&new, |_, _| true).unwrap()), totals(&table));
+    assert_eq!(hex(&new), stored_details);
+    assert_eq!(unpack_rows(&unhex(stored_details), |_, _| true), Ok(table));
 }
 
 #[test]

@@ -5,11 +5,17 @@
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::history::index::Spot;
 use sensorctl_core::keeping::Block;
 
 pub(super) const FILE: &str = "headers";
 const SUM_DIGITS: usize = 16;
+
+/// Where bytes stand in a file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Spot {
+    pub at: u64,
+    pub length: u32,
+}
 
 /// What a line says.
 #[derive(Debug, Serialize, Deserialize)]
@@ -18,6 +24,9 @@ pub(super) struct Line {
     pub block: Block,
     /// The file of payloads and where its payload begins there; absent if it was kept without.
     pub payload: Option<(u32, u64)>,
+    /// True if it has rows with their details.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_details: bool,
 }
 
 impl Line {

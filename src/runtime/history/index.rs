@@ -3,17 +3,12 @@
 use std::collections::BTreeMap;
 
 use crate::history::damage::Damage;
+use crate::history::headers::{Line, Spot};
 use crate::history::written::Written;
-use sensorctl_core::id::{Hash, Voter};
+use sensorctl_core::hlc::Hlc;
+use sensorctl_core::id::{Hash, NodeId, Voter};
 use sensorctl_core::series::{Header, Kind, Mark};
 use sensorctl_core::time::Wall;
-
-/// Where bytes stand in a file.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Spot {
-    pub at: u64,
-    pub length: u32,
-}
 
 /// A block.
 #[derive(Clone, Copy, Debug)]
@@ -30,13 +25,16 @@ pub(super) struct Entry {
     pub from: Wall,
     pub to: Wall,
     pub kind: Kind,
+    /// False for rows that a released version has made.
+    pub is_current: bool,
     count: u64,
 }
 
 impl Entry {
-    pub fn new(header: &Header, line: Spot, payload: Option<(u32, Spot)>) -> Self {
-        let &Header { number, kind, from, to, count, .. } = header;
-        Self { key: (0, number), id: header.id(), line, payload, sum: None, from, to, kind, count }
+    pub fn new(line: &Line, spot: Spot) -> Self {
+        let header @ &Header { number, kind, from, to, count, .. } = &line.block.header;
+        let (is_current, payload, line) = (kind == Kind::Raw || line.has_details, line.spot(), spot);
+        Self { key: (0, number), id: header.id(), line, payload, sum: None, from, to, kind, is_current, count }
     }
 }
 
@@ -56,6 +54,8 @@ const SHARES: [(Kind, f64); 3] = [(Kind::Raw, 0.6), (Kind::Minute, 0.3), (Kind::
 pub(super) struct Index {
     /// Chains, numbered as they come: their names are long.
     chains: Vec<Voter>,
+    /// The latest life in each. Of two stores of one gateway, that with the later one is the newer.
+    lives: Vec<Hlc>,
     blocks: BTreeMap<(u32, u64), Entry>,
     segments: BTreeMap<u32, Segment>,
     /// Length of the file of headers.
@@ -71,7 +71,8 @@ impl Index {
     }
 
     /// Adds a block. Its payload counts only if the file is there that it should stand in.
-    pub fn insert(&mut self, header: &Header, mut entry: Entry) {
+    pub fn insert(&mut self, line: &Line, spot: Spot) {
+        let (header, mut entry) = (&line.block.header, Entry::new(line, spot));
         entry.payload = entry.payload.filter(|(number, spot)| {
             let segment = self.segments.get_mut(number);
             segment.filter(|segment| spot.at + u64::from(spot.length) <= segment.bytes).is_some_and(|segment| {
@@ -86,6 +87,8 @@ impl Index {
             self.chains.len() - 1
         });
         entry.key.0 = chain as u32;
+        self.lives.resize(self.chains.len(), Hlc::default());
+        self.lives[chain] = self.lives[chain].max(line.block.covers.life);
         self.damage.remove(&entry.key);
         self.blocks.insert(entry.key, entry);
     }
@@ -112,6 +115,27 @@ impl Index {
     pub fn next_after(&self, key: Option<(u32, u64)>) -> Option<Entry> {
         let first = key.map_or((0, 0), |(chain, number)| (chain, number + 1));
         self.blocks.range(first..).next().map(|(_, entry)| *entry)
+    }
+
+    pub fn life_of(&self, entry: &Entry) -> Hlc {
+        self.lives[entry.key.0 as usize]
+    }
+
+    /// The gateway of the chain with this number.
+    pub fn node_of(&self, chain: u32) -> &NodeId {
+        &self.chains[chain as usize].node
+    }
+
+    /// The blocks of a chain that need not be made again: rows of a released version are, while their samples are held.
+    pub fn current_marks(&self, of: &Voter) -> Vec<Mark> {
+        let all = self.overlapping(Wall::default(), Wall::from_millis(u64::MAX), Some(of)).map(|(_, entry)| entry);
+        let thinned: Vec<Entry> = all.filter(|entry| entry.kind == Kind::Raw && entry.payload.is_none()).collect();
+        let stays = |mark: &Mark| {
+            let is_current =
+                mark.kind != Kind::Minute || self.get(of, mark.number).is_some_and(|entry| entry.is_current);
+            is_current || thinned.iter().any(|gone| gone.from <= mark.to && gone.to >= mark.from)
+        };
+        self.marks(of).into_iter().filter(stays).collect()
     }
 
     pub fn has_segment(&self, number: u32) -> bool {

@@ -24,30 +24,34 @@ mod read;
 mod sealed;
 mod sums;
 mod tail;
+mod unsealed;
 mod written;
 #[cfg(test)]
 mod tests;
 
 use std::io;
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard, RwLock};
 
 use tracing::{info, warn};
 
 use crate::storage::disk_bytes;
-use sensorctl_core::id::Voter;
+use sensorctl_core::fusion::params::Rules;
+use sensorctl_core::id::{RegionId, Voter};
 use sensorctl_core::keeping::{Block, Keep};
-use sensorctl_core::series::Kind;
+use sensorctl_core::series::{Kind, has_details};
 use sensorctl_core::time::Wall;
 
 #[doc(hidden)]
 pub use damage::Damage;
 use folder::Folder;
-use headers::Line;
-use index::{Entry, Index, Spot};
+use headers::{Line, Spot};
+use index::Index;
 pub use read::SeriesFilter;
 pub use sums::SummaryQuery;
 use tail::Tail;
+#[doc(hidden)]
+pub use unsealed::Unsealed;
 
 /// Room for a history if nobody says otherwise.
 pub const SIZE_MAX: u64 = 1 << 30;
@@ -69,6 +73,8 @@ struct Inner {
     index: Mutex<Index>,
     /// Held by whoever writes.
     tails: Mutex<Tails>,
+    /// The rules that say how each channel is summed up, and the region that they are applied to.
+    profiles: RwLock<Option<(Rules, RegionId)>>,
 }
 
 #[derive(Default)]
@@ -147,13 +153,18 @@ impl History {
             index.written.add(bytes.len() as u64);
             payload = Some((segment, at));
         }
-        let line = Line { block: Block { payload: None, ..block.clone() }, payload };
+        let has_details = block.header.kind != Kind::Raw && block.payload.as_deref().is_some_and(has_details);
+        let line = Line {
+            block: Block { header: block.header.clone(), covers: block.covers, payload: None },
+            payload,
+            has_details,
+        };
         let (at, bytes) = (self.index().headers, line.write());
         folder.write_at(headers::FILE, at, &bytes)?;
         let mut index = self.index();
         index.headers += bytes.len() as u64;
         index.written.add(bytes.len() as u64);
-        index.insert(&block.header, Entry::new(&block.header, Spot { at, length: bytes.len() as u32 }, line.spot()));
+        index.insert(&line, Spot { at, length: bytes.len() as u32 });
         index.find_hole_before(&block.header);
         while index.bytes() > self.0.size_max {
             let Some(oldest) = index.thin() else { break };

@@ -3,12 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, RwLock};
 
 use tracing::warn;
 
 use crate::history::folder::Folder;
-use crate::history::index::{Entry, Index, Spot};
+use crate::history::headers::Spot;
+use crate::history::index::{Entry, Index};
 use crate::history::tail::Tail;
 use crate::history::{History, Inner, Tails, damage, headers};
 use crate::storage::Depth;
@@ -59,7 +60,8 @@ impl History {
         }
         let after_holes = index.after_holes();
         let (index, tails) = (Mutex::new(index), Mutex::new(tails));
-        let history = Self(Arc::new(Inner { me: me.clone(), folder, size_max, index, tails }));
+        let history =
+            Self(Arc::new(Inner { me: me.clone(), folder, size_max, index, tails, profiles: RwLock::default() }));
         for block in after_holes.into_iter().filter_map(|entry| history.load(entry)) {
             history.index().find_hole_before(&block.header);
         }
@@ -92,7 +94,7 @@ impl Contents {
         let mut missing = Vec::new();
         let state = headers::read(&file, |spot, line| {
             let (payload, chain) = (line.spot(), line.block.chain());
-            index.insert(&line.block.header, Entry::new(&line.block.header, spot, payload));
+            index.insert(&line, spot);
             let without = index.get(&chain, line.block.header.number).filter(|entry| entry.payload.is_none());
             missing.extend(without.zip(payload));
             if newest.get(&chain).is_none_or(|held| held.header.number <= line.block.header.number) {

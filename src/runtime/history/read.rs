@@ -4,13 +4,15 @@ use rustix::io::Errno;
 use tracing::warn;
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::history::headers::Line;
-use crate::history::index::{Entry, Spot};
+use crate::history::headers::{Line, Spot};
+use crate::history::index::Entry;
+use crate::history::unsealed::Unsealed;
 use crate::history::{History, headers, payloads};
+use sensorctl_core::hlc::Hlc;
 use sensorctl_core::id::{Channel, NodeId, Voter};
 use sensorctl_core::keeping::{Block, TailPosition};
 use sensorctl_core::series;
-use sensorctl_core::series::{Kind, Series};
+use sensorctl_core::series::{Kind, Sample, Series, Source, Span};
 use sensorctl_core::time::Wall;
 
 /// Says which readings are asked for.
@@ -18,6 +20,65 @@ pub type SeriesFilter<'a> = &'a dyn Fn(&NodeId, &Channel) -> bool;
 
 /// Samples in the blocks of a part, if there are several.
 const PART_SAMPLES: u64 = 200_000;
+
+/// Where samples stand, in the order in which they were written.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Place {
+    /// The latest life of its chain, and its number.
+    Block(Hlc, u64),
+    Piece(usize),
+}
+
+/// The earliest samples that were found so far.
+struct Found {
+    /// Each with whether it is of its own gateway's chain, which counts before others.
+    parts: Vec<((bool, Place), Source, Vec<Sample>)>,
+    len: usize,
+    count: usize,
+    /// Nothing is held from this time on.
+    to: Wall,
+}
+
+impl Found {
+    fn add(&mut self, chain: &NodeId, place: Place, source: Source, mut samples: Vec<Sample>) {
+        samples.truncate(samples.partition_point(|sample| sample.time < self.to));
+        if !samples.is_empty() {
+            self.len += samples.len();
+            self.parts.push(((source.0 == *chain, place), source, samples));
+        }
+        if self.len / 2 > self.count {
+            self.cut();
+        }
+    }
+
+    /// Drops what is later than the first `count` samples.
+    fn cut(&mut self) {
+        let mut times: Vec<Wall> = self.parts.iter().flat_map(|(.., all)| all).map(|sample| sample.time).collect();
+        self.to = Wall::from_millis(times.select_nth_unstable(self.count).1.as_millis().saturating_add(1));
+        for (.., samples) in &mut self.parts {
+            samples.truncate(samples.partition_point(|sample| sample.time < self.to));
+            samples.shrink_to_fit();
+        }
+        self.parts.retain(|(.., samples)| !samples.is_empty());
+        self.len = self.parts.iter().map(|(.., samples)| samples.len()).sum();
+        // Very many may be of one time.
+        self.count = self.count.max(self.len / 2);
+    }
+
+    fn finish(mut self) -> (Series, Wall) {
+        self.parts.sort_by_key(|(rank, ..)| *rank);
+        let mut all = Series::new();
+        for (_, source, mut samples) in self.parts {
+            let held = all.entry(source).or_default();
+            if held.is_empty() { *held = samples } else { held.append(&mut samples) }
+        }
+        // What was added last counts.
+        for samples in all.values_mut().filter(|all| !all.is_sorted_by(|a, b| a.time < b.time)) {
+            series::arrange(samples);
+        }
+        (all, self.to)
+    }
+}
 
 impl History {
     /// A block, without its payload if that is gone or damaged.
@@ -50,38 +111,85 @@ impl History {
     ///
     /// Takes memory for all of them, a hundred bytes each: ask for long times [part](Self::part) by part.
     pub fn read(&self, from: Wall, to: Wall, wanted: SeriesFilter<'_>) -> Series {
-        self.read_of(from, to, None, wanted)
+        let blocks = self.index().between(from, to, None);
+        self.collect(blocks, &Unsealed::default(), (from, to), wanted, usize::MAX).0
     }
 
-    /// The same, from one chain alone if there is one.
-    pub(super) fn read_of(&self, from: Wall, to: Wall, chain: Option<&Voter>, wanted: SeriesFilter<'_>) -> Series {
-        let entries = self.index().between(from, to, chain);
-        self.samples_in(entries, from, to, wanted)
+    /// The first `count` samples or more from one time until before another, with those that are in no block yet. Returns
+    /// the time before which they are complete. Takes memory for twice that count, and for one channel of one block.
+    #[doc(hidden)]
+    pub fn read_some(
+        &self,
+        from: Wall,
+        to: Wall,
+        wanted: SeriesFilter<'_>,
+        unsealed: &Unsealed,
+        count: usize,
+    ) -> (Series, Wall) {
+        let blocks = self.index().between(from, to, None);
+        self.collect(blocks, unsealed, (from, to), wanted, count)
     }
 
-    pub(super) fn samples_in(&self, blocks: Vec<Entry>, from: Wall, to: Wall, wanted: SeriesFilter<'_>) -> Series {
-        let (mut own, mut others) = (Series::new(), Series::new());
-        for Block { header, payload, .. } in blocks.into_iter().filter_map(|entry| self.load(entry)) {
+    /// The same without the blocks.
+    #[doc(hidden)]
+    pub fn read_unsealed(
+        &self,
+        from: Wall,
+        to: Wall,
+        wanted: SeriesFilter<'_>,
+        unsealed: &Unsealed,
+        count: usize,
+    ) -> (Series, Wall) {
+        self.collect(Vec::new(), unsealed, (from, to), wanted, count)
+    }
+
+    /// The first time from this one on of which anything may be held.
+    #[doc(hidden)]
+    pub fn next_time(&self, from: Wall, unsealed: &Unsealed) -> Option<Wall> {
+        let sealed =
+            self.index().overlapping(from, Wall::from_millis(u64::MAX), None).map(|(_, it)| it.from.max(from)).min();
+        sealed.into_iter().chain(unsealed.next_time(from)).min()
+    }
+
+    /// The hours of the earliest block within this time whose samples are gone.
+    #[doc(hidden)]
+    pub fn first_thinned(&self, from: Wall, to: Wall) -> Option<(Wall, Wall)> {
+        let after = |time: Wall| Wall::from_millis(Span::Hour.start(time).as_millis() + 3_600_000);
+        let index = self.index();
+        let all = index.overlapping(Span::Hour.start(from), after(to), None).map(|(_, entry)| entry);
+        let gone = all.filter(|entry| entry.kind == Kind::Raw && entry.payload.is_none());
+        gone.map(|entry| (Span::Hour.start(entry.from), after(entry.to))).min().filter(|(begin, _)| *begin < to)
+    }
+
+    pub(super) fn collect(
+        &self,
+        mut blocks: Vec<Entry>,
+        unsealed: &Unsealed,
+        (from, to): (Wall, Wall),
+        wanted: SeriesFilter<'_>,
+        count: usize,
+    ) -> (Series, Wall) {
+        let mut found = Found { parts: Vec::new(), len: 0, count, to };
+        blocks.sort_by_key(|entry| entry.from);
+        for entry in blocks {
+            if entry.from >= found.to {
+                break;
+            }
             // It may have been deleted just now.
-            let Some(payload) = payload else { continue };
-            let samples = series::unpack(&payload, wanted).unwrap_or_else(|error| {
+            let Some(Block { header, payload: Some(payload), .. }) = self.load(entry) else { continue };
+            let place = Place::Block(self.index().life_of(&entry), header.number);
+            let within = from..found.to;
+            let add = |source, samples| found.add(&header.node, place, source, samples);
+            if let Err(error) = series::each_samples(&payload, wanted, within, add) {
                 warn!(chain = %header.node, block = header.number, err = %error, "a block of the history cannot be read");
-                Series::new()
-            });
-            for (source, mut samples) in samples {
-                samples.retain(|sample| (from..to).contains(&sample.time));
-                if !samples.is_empty() {
-                    let all = if source.0 == header.node { &mut own } else { &mut others };
-                    all.entry(source).or_default().append(&mut samples);
-                }
             }
         }
-        for (source, mut samples) in own {
-            others.entry(source).or_default().append(&mut samples);
+        for part in 0..unsealed.len() {
+            let within = (from, found.to);
+            unsealed
+                .each(part, within, wanted, |of, source, samples| found.add(of, Place::Piece(part), source, samples));
         }
-        // What was added last counts.
-        others.values_mut().for_each(series::arrange);
-        others
+        found.finish()
     }
 
     /// Reads a block. What is damaged counts as gone, and is asked for.

@@ -1,19 +1,24 @@
 //! Rows of minutes and hours: read from blocks of them, and made from samples where those say more.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use tracing::warn;
 
 use crate::history::History;
 use crate::history::index::{Entry, Index};
 use crate::history::read::SeriesFilter;
-use sensorctl_core::id::Voter;
+use crate::history::unsealed::Unsealed;
+use sensorctl_core::fusion::params::Rules;
+use sensorctl_core::id::{RegionId, Voter};
+use sensorctl_core::keeping::Block;
 use sensorctl_core::series;
-use sensorctl_core::series::{Due, Kind, Sealed, Series, Span, Table};
+use sensorctl_core::series::{Detail, Due, Kind, Profile, Row, Sealed, Series, Source, Span, Table};
 use sensorctl_core::time::Wall;
 
 const HOUR: u64 = 3_600_000;
 const DAY: u64 = 24 * HOUR;
+/// Samples that are read at a time.
+const PART_SAMPLES: usize = 20_000;
 
 /// The series and samples of which summaries are wanted.
 pub struct SummaryQuery<'a> {
@@ -40,22 +45,42 @@ impl Stretch {
     fn goes_on_with(&self, next: &Self) -> bool {
         let lines = |stretch: &Self| stretch.sums.iter().map(|entry| entry.line.at).collect::<Vec<_>>();
         let is_alone = |stretch: &Self| stretch.is_thinned && !stretch.is_summed_up;
-        self.is_summed_up == next.is_summed_up && !is_alone(self) && !is_alone(next) && lines(self) == lines(next)
+        (self.is_summed_up, self.is_thinned) == (next.is_summed_up, next.is_thinned)
+            && !is_alone(self)
+            && !is_alone(next)
+            && lines(self) == lines(next)
     }
 }
 
 impl History {
+    /// From now on channels are summed up by these rules, as they apply to this region.
+    #[doc(hidden)]
+    pub fn follow(&self, rules: Rules, region: RegionId) {
+        *self.0.profiles.write().expect("no holder panics") = Some((rules, region));
+    }
+
+    /// How a channel with this unit is summed up.
+    #[doc(hidden)]
+    pub fn profile(&self, (node, channel): &Source, unit: Option<&str>) -> Profile {
+        let profiles = self.0.profiles.read().expect("no holder panics");
+        let of = |(rules, region): &(Rules, RegionId)| Profile {
+            ttl_ms: rules.params().ttl_ms,
+            kind: rules.kind(region, node, channel, unit),
+        };
+        profiles.as_ref().map(of).unwrap_or_default()
+    }
+
     /// Sums up what is due of this gateway's own chain.
     pub fn sum_up(&self, now: Wall) -> Option<Sealed> {
         let me = &self.0.me;
-        let due = series::due(&self.index().marks(me), now)?;
+        let due = series::due(&self.index().current_marks(me), now)?;
         let all = SummaryQuery { wanted: &|_, _| true, recent: &Series::new() };
-        Some(due.seal(&self.rows_of(due, Some(me), &all)))
+        Some(due.seal(&self.rows_of(due, due.kind, Some(me), &all)))
     }
 
     /// Rows of a time: of minutes or of hours, whichever it says.
     pub fn rows(&self, time: Due, question: &SummaryQuery<'_>) -> Table {
-        self.rows_of(time, None, question)
+        self.rows_of(time, time.kind, None, question)
     }
 
     /// Hours of this time of which samples are gone.
@@ -66,21 +91,24 @@ impl History {
         all.filter(|stretch| stretch.is_thinned).map(|stretch| stretch.time).collect()
     }
 
-    fn rows_of(&self, time: Due, chain: Option<&Voter>, question: &SummaryQuery<'_>) -> Table {
+    /// The rows of a time, put together to those of `length` as early as possible: hours need little memory.
+    fn rows_of(&self, time: Due, length: Kind, chain: Option<&Voter>, question: &SummaryQuery<'_>) -> Table {
         let mut all = Table::new();
         let stretches = stretches(&self.index(), time, chain, question);
         for stretch in stretches {
             let mut rows = Table::new();
-            if stretch.is_summed_up || stretch.is_thinned || time.kind == Kind::Hour {
+            if stretch.is_summed_up || stretch.is_thinned {
                 for entry in &stretch.sums {
-                    series::fuller(&mut rows, self.rows_in(*entry, stretch.time, question.wanted));
+                    series::fuller(&mut rows, self.rows_in(*entry, stretch.time, length, question.wanted));
                 }
             }
             if !stretch.is_summed_up {
                 match time.kind {
-                    Kind::Hour => series::fuller(&mut rows, self.hours(stretch.time, chain, question)),
-                    _ if stretch.is_thinned => add(&mut rows, self.minutes(&stretch, chain, question)),
-                    _ => rows = self.minutes(&stretch, chain, question),
+                    Kind::Hour => {
+                        let minutes = Due { kind: Kind::Minute, ..stretch.time };
+                        series::fuller(&mut rows, self.rows_of(minutes, length, chain, question));
+                    }
+                    _ => self.add(&mut rows, self.of_samples(&stretch, length, chain, question), length),
                 }
             }
             for (source, mut rows) in rows {
@@ -90,67 +118,90 @@ impl History {
         all
     }
 
-    /// Rows of minutes from samples: from all of them, or, if some are gone, from those that are newer than the rows.
-    fn minutes(&self, stretch: &Stretch, chain: Option<&Voter>, question: &SummaryQuery<'_>) -> Table {
-        let (mut table, mut from, end) = (Table::new(), stretch.time.from, stretch.time.to);
+    /// Rows from samples: from all of them, or, if some are gone, from those that are newer than the stored rows.
+    fn of_samples(&self, stretch: &Stretch, length: Kind, chain: Option<&Voter>, question: &SummaryQuery<'_>) -> Table {
+        let (mut table, mut minutes) = (Table::new(), Table::new());
+        let (mut from, end, nothing) = (stretch.time.from, stretch.time.to, Unsealed::default());
         while from < end {
-            // A minute is never cut in two.
-            let cut = Span::Minute.start(self.part(from, end));
-            let to = if cut > from { cut } else { Wall::from_millis(from.as_millis() + 60_000).min(end) };
-            let mut samples = match stretch.is_thinned {
-                true => self.samples_in(stretch.newer.clone(), from, to, question.wanted),
-                false => self.read_of(from, to, chain, question.wanted),
+            let read = |to: Wall, count| {
+                let blocks =
+                    if stretch.is_thinned { stretch.newer.clone() } else { self.index().between(from, to, chain) };
+                self.collect(blocks, &nothing, (from, to), question.wanted, count)
             };
-            let recent = recent(question, Due { kind: Kind::Raw, from, to });
-            series::merge(&mut samples, recent);
-            for (source, samples) in samples {
-                table.entry(source).or_default().extend(series::rows(&samples, Span::Minute));
+            let (mut samples, mut to) = read(end, PART_SAMPLES);
+            // A minute is never cut in two.
+            to = if to < end { Span::Minute.start(to) } else { to };
+            if to <= from {
+                (samples, to) = read(Wall::from_millis(from.as_millis() + 60_000).min(end), usize::MAX);
+            }
+            let part = Due { kind: Kind::Raw, from, to };
+            let mut newest = recent(question, part);
+            series::merge(&mut newest, samples);
+            for (source, samples) in newest {
+                let profile = self.profile(&source, samples.iter().rev().find_map(|sample| sample.unit.as_deref()));
+                minutes.entry(source).or_default().extend(series::rows_by(part.part(&samples), Span::Minute, profile));
+            }
+            let whole = if to < end && length == Kind::Hour { Span::Hour.start(to) } else { to };
+            for (source, rows) in &mut minutes {
+                let whole: Vec<Row> = rows.drain(..rows.partition_point(|row| row.from < whole)).collect();
+                if !whole.is_empty() {
+                    table.entry(source.clone()).or_default().extend(self.lengthened(
+                        source,
+                        whole,
+                        Kind::Minute,
+                        length,
+                    ));
+                }
             }
             from = to;
         }
         table
     }
 
-    /// Rows of hours from those of minutes, day by day.
-    fn hours(&self, time: Due, chain: Option<&Voter>, question: &SummaryQuery<'_>) -> Table {
-        let (mut table, mut from) = (Table::new(), time.from);
-        while from < time.to {
-            let to = Wall::from_millis((from.as_millis() / DAY + 1) * DAY).min(time.to);
-            for (source, minutes) in self.rows_of(Due { kind: Kind::Minute, from, to }, chain, question) {
-                table.entry(source).or_default().extend(series::coarser(&minutes, Span::Hour));
-            }
-            from = to;
+    fn rows_in(&self, entry: Entry, time: Due, length: Kind, wanted: SeriesFilter<'_>) -> Table {
+        let mut table = Table::new();
+        let Some(Block { header, payload: Some(payload), .. }) = self.load(entry) else { return table };
+        let row_ms = if entry.kind == Kind::Hour { HOUR } else { 60_000 };
+        let take = |source: Source, mut rows: Vec<Row>| {
+            rows.iter_mut().for_each(|row| row.detail = row.detail.or_else(|| Some(Detail::assumed(row, row_ms))));
+            let rows = self.lengthened(&source, rows, entry.kind, length);
+            table.insert(source, rows);
+        };
+        if let Err(error) = series::each_rows(&payload, wanted, Some(time.from..time.to), take) {
+            warn!(chain = %header.node, block = header.number, err = %error, "a block of the history cannot be read");
         }
         table
     }
 
-    fn rows_in(&self, entry: Entry, time: Due, wanted: SeriesFilter<'_>) -> Table {
-        let Some(block) = self.load(entry) else { return Table::new() };
-        let Some(payload) = block.payload else { return Table::new() };
-        let mut rows = series::unpack_rows(&payload, wanted).unwrap_or_else(|error| {
-            warn!(chain = %block.header.node, block = block.header.number, err = %error,
-                "a block of the history cannot be read");
-            Table::new()
-        });
-        rows.values_mut().for_each(|rows| *rows = time.part(rows).to_vec());
-        rows.retain(|_, rows| !rows.is_empty());
-        rows
+    fn lengthened(&self, source: &Source, rows: Vec<Row>, has: Kind, wanted: Kind) -> Vec<Row> {
+        if has == wanted { rows } else { self.joined(source, &rows, wanted) }
+    }
+
+    fn joined(&self, source: &Source, rows: &[Row], length: Kind) -> Vec<Row> {
+        let unit = rows.iter().rev().find_map(|row| row.values.as_ref()?.unit.as_deref());
+        series::coarser_by(
+            rows,
+            if length == Kind::Hour { Span::Hour } else { Span::Minute },
+            self.profile(source, unit),
+        )
+    }
+
+    /// Adds rows of samples that the others do not sum up.
+    fn add(&self, into: &mut Table, other: Table, length: Kind) {
+        for (source, mut rows) in other {
+            if let Some(held) = into.remove(&source) {
+                rows.splice(..0, held);
+                rows.sort_by_key(|row| row.from);
+                rows = self.joined(&source, &rows, length);
+            }
+            into.insert(source, rows);
+        }
     }
 }
 
 fn recent(question: &SummaryQuery<'_>, time: Due) -> Series {
     let parts = question.recent.iter().map(|(source, samples)| (source.clone(), time.part(samples).to_vec()));
     parts.filter(|(_, samples)| !samples.is_empty()).collect()
-}
-
-/// Adds rows of samples that the others do not sum up.
-fn add(into: &mut Table, other: Table) {
-    for (source, rows) in other {
-        let all = into.entry(source).or_default();
-        all.extend(rows);
-        all.sort_by_key(|row| row.from);
-        *all = series::coarser(all, Span::Minute);
-    }
 }
 
 /// What is known of a slot from one chain.
@@ -179,7 +230,7 @@ fn stretches(index: &Index, time: Due, chain: Option<&Voter>, question: &Summary
                 // Rows of hours lack newer samples and newer rows of minutes, those of minutes newer samples.
                 true if entry.kind < time.kind => known.newer.push(entry),
                 true => {}
-                false => known.is_thinned |= entry.kind == Kind::Raw,
+                false => known.is_thinned |= entry.kind < time.kind,
             }
         }
     }
@@ -188,10 +239,15 @@ fn stretches(index: &Index, time: Due, chain: Option<&Voter>, question: &Summary
         let from = Wall::from_millis(slot * length).max(time.from);
         let to = Wall::from_millis((slot + 1) * length).min(time.to);
         let time = Due { from, to, ..time };
-        let sums = known.values().filter_map(|known| known.sums).collect();
+        let sums: Vec<Entry> = known.values().filter_map(|known| known.sums).collect();
         let newer: Vec<Entry> = known.values().flat_map(|known| known.newer.iter().copied()).collect();
-        let is_summed_up = newer.is_empty() && question.recent.values().all(|samples| time.part(samples).is_empty());
         let is_thinned = known.values().any(|known| known.is_thinned);
+        // Two stores of one gateway may each have a part of a channel, or one a correction of the other.
+        let is_split = known.keys().map(|chain| index.node_of(*chain)).collect::<BTreeSet<_>>().len() < known.len();
+        let are_exact = !is_split && sums.iter().all(|entry| entry.is_current);
+        let is_summed_up = (are_exact || is_thinned)
+            && newer.is_empty()
+            && question.recent.values().all(|samples| time.part(samples).is_empty());
         let next = Stretch { time, sums, newer, is_summed_up, is_thinned };
         match all.last_mut().filter(|last| last.goes_on_with(&next)) {
             Some(last) => last.time.to = to,

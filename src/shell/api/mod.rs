@@ -1,7 +1,11 @@
 //! The JSON of the HTTP API and of `-o json`.
 
 pub mod alarms;
+#[doc(hidden)]
+pub mod corrections;
 pub mod events;
+#[doc(hidden)]
+pub mod history_csv;
 pub mod model;
 pub mod overview;
 

@@ -296,7 +296,7 @@ pub struct HistoryRow {
     pub region: String,
     /// The sensor.
     pub channel: String,
-    /// The value, or the mean of all values.
+    /// The value, or what `summary` says of all values.
     pub value: Option<f64>,
     /// Unit of all values.
     pub unit: Option<String>,
@@ -316,9 +316,19 @@ pub struct HistoryRow {
     /// The last value.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last: Option<f64>,
-    /// The number of readings.
+    /// The number of good readings.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub count: Option<u64>,
+    /// The number of readings that are left out: not good, or in a unit that cannot be converted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub excluded: Option<u64>,
+    /// What `value` is: the `mean` by time, the mean `direction`, the `increase` of a counter, or the `share` of the time in
+    /// which a switch was on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub summary: Option<String>,
+    /// Until when the last value holds if no reading follows.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub valid_until: Option<String>,
 }
 
 /// Answer to `GET /v1/history/blocks`: the chains of sealed readings of a region.

@@ -85,7 +85,7 @@ pub async fn run(cx: &Context, args: TryArgs) -> Result<(), CliError> {
     let since = now.checked_sub(args.last.0).map_err(|_| CliError::usage("--last is longer than time itself"))?;
     let step = if args.last.0 <= SHORT { FINE } else { COARSE };
     let every = Some(Span(step).to_string());
-    let past = PastArgs { since: Some(since), until: Some(now), every };
+    let past = PastArgs { begin: Some(since.into()), until: Some(now), every };
     let mut pages = Pages::new(&client, "**", &past, since);
     let mut regions: BTreeMap<RegionId, Replay<'_>> = BTreeMap::new();
     while let Some(page) = pages.next().await? {

@@ -8,9 +8,9 @@ use jiff::Timestamp;
 use crate::client::Client;
 use crate::error::{CliError, Kind};
 use crate::print::output::{Column, Format, number, or_dash, say, text};
+use crate::print::time::Since;
 use crate::print::{fields, flat, output, time};
 use crate::verbs::fuse::{estimate_text, interval, notes};
-use sensorctl_core::spelling::encode;
 use sensorctl_shell::api::model::{PastEstimate, PastEstimates};
 
 /// Long times are read from disk.
@@ -19,8 +19,8 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 #[derive(Args, Clone)]
 pub struct BandArgs {
     /// Show estimates since then: 1h, 7d, yesterday, noon, 14:30, or a date
-    #[arg(long, value_name = "TIME", value_parser = time::moment, conflicts_with_all = ["at", "explain", "watch"])]
-    pub since: Option<Timestamp>,
+    #[arg(long, value_name = "TIME", value_parser = Since::parse, conflicts_with_all = ["at", "explain", "watch"])]
+    pub since: Option<Since>,
     /// End there [default: now]
     #[arg(long, value_name = "TIME", value_parser = time::moment, requires = "since")]
     pub until: Option<Timestamp>,
@@ -30,20 +30,14 @@ pub struct BandArgs {
 }
 
 /// Asks for estimates since a time. `query` says of what.
-pub async fn ask(client: &Client, query: &str, since: Timestamp, args: &BandArgs) -> Result<PastEstimates, CliError> {
+pub async fn ask(client: &Client, query: &str, since: Since, args: &BandArgs) -> Result<PastEstimates, CliError> {
     let until = args.until.map(|until| format!("&until={until}")).unwrap_or_default();
-    let every = args.every.as_deref().map(|every| format!("&every={}", encode(every))).unwrap_or_default();
-    client.get(&format!("/v1/fuse/history?since={since}{until}{every}&{query}"), TIMEOUT).await
+    let every = args.every.as_deref().map(|every| since.spans(every)).unwrap_or_default();
+    client.get(&format!("/v1/fuse/history?since={}{until}{every}&{query}", since.time), TIMEOUT).await
 }
 
 /// Prints the estimates since a time.
-pub async fn run(
-    format: Format,
-    client: &Client,
-    query: &str,
-    since: Timestamp,
-    args: &BandArgs,
-) -> Result<(), CliError> {
+pub async fn run(format: Format, client: &Client, query: &str, since: Since, args: &BandArgs) -> Result<(), CliError> {
     let found = ask(client, query, since, args).await?;
     match format {
         Format::Csv => {

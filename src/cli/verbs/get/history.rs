@@ -10,8 +10,10 @@ use crate::client::Client;
 use crate::context::Context;
 use crate::error::{CliError, Kind};
 use crate::print::output::{Column, Format, number, or_dash, say, text, value_text, wide};
-use crate::print::{fields, flat, output, time};
+use crate::print::time::Since;
+use crate::print::{output, time};
 use sensorctl_core::spelling::encode;
+use sensorctl_shell::api::history_csv;
 use sensorctl_shell::api::model::{HistoryPage, HistoryRow};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -20,12 +22,12 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 #[derive(Args, Clone)]
 pub struct PastArgs {
     /// Show what was measured since then: 1h, 7d, yesterday, noon, 14:30, or a date
-    #[arg(long, value_name = "TIME", value_parser = time::moment)]
-    pub since: Option<Timestamp>,
+    #[arg(long = "since", id = "since", value_name = "TIME", value_parser = Since::parse)]
+    pub begin: Option<Since>,
     /// End there [default: now]
     #[arg(long, value_name = "TIME", value_parser = time::moment, requires = "since")]
     pub until: Option<Timestamp>,
-    /// Sum up: one row with mean, minimum and maximum for each 5m, 1h or 1d
+    /// Sum up: one row with mean, minimum and maximum for each 5m, 1h, 1d, 1w or 1mo; of a counter its increase
     #[arg(long, value_name = "DURATION", requires = "since")]
     pub every: Option<String>,
 }
@@ -43,7 +45,8 @@ impl<'a> Pages<'a> {
     /// Asks for readings since a time.
     pub fn new(client: &'a Client, pattern: &str, past: &PastArgs, since: Timestamp) -> Self {
         let until = past.until.map(|until| format!("&until={until}")).unwrap_or_default();
-        let every = past.every.as_deref().map(|every| format!("&every={}", encode(every))).unwrap_or_default();
+        let every =
+            past.every.as_deref().map(|every| past.begin.unwrap_or(since.into()).spans(every)).unwrap_or_default();
         let question = format!("/v1/history?pattern={}{until}{every}", encode(pattern));
         Self { client, question, next: Some(since.to_string()), silent: Vec::new() }
     }
@@ -81,25 +84,29 @@ pub async fn run(
                 None => whole = Some(page),
             },
             Format::Ndjson => {
-                for row in &page.rows {
-                    writeln!(out, "{}", output::json_line("sensorctl/history/v1", row))?;
-                }
+                let lines: String =
+                    page.rows.iter().map(|row| output::json_line("sensorctl/history/v1", row) + "\n").collect();
+                out.write_all(lines.as_bytes())?;
             }
             Format::Csv => {
-                if !any {
-                    writeln!(out, "{}", fields::PAST.join(","))?;
-                }
-                for row in &page.rows {
-                    write!(out, "{}", flat::csv_row(fields::PAST, row))?;
-                }
+                let mut text = if any { Vec::new() } else { history_csv::HEADER.into() };
+                history_csv::write(&page.rows, &mut text);
+                out.write_all(&text)?;
             }
         }
         any = true;
     }
     if let Some(mut page) = whole {
         (page.next, page.silent) = (None, pages.silent.clone());
-        let columns = if past.every.is_some() { SUMMED_UP } else { COLUMNS };
-        output::print(cx.format, &page, &page.rows, columns)?;
+        let mut columns = if past.every.is_some() { SUMMED_UP } else { COLUMNS }.to_vec();
+        if past.every.is_some() && page.rows.iter().any(|row| row.summary.as_deref().is_some_and(|it| it != "mean")) {
+            columns[3] = number("value", mean);
+            columns.insert(4, text("is", |row| row.summary.clone().unwrap_or_default()));
+        }
+        if past.every.is_some() && page.rows.iter().any(|row| row.note.is_some()) {
+            columns.push(text("note", |row| row.note.clone().unwrap_or_default()));
+        }
+        output::print(cx.format, &page, &page.rows, &columns)?;
         if page.rows.is_empty() && cx.format.is_for_people() {
             eprintln!("nothing that matches {pattern} was measured in that time");
         }
@@ -122,11 +129,15 @@ const COLUMNS: &[Column<HistoryRow>] = &[
     text("note", |row| row.note.clone().unwrap_or_default()),
 ];
 
+fn mean(row: &HistoryRow) -> String {
+    or_dash(row.value.map(|value| value_text(value, row.sigma)))
+}
+
 const SUMMED_UP: &[Column<HistoryRow>] = &[
     text("from", |row| time::date_time(&row.time)),
     text("node", |row| row.node.clone()),
     text("channel", |row| row.channel.clone()),
-    number("mean", |row| or_dash(row.value.map(|value| value_text(value, row.sigma)))),
+    number("mean", mean),
     number("min", |row| or_dash(row.min.map(|value| value_text(value, None)))),
     number("max", |row| or_dash(row.max.map(|value| value_text(value, None)))),
     number("readings", |row| or_dash(row.count)),

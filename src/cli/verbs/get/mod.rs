@@ -39,7 +39,7 @@ pub struct GetArgs {
 
 pub async fn run(cx: &Context, args: GetArgs) -> Result<(), CliError> {
     let client = cx.client_for(args.from.as_deref().or(cx.node.as_deref()))?;
-    if let Some(since) = args.past.since {
+    if let Some(since) = args.past.begin.map(|since| since.time) {
         return history::run(cx, &client, &args.pattern, &args.past, since).await;
     }
     let as_of = args.as_of.map(|index| format!("&as_of={index}")).unwrap_or_default();

@@ -1,7 +1,8 @@
 //! `GET /v1/fuse/history`: estimates over time, from what was kept of their sensors.
 //!
-//! They are computed when somebody asks, by the rules of today. So there are estimates of all that was ever measured, also
-//! of what came late or was imported.
+//! They are computed when somebody asks, by the rules of today, from the sensors that the history has for that time. So
+//! there are estimates of all that was ever measured, also of what came late or was imported. As in the present, a reading
+//! counts until its `ttl` is over.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,22 +13,23 @@ use axum::http::StatusCode;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use crate::api::model::{Estimates, HistoryRow, PastEstimate, PastEstimates};
+use crate::api::model::{HistoryRow, PastEstimate, PastEstimates};
 use crate::api::rfc3339;
 use crate::fusion::{EstimateFilter, fuse};
 use crate::http::error::Failure;
 use crate::http::remote::regions;
 use crate::http::routes::fuse::{is_wanted, of_region, row};
-use crate::http::routes::history::{LIMIT_MAX, every, moment, page, times};
+use crate::http::routes::history::{moment, page, times};
 use crate::http::routes::local_history::HistoryRequest;
 use crate::http::routes::readings::parse_pattern;
 use crate::http::state::Api;
-use crate::regions::Regions;
-use sensorctl_core::fusion::estimate::COPY;
+use crate::spans::Spans;
+use sensorctl_core::fusion::groups::Groups;
+use sensorctl_core::fusion::params::{GroupRule, Rules};
 use sensorctl_core::fusion::partial::Sensor;
 use sensorctl_core::id::{Channel, NodeId, RegionId};
+use sensorctl_core::pattern::Pattern;
 use sensorctl_core::reading::{Quality, Reading};
-use sensorctl_core::spelling::written;
 use sensorctl_core::state::entry::Key;
 use sensorctl_core::time::Wall;
 use sensorctl_runtime::task;
@@ -36,8 +38,10 @@ use std::time::Duration;
 /// Times that a question is divided into unless it says otherwise, and at most.
 const TIMES: u64 = 300;
 const TIMES_MAX: u64 = 10_000;
-/// Channels of different names that may be fused here: each is a question of its own.
+/// Channels of different names that may be fused here.
 const CHANNELS_MAX: usize = 200;
+/// Rows that are read at a time.
+const PAGE_ROWS: usize = 10_000;
 /// How long a region whose readings stay there may take for its own estimates.
 const REGION_TIMEOUT: Duration = Duration::from_secs(15);
 
@@ -50,6 +54,8 @@ pub(super) struct BandQuery {
     since: Option<String>,
     until: Option<String>,
     every: Option<String>,
+    /// The time zone of days, weeks and months; UTC without it.
+    tz: Option<String>,
 }
 
 pub(super) async fn band(
@@ -59,7 +65,10 @@ pub(super) async fn band(
     let Query(query) = query.map_err(|error| Failure::bad_request(error.body_text()))?;
     let (since, until) = times(query.since, query.until, api.node.clock().now().wall)?;
     let length = until.millis_after(since).max(0) as u64;
-    let every = every(query.every.as_deref())?.unwrap_or_else(|| handy(length / TIMES));
+    let usual = format!("{}ms", handy(length / TIMES));
+    let spans =
+        Spans::parse(query.every.as_deref().unwrap_or(&usual), query.tz.as_deref()).map_err(Failure::bad_request)?;
+    let every = spans.millis();
     if length / every > TIMES_MAX {
         let message = format!("every is so short that there are more than {TIMES_MAX} estimates");
         return Err(Failure::bad_request(message).hint("make it longer, or ask for a shorter time"));
@@ -67,48 +76,18 @@ pub(super) async fn band(
     let wanted = EstimateFilter { quantity: query.quantity, region: query.region, group: query.group };
     let mut others = regions::others(&api).await?;
     others.retain(|region| region.keeps_readings && is_wanted(&wanted, &region.id));
-    let times = format!("since={}&until={}&every={every}ms", rfc3339(since), rfc3339(until));
+    let times = format!("since={}&until={}{}", rfc3339(since), rfc3339(until), spans.query());
     let path = |region: &RegionId| format!("/v1/fuse/history?{}&{times}", of_region(&wanted, region));
-    let (abroad, mut silent) = sensors_abroad(&api, &wanted, others.clone()).await;
     let theirs = regions::ask::<PastEstimates>(&api, others, REGION_TIMEOUT, path).await;
-    let mut sensors = api.fuser.sensors(&wanted).await?;
-    sensors.extend(abroad.keys().cloned());
-    let channels: BTreeSet<&Channel> = sensors.iter().map(|sensor| &sensor.channel).collect();
-    if channels.len() > CHANNELS_MAX {
-        let message = format!("these are {} channels, and at most {CHANNELS_MAX} are fused over time", channels.len());
-        return Err(Failure::bad_request(message).hint("name one quantity, as lobby/temp"));
-    }
-    let mut said = BTreeMap::<Wall, Vec<(Sensor, HistoryRow)>>::new();
-    for channel in channels {
-        let text = written(channel.as_str()).into_owned();
-        let mut from = since;
-        while from < until {
-            let pattern = parse_pattern(Some(&text))?;
-            let asked = HistoryRequest { pattern, since: from, until, every: Some(every), limit: LIMIT_MAX };
-            let page = page(&api, asked, false).await?;
-            silent.extend(page.silent);
-            for row in page.rows {
-                let Ok(node) = NodeId::new(&row.node) else { continue };
-                let sensor = Sensor { node, channel: channel.clone() };
-                if let Some(time) = moment(&row.time, until).filter(|_| sensors.contains(&sensor)) {
-                    said.entry(time).or_default().push((sensor, row));
-                }
-            }
-            from = page.next.and_then(|next| moment(&next, until)).unwrap_or(until);
-        }
-    }
-    let (regions, newest) = newest(&api, sensors).await?;
-    let (rules, home) = (api.node.params().fusion.clone(), api.node.params().region.clone());
-    let estimate = move |(time, rows): (Wall, Vec<(Sensor, HistoryRow)>)| {
-        let end = Wall::from_millis(time.as_millis() + every);
-        let readings = rows.iter().map(|(sensor, row)| {
-            let region: &RegionId = abroad.get(sensor).or_else(|| regions.get(&sensor.node)).unwrap_or(&home);
-            (region, sensor, reading(row, newest.get(sensor), end))
-        });
-        let estimates = fuse(readings, rules.clone(), &wanted, end).into_iter();
-        estimates.map(|shown| PastEstimate { time: rfc3339(time), estimate: row(shown, end) }).collect::<Vec<_>>()
-    };
-    let mut estimates: Vec<PastEstimate> = task::spawn_blocking(move || said.into_iter().flat_map(estimate).collect())
+    let rules = api.node.params().fusion.clone();
+    let first = spans.around(since).0;
+    let from = Wall::from_millis(first.as_millis().saturating_sub(rules.params().ttl_ms));
+    let mut past = Past { members: BTreeMap::new(), rows: BTreeMap::new(), silent: BTreeSet::new() };
+    past.read(&api, &rules, &wanted, &spans, (from, until)).await?;
+    let mut silent = std::mem::take(&mut past.silent);
+    let newest = newest(&api, past.members.keys().cloned().collect()).await?;
+    let estimate = move || past.fuse(&rules, &wanted, &spans, (first, until), &newest);
+    let mut estimates: Vec<PastEstimate> = task::spawn_blocking(estimate)
         .await
         .map_err(|error| Failure::new(StatusCode::INTERNAL_SERVER_ERROR, "fuse", error.to_string()))?;
     for (region, answer) in theirs {
@@ -132,33 +111,113 @@ pub(super) async fn band(
     }))
 }
 
-/// The sensors of `others`, whose readings stay there, if an estimate across regions is wanted; and the regions that did not
-/// answer.
-async fn sensors_abroad(
-    api: &Api,
-    wanted: &EstimateFilter,
-    others: Vec<regions::Region>,
-) -> (BTreeMap<Sensor, RegionId>, BTreeSet<String>) {
-    let (mut sensors, mut silent) = (BTreeMap::new(), BTreeSet::new());
-    // Only groups that a rule makes span regions.
-    if wanted.region.is_some() || api.node.params().fusion.params().groups.is_empty() {
-        return (sensors, silent);
-    }
-    let of_any_group = EstimateFilter { group: None, ..wanted.clone() };
-    let path = |region: &RegionId| format!("/v1/fuse?{}&explain=true", of_region(&of_any_group, region));
-    for (region, answer) in regions::ask::<Estimates>(api, others, regions::TIMEOUT, path).await {
-        let Ok((_, theirs)) = answer else {
-            silent.insert(region.to_string());
-            continue;
-        };
-        let parts = theirs.estimates.iter().flat_map(|estimate| &estimate.contributions);
-        for part in parts.filter(|part| part.reason.as_deref() != Some(COPY)) {
-            if let (Ok(node), Ok(channel)) = (NodeId::new(&part.node), Channel::new(&part.channel)) {
-                sensors.insert(Sensor { node, channel }, region.clone());
+/// What the sensors of the wanted estimates have said.
+struct Past {
+    /// The sensors that were found, each with its region if it belongs to a wanted estimate.
+    members: BTreeMap<Sensor, Option<RegionId>>,
+    rows: BTreeMap<Wall, BTreeMap<Sensor, HistoryRow>>,
+    silent: BTreeSet<String>,
+}
+
+impl Past {
+    async fn read(
+        &mut self,
+        api: &Api,
+        rules: &Rules,
+        wanted: &EstimateFilter,
+        spans: &Spans,
+        (since, until): (Wall, Wall),
+    ) -> Result<(), Failure> {
+        let (mut groups, mut channels) = (Groups::new(rules.clone()), BTreeSet::new());
+        for text in patterns(rules, wanted) {
+            let mut next = Some(since);
+            while let Some(since) = next {
+                let (pattern, every) = (parse_pattern(Some(&text))?, Some(spans.clone()));
+                let page = page(api, HistoryRequest { pattern, since, until, every, limit: PAGE_ROWS }, false).await?;
+                self.silent.extend(page.silent);
+                for row in page.rows {
+                    let (Ok(node), Ok(channel)) = (NodeId::new(&row.node), Channel::new(&row.channel)) else {
+                        continue;
+                    };
+                    let (sensor, Ok(region)) = (Sensor { node, channel }, RegionId::new(&row.region)) else { continue };
+                    let member = self.members.entry(sensor.clone()).or_default();
+                    if member.is_none() {
+                        groups.put(&region, &sensor.node, &sensor.channel, &reading(&row, None, until));
+                        let is_wanted =
+                            groups.of(&sensor).iter().any(|(key, of)| wanted.takes(&key.subject(Some(of), None)));
+                        *member = is_wanted.then_some(region);
+                    }
+                    if let Some(time) = moment(&row.time, until).filter(|_| member.is_some()) {
+                        channels.insert(sensor.channel.clone());
+                        self.rows.entry(time).or_default().insert(sensor, row);
+                    }
+                }
+                if channels.len() > CHANNELS_MAX {
+                    let message = format!(
+                        "these are {} channels or more, and at most {CHANNELS_MAX} are fused over time",
+                        channels.len()
+                    );
+                    return Err(Failure::bad_request(message).hint("name one quantity, as lobby/temp"));
+                }
+                next = page.next.and_then(|next| moment(&next, until));
             }
         }
+        Ok(())
     }
-    (sensors, silent)
+
+    /// The estimates of each span from `first` on.
+    fn fuse(
+        mut self,
+        rules: &Rules,
+        wanted: &EstimateFilter,
+        spans: &Spans,
+        (first, until): (Wall, Wall),
+        newest: &BTreeMap<Sensor, Reading>,
+    ) -> Vec<PastEstimate> {
+        let (mut estimates, mut known) = (Vec::new(), BTreeMap::<Sensor, HistoryRow>::new());
+        let mut at = self.rows.keys().next().copied().unwrap_or(until);
+        while at < until {
+            let (start, end) = spans.around(at);
+            known.retain(|_, row| {
+                row.valid_until.as_deref().and_then(|time| moment(time, until)).is_some_and(|time| time > start)
+            });
+            for row in known.values_mut() {
+                (row.value, row.quality) = (row.last, Quality::Good.as_str().to_owned());
+            }
+            known.extend(self.rows.extract_if(..end, |_, _| true).flat_map(|(_, rows)| rows));
+            let readings = known.iter().filter_map(|(sensor, row)| {
+                Some((self.members.get(sensor)?.as_ref()?, sensor, reading(row, newest.get(sensor), end)))
+            });
+            if start >= first {
+                let fused = fuse(readings, rules.clone(), wanted, end).into_iter();
+                estimates.extend(fused.map(|shown| PastEstimate { time: rfc3339(start), estimate: row(shown, end) }));
+            }
+            at = if known.is_empty() { self.rows.keys().next().copied().unwrap_or(until) } else { end };
+        }
+        estimates
+    }
+}
+
+/// Patterns that name all channels of the wanted estimates, and as few others as the rules tell.
+fn patterns(rules: &Rules, wanted: &EstimateFilter) -> BTreeSet<String> {
+    let globs = |rule: &GroupRule| -> Vec<String> {
+        let glob = |template: &String| {
+            template.split(['{', '}']).enumerate().map(|(at, part)| if at % 2 == 0 { part } else { "*" }).collect()
+        };
+        rule.channels.iter().map(glob).collect()
+    };
+    let all = &rules.params().groups;
+    let found: BTreeSet<String> = match (&wanted.quantity, &wanted.group) {
+        // A quantity is the end of its channels, unless a rule names it.
+        (Some(quantity), _) => {
+            let naming = all.iter().filter(|rule| rule.quantity.is_some());
+            naming.flat_map(globs).chain([format!("**/{quantity}")]).collect()
+        }
+        (None, Some(group)) => all.iter().filter(|rule| rule.name == *group).flat_map(globs).collect(),
+        (None, None) => BTreeSet::new(),
+    };
+    let is_usable = !found.is_empty() && found.iter().all(|text| Pattern::parse(text).is_ok());
+    if is_usable { found } else { BTreeSet::from(["**".to_owned()]) }
 }
 
 /// The next longer time that people think in, in milliseconds.
@@ -169,30 +228,32 @@ fn handy(length: u64) -> u64 {
 }
 
 /// What is known of these sensors now: a history keeps only what changes.
-async fn newest(api: &Api, sensors: BTreeSet<Sensor>) -> Result<(Regions, BTreeMap<Sensor, Reading>), Failure> {
+async fn newest(api: &Api, sensors: BTreeSet<Sensor>) -> Result<BTreeMap<Sensor, Reading>, Failure> {
     let known = api.node.inspect(move |node, _| {
         let reading = |sensor: Sensor| {
             let entry = node.replica().get(&Key::new(sensor.node.clone(), sensor.channel.clone()))?;
             Some((sensor, entry.value.reading()?))
         };
-        (Regions::known_to(node), sensors.into_iter().filter_map(reading).collect())
+        sensors.into_iter().filter_map(reading).collect()
     });
     Ok(known.await?)
 }
 
-/// The mean of a time as a reading of its end.
+/// What a span comes to as a reading of its end. A counter stands where it stood last.
 pub(super) fn reading(row: &HistoryRow, newest: Option<&Reading>, end: Wall) -> Reading {
+    let value = if row.summary.as_deref() == Some("increase") { row.last } else { row.value };
+    // A summary is of good readings, except where an older gateway has made it.
     let quality = match row.quality.as_str() {
         "bad" => Quality::Bad,
-        "uncertain" => Quality::Uncertain,
+        "uncertain" if row.excluded.is_none() => Quality::Uncertain,
         _ => Quality::Good,
     };
     Reading {
-        value: row.value,
+        value,
         unit: row.unit.clone(),
         sigma: row.sigma,
         quality,
-        note: row.note.clone(),
+        note: row.note.clone().filter(|_| quality != Quality::Good),
         time: end,
         step: newest.and_then(|newest| newest.step),
         device: newest.and_then(|newest| newest.device.clone()),

@@ -2,27 +2,33 @@
 //!
 //! This gateway answers from what it keeps itself, and asks others for the rest (`remote_history`).
 
-use std::cmp::Reverse;
 use std::collections::BTreeSet;
+use std::io;
 use std::time::Duration;
 
-use axum::Json;
+use axum::body::Body;
 use axum::extract::rejection::QueryRejection;
 use axum::extract::{Query, State};
-use axum::http::StatusCode;
+use axum::http::header::ACCEPT;
+use axum::http::{HeaderMap, StatusCode};
+use futures_util::{StreamExt as _, stream};
 use jiff::Timestamp;
 use schemars::JsonSchema;
 use serde::Deserialize;
+use tokio::sync::Semaphore;
 
-use crate::api::model::{HistoryPage, HistoryRow};
-use crate::api::rfc3339;
+use crate::api::model::HistoryPage;
+use crate::api::{history_csv, rfc3339};
 use crate::config::Span;
 use crate::http::error::Failure;
-use crate::http::routes::local_history::{HistoryRequest, read, recent};
+use crate::http::routes::local_history::{HistoryRequest, read};
 use crate::http::routes::readings::parse_pattern;
 use crate::http::routes::remote_history;
+use crate::http::signature::JsonOrCsv;
 use crate::http::state::Api;
 use crate::regions::Regions;
+use crate::spans::Spans;
+use sensorctl_core::history::History;
 use sensorctl_core::id::NodeId;
 use sensorctl_core::time::Wall;
 use sensorctl_runtime::task;
@@ -33,6 +39,10 @@ const SINCE: Duration = Duration::from_secs(3600);
 const LIMIT: usize = 10_000;
 pub(super) const LIMIT_MAX: usize = 100_000;
 
+/// Queries that read at a time in this process, and that may be under way at all.
+static READERS: Semaphore = Semaphore::const_new(2);
+static QUEUE: Semaphore = Semaphore::const_new(256);
+
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct HistoryQuery {
@@ -40,7 +50,11 @@ pub(super) struct HistoryQuery {
     since: Option<String>,
     until: Option<String>,
     every: Option<String>,
+    /// The time zone of days, weeks and months; UTC without it.
+    tz: Option<String>,
     limit: Option<usize>,
+    /// `json`, or `csv` for all pages in one answer.
+    format: Option<String>,
     /// Only what this gateway keeps itself.
     #[serde(default)]
     here: bool,
@@ -49,31 +63,66 @@ pub(super) struct HistoryQuery {
 pub(super) async fn history(
     State(api): State<Api>,
     query: Result<Query<HistoryQuery>, QueryRejection>,
-) -> Result<Json<HistoryPage>, Failure> {
+    headers: HeaderMap,
+) -> Result<JsonOrCsv<HistoryPage>, Failure> {
     let Query(query) = query.map_err(|error| Failure::bad_request(error.body_text()))?;
-    let now = api.node.clock().now().wall;
+    let is_csv = match query.format.as_deref() {
+        None => headers.get(ACCEPT).is_some_and(|accept| accept.as_bytes().starts_with(b"text/csv")),
+        Some(format @ ("json" | "csv")) => format == "csv",
+        Some(other) => return Err(Failure::bad_request(format!("format {other:?} is neither json nor csv"))),
+    };
     let here = query.here;
-    Ok(Json(page(&api, understand(query, now)?, here).await?))
+    let asked = understand(query, api.node.clock().now().wall)?;
+    let first = page(&api, asked.clone(), here).await?;
+    if is_csv { csv(api, asked, here, first).map(JsonOrCsv::Csv) } else { Ok(JsonOrCsv::Json(first)) }
+}
+
+/// All pages, each read when the client has taken the one before. CSV cannot say that a part is missing, so the answer
+/// then breaks off.
+fn csv(api: Api, asked: HistoryRequest, here: bool, first: HistoryPage) -> Result<Body, Failure> {
+    let lines = |page: HistoryPage, mut text: Vec<u8>| {
+        if !page.silent.is_empty() {
+            let why = format!("nobody who keeps them gives the readings of {}", page.silent.join(", "));
+            return Err(Failure::new(StatusCode::GATEWAY_TIMEOUT, "timeout", why).hint("format=json gives the others"));
+        }
+        history_csv::write(&page.rows, &mut text);
+        Ok((text, page.next.and_then(|next| moment(&next, Wall::default()))))
+    };
+    let (text, next) = lines(first, history_csv::HEADER.into())?;
+    let further = stream::try_unfold(next, move |next| {
+        let (api, asked) = (api.clone(), asked.clone());
+        async move {
+            let Some(since) = next else { return Ok(None) };
+            let page = page(&api, HistoryRequest { since, ..asked }, here).await;
+            page.and_then(|page| lines(page, Vec::new())).map(Some).map_err(|_| io::Error::other("a page is missing"))
+        }
+    });
+    Ok(Body::from_stream(stream::iter([Ok(text)]).chain(further)))
 }
 
 /// A page of what was asked for; with `here`, only of what this gateway keeps itself.
 pub(super) async fn page(api: &Api, asked: HistoryRequest, here: bool) -> Result<HistoryPage, Failure> {
+    let _queued = QUEUE
+        .try_acquire()
+        .map_err(|_| Failure::busy("too many queries of the history wait").hint("ask again in a second"))?;
+    // Held while this gateway's own history is read, and not while others are asked: they may wait for this one.
+    let reading = READERS.acquire().await.expect("the semaphore is never closed");
     let text = asked.pattern.clone();
-    let (recent, regions, sources) = api
+    let (tails, regions, sources) = api
         .node
         .inspect(move |node, _| {
             let regions = Regions::known_to(node);
             let sources = if here { Vec::new() } else { remote_history::sources(node, &regions, &text) };
-            (recent(node), regions, sources)
+            (node.history().map(History::tails), regions, sources)
         })
         .await?;
-    let Some(recent) = recent else {
+    let Some(tails) = tails else {
         return Err(Failure::not_found("this gateway keeps no history").hint("set history.keep = true"));
     };
     let (store, own) = (api.node.history().clone(), asked.clone());
     let home = api.node.params().region.clone();
     let region = move |node: &NodeId| regions.get(node).unwrap_or(&home).to_string();
-    let read = move || read(&own, &region, &store, recent);
+    let read = move || (read(&own, &region, &store, tails), drop(reading)).0;
     let (mut rows, mut next) = task::spawn_blocking(read)
         .await
         .map_err(|error| Failure::new(StatusCode::INTERNAL_SERVER_ERROR, "store", error.to_string()))?;
@@ -97,15 +146,14 @@ pub(super) async fn page(api: &Api, asked: HistoryRequest, here: bool) -> Result
         rows.retain(|(time, _)| *time < next);
     }
     // Both this gateway and another may have told of a time. Of sums, that of more readings counts.
-    let order = |row: &(Wall, HistoryRow)| (row.0, row.1.node.clone(), row.1.channel.clone(), Reverse(row.1.count));
-    rows.sort_by_cached_key(order);
+    rows.sort_by(|(at, a), (bt, b)| (at, &a.node, &a.channel, b.count).cmp(&(bt, &b.node, &b.channel, a.count)));
     rows.dedup_by(|(at, a), (bt, b)| (&*at, &a.node, &a.channel) == (&*bt, &b.node, &b.channel));
     Ok(HistoryPage {
         schema: "sensorctl/history/v1".to_owned(),
         answered_by: api.node.params().node.to_string(),
         since: rfc3339(asked.since),
         until: rfc3339(asked.until),
-        every_ms: asked.every,
+        every_ms: asked.every.as_ref().map(Spans::millis),
         rows: rows.into_iter().map(|(_, row)| row).collect(),
         next: next.map(rfc3339),
         silent,
@@ -126,7 +174,7 @@ fn damaged(api: &Api, asked: &HistoryRequest) -> BTreeSet<NodeId> {
 fn understand(query: HistoryQuery, now: Wall) -> Result<HistoryRequest, Failure> {
     let pattern = parse_pattern(query.pattern.as_deref())?;
     let (since, until) = times(query.since, query.until, now)?;
-    let every = every(query.every.as_deref())?;
+    let every = every(query.every.as_deref(), query.tz.as_deref())?;
     let limit = query.limit.unwrap_or(LIMIT).clamp(1, LIMIT_MAX);
     Ok(HistoryRequest { pattern, since, until, every, limit })
 }
@@ -144,13 +192,9 @@ pub(super) fn times(since: Option<String>, until: Option<String>, now: Wall) -> 
     Ok((since, time("until", until, Wall::from_millis(now.as_millis() + 1))?))
 }
 
-/// How long each time is that is summed up, in milliseconds.
-pub(super) fn every(text: Option<&str>) -> Result<Option<u64>, Failure> {
-    match text.map(str::parse::<Span>) {
-        None => Ok(None),
-        Some(Ok(every)) if every.0 >= Duration::from_millis(1) => Ok(Some(every.0.as_millis() as u64)),
-        Some(_) => Err(Failure::bad_request("every is no duration; write 5m, 1h or 1d")),
-    }
+/// The spans that are summed up, if any.
+pub(super) fn every(text: Option<&str>, zone: Option<&str>) -> Result<Option<Spans>, Failure> {
+    text.map(|every| Spans::parse(every, zone)).transpose().map_err(Failure::bad_request)
 }
 
 /// Reads a time: so long ago, or a date with its time and zone.

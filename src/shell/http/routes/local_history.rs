@@ -1,28 +1,30 @@
 //! One page of the past, from what this gateway keeps itself.
 //!
-//! For times of a minute or longer it reads what is summed up already, and the samples only where there are newer ones. If
-//! the samples are gone, it gives the minutes or hours that are left of them.
+//! It reads part after part, each of a bounded size, until the page is full. For spans of minutes or hours it reads the
+//! stored rows, and samples only where there are newer ones.
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::api::model::HistoryRow;
-use crate::api::rfc3339;
+use crate::http::routes::history_rows::{reading_row, stored_row, summary_row};
+use crate::spans::Spans;
+use sensorctl_core::fusion::kind::Kind as Quantity;
 use sensorctl_core::id::{Channel, NodeId};
-use sensorctl_core::keeping::Piece;
-use sensorctl_core::node::Node;
+use sensorctl_core::message::history::HistoryReturn;
 use sensorctl_core::pattern::Pattern;
-use sensorctl_core::reading::Quality;
-use sensorctl_core::series;
-use sensorctl_core::series::{Due, Kind, Picker, Row, Sample, Series, Source, Summary};
+use sensorctl_core::series::{Due, Kind, Profile, Row, Series, Source, Span, Summarizer, Table};
 use sensorctl_core::time::Wall;
-use sensorctl_runtime::history::{History, SeriesFilter, SummaryQuery};
+use sensorctl_runtime::history::{History, SeriesFilter, SummaryQuery, Unsealed};
 
 const MINUTE: u64 = 60_000;
 const HOUR: u64 = 60 * MINUTE;
 const DAY: u64 = 24 * HOUR;
-/// Rows of minutes or hours that are read at a time, more or less.
-const PART_ROWS: u64 = 200_000;
+/// Samples or rows that are read at a time, more or less.
+const PART_RECORDS: usize = 20_000;
+/// Channels that the first part is assumed to have.
+const CHANNELS_ASSUMED: usize = 500;
+/// How far back the last value of a counter is looked for, one step after the other.
+const COUNTER_LOOKBACK: [u64; 4] = [HOUR, 2 * DAY, 32 * DAY, 400 * DAY];
 
 /// A question, understood.
 #[derive(Clone)]
@@ -30,200 +32,283 @@ pub(super) struct HistoryRequest {
     pub pattern: Pattern,
     pub since: Wall,
     pub until: Wall,
-    pub every: Option<u64>,
+    pub every: Option<Spans>,
     pub limit: usize,
 }
 
 pub(super) type Rows = Vec<(Wall, HistoryRow)>;
-pub(super) type Recent = (Vec<Arc<Piece>>, Series);
 
-/// What is in no block yet.
-pub(super) fn recent(node: &Node) -> Option<Recent> {
-    let (pieces, fresh) = node.history()?.recent();
-    Some((pieces, fresh.clone()))
-}
-
-/// The samples of the wanted channels that are in no block yet.
-fn unsealed((pieces, mut fresh): Recent, wanted: SeriesFilter<'_>) -> Series {
-    fresh.retain(|(node, channel), _| wanted(node, channel));
-    let mut picker = Picker::new(wanted);
-    let all = pieces.into_iter().filter_map(|piece| picker.unpack(&piece.samples).ok()).chain([fresh]);
-    // They come in order of time, or nearly so: that is quick to arrange. Of two of one time, the later one stays.
-    let mut series = Series::new();
-    for (source, mut samples) in all.flatten() {
-        series.entry(source).or_default().append(&mut samples);
-    }
-    series.values_mut().for_each(series::arrange);
-    series
-}
-
-/// Reads part after part until a page is full. Returns the rows, and from when on there are more.
+/// Returns the rows of a page, and from when on there are more.
 pub(super) fn read(
     asked: &HistoryRequest,
     region: &dyn Fn(&NodeId) -> String,
     store: &History,
-    recent: Recent,
+    tails: Vec<HistoryReturn>,
 ) -> (Rows, Option<Wall>) {
     let wanted = |node: &NodeId, channel: &Channel| {
         !channel.is_system() && asked.pattern.matches(&region(node), node.as_str(), &channel.written())
     };
-    let recent = unsealed(recent, &wanted);
-    let question = SummaryQuery { wanted: &wanted, recent: &recent };
-    let mut page = Page { asked, region, rows: Rows::new(), open: BTreeMap::new(), sources: 1 };
-    let mut from = page.start(asked.since);
-    while from < asked.until {
-        let part = page.next_part(store, from);
-        page.add(store, part, &question);
-        let to = part.to;
-        page.close(to);
-        if page.rows.len() > asked.limit {
-            let cut = page.start(to);
-            return cut_off(page.rows, asked.limit, (to < asked.until).then_some(cut));
-        }
-        from = to;
-    }
-    (page.rows, None)
+    let reader = Reader { store, unsealed: &Unsealed::new(tails, &wanted), wanted: &wanted };
+    let (rows, more) = match &asked.every {
+        Some(spans) => Summaries::read(asked, spans, region, reader),
+        None => readings(asked, region, reader),
+    };
+    if rows.len() > asked.limit { cut_off(rows, asked.limit, more) } else { (rows, more) }
 }
 
-/// A page that is being filled.
-struct Page<'a> {
-    asked: &'a HistoryRequest,
-    region: &'a dyn Fn(&NodeId) -> String,
-    rows: Rows,
-    /// Of each channel the time that is not over yet.
-    open: BTreeMap<Source, (Wall, Sum)>,
-    /// Channels that the last part had.
-    sources: u64,
+/// Reads the history in parts.
+#[derive(Clone, Copy)]
+struct Reader<'a> {
+    store: &'a History,
+    unsealed: &'a Unsealed,
+    wanted: SeriesFilter<'a>,
 }
 
-impl Page<'_> {
-    /// When the time begins that is summed up with this one.
-    fn start(&self, time: Wall) -> Wall {
-        let every = self.asked.every.unwrap_or(1);
-        Wall::from_millis(time.as_millis() / every * every)
-    }
+/// What is held of a time.
+enum Part {
+    Samples(Series),
+    Rows(Table, Kind),
+}
 
-    /// What to read next, and from what: the coarsest rows that fit, as far as they are whole.
-    fn next_part(&self, store: &History, from: Wall) -> Due {
-        let (kind, row, slot) = match self.asked.every {
-            Some(every) if every % HOUR == 0 => (Kind::Hour, HOUR, DAY),
-            Some(every) if every % MINUTE == 0 => (Kind::Minute, MINUTE, HOUR),
-            _ => (Kind::Raw, 1, 1),
+impl Reader<'_> {
+    /// About `count` samples from a time on, or the rows that are left of them; and the time at which they end.
+    fn finest(&self, from: Wall, until: Wall, count: usize) -> (Part, Wall) {
+        let thinned = self.store.first_thinned(from, until);
+        let Some((_, end)) = thinned.filter(|(begin, _)| *begin <= from) else {
+            let to = thinned.map_or(until, |(begin, _)| begin);
+            let (samples, to) = self.store.read_some(from, to, self.wanted, self.unsealed, count);
+            return (Part::Samples(samples), to);
         };
-        let whole = self.asked.until.as_millis() / row * row;
-        if kind == Kind::Raw || from.as_millis() >= whole {
-            return Due { kind: Kind::Raw, from, to: store.part(from, self.asked.until) };
-        }
-        // No more than the page still needs.
-        let lacking = (self.asked.limit + 1).saturating_sub(self.rows.len()) as u64;
-        let needed = lacking.div_ceil(self.sources).saturating_mul(self.asked.every.unwrap_or(1));
-        let length = needed.min(PART_ROWS / self.sources * row).max(slot);
-        let to = (from.as_millis().saturating_add(length) / slot * slot).min(whole);
-        Due { kind, from, to: Wall::from_millis(to) }
+        let to = later(Span::Hour.start(from), HOUR).min(end).min(until);
+        let (recent, _) = self.store.read_unsealed(from, to, self.wanted, self.unsealed, usize::MAX);
+        let rows = |kind| {
+            // A row that begins before the time is not of it.
+            let mut rows =
+                self.store.rows(Due { kind, from, to }, &SummaryQuery { wanted: self.wanted, recent: &recent });
+            rows.values_mut().for_each(|rows| rows.retain(|row| row.from >= from));
+            (!rows.is_empty()).then_some(Part::Rows(rows, kind))
+        };
+        (rows(Kind::Minute).or_else(|| rows(Kind::Hour)).unwrap_or(Part::Samples(Series::new())), to)
     }
 
-    fn add(&mut self, store: &History, part: Due, question: &SummaryQuery<'_>) {
-        if part.kind != Kind::Raw {
-            let rows = store.rows(part, question);
-            self.sources = (rows.len() as u64).max(1);
-            return rows.into_iter().for_each(|(source, rows)| self.add_sums(source, of_rows(rows)));
+    /// At most so many rows of a kind from a time on, or finer records where no whole row fits.
+    fn coarsest(&self, kind: Kind, from: Wall, until: Wall, rows: u64) -> (Part, Wall) {
+        let (row, slot) = match kind {
+            Kind::Raw => return self.finest(from, until, PART_RECORDS),
+            Kind::Minute => (MINUTE, HOUR),
+            Kind::Hour => (HOUR, DAY),
+        };
+        let floor = |time: Wall| Wall::from_millis(time.as_millis() / row * row);
+        let to = later(from, rows.max(1).saturating_mul(row).min(8 * slot)).min(until);
+        let (recent, to) = self.store.read_unsealed(from, to, self.wanted, self.unsealed, PART_RECORDS);
+        let thinned = || self.store.first_thinned(from, to).is_some();
+        // Of a time whose minutes are gone too, the hours are left.
+        if floor(from) != from || floor(to) == from || (kind == Kind::Minute && thinned()) {
+            let end = if floor(from) == from && floor(to) > from { floor(to) } else { later(floor(from), row) };
+            return self.finest(from, end.min(until), PART_RECORDS);
         }
-        let mut samples = store.read(part.from, part.to, question.wanted);
-        let recent = question.recent.iter();
-        series::merge(&mut samples, recent.map(|(source, all)| (source.clone(), part.part(all).to_vec())).collect());
-        let mut sums: BTreeMap<Source, Vec<(Wall, Sum)>> = BTreeMap::new();
-        for time in store.thinned(part) {
-            // What is left of the samples is part of the rows.
-            for samples in samples.values_mut() {
-                samples.retain(|sample| !(time.from..time.to).contains(&sample.time));
-            }
-            let mut rows = store.rows(time, question);
-            if rows.is_empty() {
-                rows = store.rows(Due { kind: Kind::Hour, ..time }, question);
-            }
-            rows.into_iter().for_each(|(source, rows)| sums.entry(source).or_default().extend(of_rows(rows)));
-        }
-        for (source, samples) in samples {
-            if self.asked.every.is_none() {
-                let region = (self.region)(&source.0);
-                self.rows.extend(samples.iter().map(|sample| (sample.time, row(&source, &region, sample))));
-                continue;
-            }
-            let each = samples.into_iter().filter_map(|sample| {
-                let values = Row::from(&sample).values?;
-                Some((sample.time, Sum::of(values, sample.quality, sample.note)))
-            });
-            match sums.get_mut(&source) {
-                Some(sums) => sums.extend(each),
-                None => self.add_sums(source, each),
-            }
-        }
-        for (source, mut sums) in sums {
-            sums.sort_by_key(|(time, _)| *time);
-            self.add_sums(source, sums);
-        }
+        let time = Due { kind, from, to: floor(to) };
+        (Part::Rows(self.store.rows(time, &SummaryQuery { wanted: self.wanted, recent: &recent }), kind), time.to)
     }
 
-    /// Adds what a channel says of ascending times.
-    fn add_sums(&mut self, source: Source, sums: impl IntoIterator<Item = (Wall, Sum)>) {
-        if self.asked.every.is_none() {
-            let rows: Vec<_> = sums.into_iter().filter_map(|(time, sum)| self.summed_up(time, &source, sum)).collect();
-            return self.rows.extend(rows);
-        }
-        let mut open = self.open.remove(&source);
-        for (time, sum) in sums {
-            let start = self.start(time);
-            match &mut open {
-                Some((since, held)) if *since == start => held.add(sum),
-                _ => {
-                    let whole = open.replace((start, sum));
-                    let row = whole.and_then(|(start, sum)| self.summed_up(start, &source, sum));
-                    self.rows.extend(row);
+    /// The first time from this one on, and before `until`, of which anything may be held.
+    fn next(&self, from: Wall, until: Wall, kind: Kind) -> Option<Wall> {
+        let next = self.store.next_time(from, self.unsealed).filter(|next| *next < until)?;
+        Some(if kind == Kind::Raw && self.store.first_thinned(next, later(next, 1)).is_none() {
+            next
+        } else {
+            Span::Hour.start(next).max(from)
+        })
+    }
+}
+
+fn later(time: Wall, millis: u64) -> Wall {
+    Wall::from_millis(time.as_millis().saturating_add(millis))
+}
+
+/// More readings than a page has, or all that there are.
+fn readings(asked: &HistoryRequest, region: &dyn Fn(&NodeId) -> String, reader: Reader<'_>) -> (Rows, Option<Wall>) {
+    let (mut rows, mut at) = (Rows::new(), asked.since);
+    while let Some(from) = reader.next(at, asked.until, Kind::Raw) {
+        let Some(lacking) = asked.limit.checked_sub(rows.len()) else { return (rows, Some(from)) };
+        let part;
+        (part, at) = reader.finest(from, asked.until, lacking.min(PART_RECORDS));
+        match part {
+            Part::Samples(samples) => {
+                // Rows take five times the memory of samples, so none is made beyond the page.
+                let mut times: Vec<Wall> = samples.values().flatten().map(|sample| sample.time).collect();
+                at = if times.len() > lacking + 1 { later(*times.select_nth_unstable(lacking).1, 1) } else { at };
+                for (source, samples) in samples {
+                    let (region, shown) =
+                        (region(&source.0), samples.iter().filter(|it| it.time < at && !it.is_struck()));
+                    rows.extend(shown.map(|sample| (sample.time, reading_row(&source, &region, sample))));
+                }
+            }
+            Part::Rows(table, kind) => {
+                for (source, stored) in table {
+                    let region = region(&source.0);
+                    rows.extend(stored.into_iter().map(|row| (row.from, stored_row(&source, &region, row, kind))));
                 }
             }
         }
-        self.open.extend(open.map(|open| (source, open)));
+    }
+    (rows, None)
+}
+
+/// A page of summaries that is being filled.
+struct Summaries<'a> {
+    spans: &'a Spans,
+    since: Wall,
+    until: Wall,
+    region: &'a dyn Fn(&NodeId) -> String,
+    reader: Reader<'a>,
+    rows: Rows,
+    open: BTreeMap<Source, Open>,
+}
+
+/// The span of a channel that is not over yet.
+struct Open {
+    summarizer: Summarizer,
+    profile: Profile,
+    end: Wall,
+}
+
+impl<'a> Summaries<'a> {
+    fn read(
+        asked: &HistoryRequest,
+        spans: &'a Spans,
+        region: &'a dyn Fn(&NodeId) -> String,
+        reader: Reader<'a>,
+    ) -> (Rows, Option<Wall>) {
+        let (since, until) = (spans.around(asked.since).0, asked.until);
+        let mut page = Self { spans, since, until, region, reader, rows: Rows::new(), open: BTreeMap::new() };
+        let mut lengths = [(Kind::Hour, HOUR), (Kind::Minute, MINUTE)].into_iter();
+        let (kind, row) =
+            lengths.find(|(_, row)| spans.begin_at_multiples_of(*row, since, until)).unwrap_or((Kind::Raw, 1));
+        let (mut at, mut channels) = (since, CHANNELS_ASSUMED);
+        while let Some(from) = reader.next(at, until, kind) {
+            page.close(from);
+            let Some(lacking) = asked.limit.checked_sub(page.rows.len()) else {
+                return (page.rows, Some(spans.around(from).0));
+            };
+            let needed = ((lacking / channels) as u64 + 1).saturating_mul(spans.millis() / row);
+            let part;
+            (part, at) = reader.coarsest(kind, from, until, needed.min((PART_RECORDS / channels) as u64));
+            page.add(part);
+            channels = page.open.len().max(channels / 8).max(1);
+        }
+        page.close(Wall::from_millis(u64::MAX));
+        (page.rows, None)
     }
 
-    /// Everything until here is read. The time in which that is may go on in the next part.
-    fn close(&mut self, to: Wall) {
-        let (cut, is_all) = (self.start(to), to >= self.asked.until);
-        let whole: Vec<_> = self.open.extract_if(.., |_, (start, _)| *start < cut || is_all).collect();
-        for (source, (start, sum)) in whole {
-            let row = self.summed_up(start, &source, sum);
-            self.rows.extend(row);
+    fn add(&mut self, part: Part) {
+        let table: Table = part.into_rows().collect();
+        self.begin(&table);
+        for (source, rows) in table {
+            let Some(open) = self.open.get_mut(&source) else { continue };
+            for row in rows {
+                if row.from >= open.end {
+                    self.rows.extend(open.close(&source, self.region, self.until));
+                    let (start, end) = self.spans.around(row.from);
+                    open.summarizer.restart(start);
+                    open.end = end;
+                }
+                open.summarizer.add(&row);
+            }
         }
     }
 
-    /// The row for the time that begins at `start`; `None` without any value.
-    fn summed_up(&self, start: Wall, source: &Source, sum: Sum) -> Option<(Wall, HistoryRow)> {
-        let values = sum.values?;
-        let row = HistoryRow {
-            time: rfc3339(start),
-            node: source.0.to_string(),
-            region: (self.region)(&source.0),
-            channel: source.1.to_string(),
-            value: Some(sum.total / values.count as f64),
-            unit: values.unit.map(Into::into),
-            sigma: values.sigma,
-            quality: sum.quality.as_str().to_owned(),
-            note: sum.note.map(Into::into),
-            min: Some(values.min),
-            max: Some(values.max),
-            last: Some(values.last),
-            count: Some(values.count),
-        };
-        Some((start, row))
+    /// Opens the channels that are new, each with its last value before the page: a value may hold on into it, and a
+    /// counter has risen since.
+    fn begin(&mut self, table: &Table) {
+        let mut new = BTreeSet::new();
+        for (source, rows) in table.iter().filter(|(source, _)| !self.open.contains_key(*source)).collect::<Vec<_>>() {
+            let profile = self
+                .reader
+                .store
+                .profile(source, rows.iter().rev().find_map(|row| row.values.as_ref()?.unit.as_deref()));
+            self.open.insert(
+                source.clone(),
+                Open { summarizer: Summarizer::new(profile, Wall::default()), profile, end: self.since },
+            );
+            new.insert(source.clone());
+        }
+        let ttl = new.iter().map(|source| self.open[source].profile.ttl_ms).max().unwrap_or(0);
+        for back in [ttl].into_iter().chain(COUNTER_LOOKBACK.into_iter().filter(|back| *back > ttl)) {
+            if new.is_empty() {
+                break;
+            }
+            self.look_back(&new, back);
+            new.retain(|source| {
+                self.open[source].profile.kind == Quantity::Counter
+                    && self.open[source].summarizer.row(None).values.is_none()
+            });
+        }
+        self.open
+            .values_mut()
+            .filter(|open| open.end == self.since)
+            .for_each(|open| open.summarizer.restart(self.since));
+    }
+
+    fn look_back(&mut self, sources: &BTreeSet<Source>, millis: u64) {
+        let wanted = |node: &NodeId, channel: &Channel| sources.contains(&(node.clone(), channel.clone()));
+        let reader = Reader { wanted: &wanted, ..self.reader };
+        let (kind, span) = if millis > HOUR { (Kind::Hour, Span::Hour) } else { (Kind::Minute, Span::Minute) };
+        let mut at = span.start(Wall::from_millis(self.since.as_millis().saturating_sub(millis)));
+        while let Some(from) = reader.next(at, self.since, kind) {
+            let part;
+            (part, at) = reader.coarsest(kind, from, self.since, (PART_RECORDS / sources.len()) as u64);
+            for (source, rows) in part.into_rows() {
+                self.open
+                    .get_mut(&source)
+                    .into_iter()
+                    .for_each(|open| rows.iter().for_each(|row| open.summarizer.add(row)));
+            }
+        }
+    }
+
+    /// Everything before this time is read.
+    fn close(&mut self, read: Wall) {
+        for (source, open) in self.open.iter_mut().filter(|(_, open)| open.end <= read) {
+            self.rows.extend(open.close(source, self.region, self.until));
+        }
     }
 }
 
-fn of_rows(rows: Vec<Row>) -> impl Iterator<Item = (Wall, Sum)> {
-    rows.into_iter().filter_map(|row| Some((row.from, Sum::of(row.values?, Quality::Good, None))))
+impl Open {
+    /// The row of the span, if it has readings.
+    fn close(
+        &mut self,
+        source: &Source,
+        region: &dyn Fn(&NodeId) -> String,
+        until: Wall,
+    ) -> Option<(Wall, HistoryRow)> {
+        if self.summarizer.is_empty() {
+            return None;
+        }
+        let (row, valid_until) = (self.summarizer.row(Some(self.end.min(until))), self.summarizer.valid_until());
+        self.summarizer.restart(self.end);
+        Some((row.from, summary_row(source, &region(&source.0), row, self.profile, valid_until)))
+    }
+}
+
+impl Part {
+    /// Each sample as a row of its own.
+    fn into_rows(self) -> impl Iterator<Item = (Source, Vec<Row>)> {
+        let (table, samples) = match self {
+            Self::Rows(table, _) => (table, Series::new()),
+            Self::Samples(samples) => (Table::new(), samples),
+        };
+        let rows = samples
+            .into_iter()
+            .map(|(source, all)| (source, all.iter().filter(|it| !it.is_struck()).map(Row::from).collect()));
+        table.into_iter().chain(rows)
+    }
 }
 
 /// Cuts rows to a page. All rows of one time stay together, on this page or, if that would be empty, beyond its limit.
 fn cut_off(mut rows: Rows, limit: usize, more: Option<Wall>) -> (Rows, Option<Wall>) {
-    rows.sort_by_key(|(time, _)| *time);
+    rows.sort_unstable_by_key(|(time, _)| *time);
     let next = rows[limit].0;
     let fits = rows.partition_point(|(time, _)| *time < next);
     let end = if fits == 0 { rows.partition_point(|(time, _)| *time <= next) } else { fits };
@@ -232,75 +317,5 @@ fn cut_off(mut rows: Rows, limit: usize, more: Option<Wall>) -> (Rows, Option<Wa
     (rows, next)
 }
 
-fn row((node, channel): &Source, region: &str, sample: &Sample) -> HistoryRow {
-    HistoryRow {
-        time: rfc3339(sample.time),
-        node: node.to_string(),
-        region: region.to_owned(),
-        channel: channel.to_string(),
-        value: sample.value,
-        unit: sample.unit.as_ref().map(ToString::to_string),
-        sigma: sample.sigma,
-        quality: sample.quality.as_str().to_owned(),
-        note: sample.note.as_ref().map(ToString::to_string),
-        ..HistoryRow::default()
-    }
-}
-
-/// What the values of a time come to. Values of another unit than the last one are left out.
-#[derive(Default)]
-struct Sum {
-    /// The summary of the values, without their mean.
-    values: Option<Summary>,
-    total: f64,
-    /// Those of the last value.
-    quality: Quality,
-    note: Option<smol_str::SmolStr>,
-}
-
-impl Sum {
-    fn of(values: Summary, quality: Quality, note: Option<smol_str::SmolStr>) -> Self {
-        Self { total: values.mean * values.count as f64, values: Some(values), quality, note }
-    }
-
-    fn add(&mut self, mut later: Self) {
-        if let (Some(held), Some(values)) = (&self.values, &mut later.values)
-            && held.unit == values.unit
-        {
-            later.total += self.total;
-            values.count += held.count;
-            (values.min, values.max) = (values.min.min(held.min), values.max.max(held.max));
-            values.sigma = values.sigma.into_iter().chain(held.sigma).reduce(f64::max);
-        }
-        *self = later;
-    }
-}
-
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use sensorctl_core::reading::Reading;
-
-    #[test]
-    fn a_page_ends_between_two_times() {
-        let at = |time: &u64| (Wall::from_millis(*time), HistoryRow::default());
-        let times = |rows: &[u64], limit| {
-            let (rows, next) = cut_off(rows.iter().map(at).collect(), limit, Some(Wall::from_millis(99)));
-            (rows.len(), next.map(Wall::as_millis))
-        };
-        assert_eq!(times(&[1, 2, 2, 3], 2), (1, Some(2)), "both of one time come on the next page");
-        assert_eq!(times(&[2, 2, 2, 3], 1), (3, Some(3)), "more than a page of one time");
-        assert_eq!(times(&[2, 2, 2], 1), (3, Some(99)));
-    }
-
-    #[test]
-    fn a_sum_is_of_one_unit_alone() {
-        let mut sum = Sum::default();
-        for (value, unit) in [(293.0, "K"), (20.0, "°C"), (22.0, "°C")] {
-            let reading = Reading { unit: Some(unit.into()), ..Reading::new(value, Wall::from_millis(5)) };
-            sum.add(Sum::of(Row::from(&Sample::from(&reading)).values.unwrap(), reading.quality, None));
-        }
-        let values = sum.values.unwrap();
-        assert_eq!((sum.total / 2.0, values.min, values.max, values.count), (21.0, 20.0, 22.0, 2));
-    }
-}
+mod tests;

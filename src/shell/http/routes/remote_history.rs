@@ -14,6 +14,7 @@ use crate::http::routes::blocks;
 use crate::http::routes::local_history::{HistoryRequest, Rows};
 use crate::http::state::Api;
 use crate::regions::Regions;
+use crate::spans::Spans;
 use sensorctl_core::id::{NodeId, RegionId};
 use sensorctl_core::node::Node;
 use sensorctl_core::pattern::Pattern;
@@ -126,7 +127,7 @@ async fn ask_source(api: &Api, asked: &HistoryRequest, source: Source) -> Vec<Re
 }
 
 fn path(asked: &HistoryRequest, pattern: &str, until: Wall) -> String {
-    let every = asked.every.map(|every| format!("&every={every}ms")).unwrap_or_default();
+    let every = asked.every.as_ref().map(Spans::query).unwrap_or_default();
     let (since, until) = (rfc3339(asked.since), rfc3339(until));
     format!("/v1/history?pattern={}&since={since}&until={until}&limit={}{every}", encode(pattern), asked.limit)
 }

@@ -19,6 +19,7 @@ use crate::http::routes::readings::parse_pattern;
 use crate::http::state::Api;
 use crate::offload::offload;
 use crate::regions::Regions;
+use crate::spans::Spans;
 use crate::status::rooms::rounded;
 use sensorctl_core::fusion::estimate::{Estimate, Status, Subject};
 use sensorctl_core::fusion::groups::Groups;
@@ -204,7 +205,7 @@ pub(super) async fn said(api: &Api, since: Wall, until: Wall, every: u64) -> Res
     let mut from = since;
     while from < until {
         let pattern = parse_pattern(None)?;
-        let asked = HistoryRequest { pattern, since: from, until, every: Some(every), limit: LIMIT_MAX };
+        let asked = HistoryRequest { pattern, since: from, until, every: Some(Spans::fixed(every)), limit: LIMIT_MAX };
         let page = page(api, asked, false).await?;
         for row in page.rows {
             let Some(time) = moment(&row.time, until) else { continue };

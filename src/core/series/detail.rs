@@ -1,0 +1,158 @@
+//! What a row says besides its [`Summary`], so that rows can be put together by time.
+//!
+//! Details follow the rows of a payload, where released versions do not look:
+//!
+//! ```text
+//! rows        a payload of format 1
+//! details     another, with the same channels and times
+//! 4 bytes     the length of the first
+//! 8 bytes     a mark
+//! ```
+
+use smol_str::SmolStr;
+
+use super::bits::{Reader, Writer};
+use super::directory::Label;
+use super::payload::{self, Record};
+use super::{Dated, Row, SeriesError, Summary, Table, column, numbers};
+use crate::reading::Quality;
+use crate::time::Wall;
+
+const MARK: &[u8; 8] = b"details1";
+
+/// Times are milliseconds from the beginning of the row.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct Detail {
+    /// When the first and the last sample came, good or not.
+    pub first_ms: u64,
+    pub last_ms: u64,
+    /// For how long between these two a good value held. The mean is over this time.
+    pub held_ms: u64,
+    /// True if the last sample is good.
+    pub holds: bool,
+    /// True if a part of the row was made by a released version, which counted all values alike.
+    pub is_approximate: bool,
+    /// False if the next two were not stored, since the channel was no counter.
+    pub counts: bool,
+    /// The first good value.
+    pub first: f64,
+    /// The sum of the values from which a counter was reset.
+    pub resets: f64,
+    /// Of directions, the length of their mean vector: 1 if all agree.
+    pub resultant: f64,
+}
+
+impl Default for Detail {
+    fn default() -> Self {
+        Self {
+            first_ms: 0,
+            last_ms: 0,
+            held_ms: 0,
+            holds: false,
+            is_approximate: false,
+            counts: false,
+            first: 0.0,
+            resets: 0.0,
+            resultant: 1.0,
+        }
+    }
+}
+
+impl Detail {
+    /// The best guess for a row of a released version, which is so many milliseconds long.
+    pub fn assumed(row: &Row, length: u64) -> Self {
+        let last_ms = length.saturating_sub(1);
+        let times = Self { last_ms, is_approximate: true, ..Self::default() };
+        if row.values.is_some() { Self { held_ms: last_ms, holds: true, ..times } } else { times }
+    }
+
+    /// The first value and the sum of resets. If they were not stored, the guess is right for a counter that has only risen.
+    pub(super) fn counted(&self, values: &Summary) -> (f64, f64) {
+        match (self.counts, values.last < values.max) {
+            (true, _) => (self.first, self.resets),
+            (false, true) => (values.max, values.max),
+            (false, false) => (values.min, 0.0),
+        }
+    }
+}
+
+/// True if this payload of rows has their details.
+pub fn has_details(payload: &[u8]) -> bool {
+    split(payload).is_some()
+}
+
+/// The payloads of rows and of details, if there are both.
+pub(super) fn split(payload: &[u8]) -> Option<(&[u8], &[u8])> {
+    let (both, length) = payload.strip_suffix(MARK)?.split_last_chunk()?;
+    both.split_at_checked(u32::from_le_bytes(*length) as usize)
+}
+
+/// Appends the details to the payload of these rows, if all have some.
+pub(super) fn append(table: &Table, rows: &mut Vec<u8>) {
+    let of = |rows: &Vec<Row>| rows.iter().map(|row| Some((row.from, row.detail?))).collect::<Option<Vec<_>>>();
+    let Some(details) = table.iter().map(|(source, rows)| Some((source.clone(), of(rows)?))).collect() else { return };
+    let length = rows.len() as u32;
+    rows.extend([&payload::pack(&details)[..], &length.to_le_bytes(), MARK].concat());
+}
+
+impl Dated for (Wall, Detail) {
+    fn time(&self) -> Wall {
+        self.0
+    }
+}
+
+/// The fields of a label hold the three flags.
+impl Record for (Wall, Detail) {
+    const KIND: u8 = 2;
+
+    fn label(&self) -> Label<&str> {
+        Label {
+            unit: None,
+            note: None,
+            quality: if self.1.counts { Quality::Uncertain } else { Quality::Good },
+            has_value: self.1.holds,
+            has_sigma: self.1.is_approximate,
+        }
+    }
+
+    fn blank(time: Wall, label: &Label<SmolStr>) -> Self {
+        (
+            time,
+            Detail {
+                counts: label.quality != Quality::Good,
+                holds: label.has_value,
+                is_approximate: label.has_sigma,
+                ..Detail::default()
+            },
+        )
+    }
+
+    fn put_numbers(all: &[Self], bits: &mut Writer) {
+        // Most rows have no time without a value, and so a column of zeros.
+        let times: [fn(&Detail) -> u64; 3] = [
+            |it| it.first_ms,
+            |it| it.last_ms.wrapping_sub(it.first_ms),
+            |it| it.last_ms.wrapping_sub(it.first_ms).wrapping_sub(it.held_ms),
+        ];
+        for time in times {
+            column::put(&all.iter().map(|(_, it)| time(it) as i64).collect::<Vec<_>>(), bits);
+        }
+        let values: [fn(&Detail) -> f64; 3] = [|it| it.first, |it| it.resets, |it| it.resultant];
+        for value in values {
+            numbers::put(&[all.iter().map(|(_, it)| value(it)).collect()], bits);
+        }
+    }
+
+    fn take_numbers(all: &mut [Self], bits: &mut Reader) -> Result<(), SeriesError> {
+        let mut time = || column::take(bits, all.len());
+        let (first_ms, length, unheld) = (time()?, time()?, time()?);
+        let mut value = || numbers::take::<1>(bits, all.len());
+        let ([first], [resets], [resultant]) = (value()?, value()?, value()?);
+        for (at, (_, it)) in all.iter_mut().enumerate() {
+            (it.first_ms, it.last_ms) = (first_ms[at] as u64, first_ms[at].wrapping_add(length[at]) as u64);
+            it.held_ms = length[at].wrapping_sub(unheld[at]) as u64;
+            (it.first, it.resets, it.resultant) = (first[at], resets[at], resultant[at]);
+        }
+        Ok(())
+    }
+}

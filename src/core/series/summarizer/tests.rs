@@ -1,0 +1,102 @@
+//! Each summary against a plain reference that walks through the time second by second.
+
+use proptest::prelude::*;
+use proptest::test_runner::RngSeed;
+
+use super::*;
+use crate::series::rows::{Span, coarser_by, rows_by};
+
+const HOUR: u64 = 3600;
+const TTL: u64 = 300;
+
+/// The second, the value, and whether it is good.
+type Said = Vec<(u64, f64, bool)>;
+
+fn said(values: impl Strategy<Value = f64>) -> impl Strategy<Value = Said> {
+    let pause = prop_oneof![1..40u64, 1..900u64];
+    prop::collection::vec((pause, values, prop::bool::weighted(0.85)), 1..60).prop_map(|mut all| {
+        (1..all.len()).for_each(|at| all[at].0 += all[at - 1].0);
+        all.retain(|(at, ..)| *at < 2 * HOUR);
+        all
+    })
+}
+
+fn at(second: u64) -> Wall {
+    Wall::from_millis(second * 1000)
+}
+
+/// The value that holds in each second of the second hour.
+fn held(said: &Said) -> Vec<f64> {
+    let holding =
+        |second| said.iter().rfind(|(at, ..)| *at <= second).filter(|(at, _, good)| *good && second < at + TTL);
+    (HOUR..2 * HOUR).filter_map(holding).map(|(_, value, _)| *value).collect()
+}
+
+/// The second hour from samples, from minutes and from hours. `written` gives a value its unit.
+fn summed_up(said: &Said, kind: Kind, written: impl Fn(u64, f64) -> (f64, &'static str)) -> [Row; 3] {
+    let sample = |&(second, value, good): &(u64, f64, bool)| {
+        let ((value, unit), quality) = (written(second, value), if good { Quality::Good } else { Quality::Uncertain });
+        Sample { time: at(second), value: Some(value), sigma: None, unit: Some(unit.into()), quality, note: None }
+    };
+    let (samples, profile): (Vec<Sample>, _) =
+        (said.iter().map(sample).collect(), Profile { ttl_ms: TTL * 1000, kind });
+    let minutes = rows_by(&samples, Span::Minute, profile);
+    let hours = coarser_by(&minutes, Span::Hour, profile);
+    [samples.iter().map(Row::from).collect(), minutes, hours].map(|rows: Vec<Row>| {
+        let mut summarizer = Summarizer::new(profile, at(0));
+        rows.iter().filter(|row| row.from < at(HOUR)).for_each(|row| summarizer.add(row));
+        summarizer.restart(at(HOUR));
+        rows.iter().filter(|row| row.from >= at(HOUR)).for_each(|row| summarizer.add(row));
+        summarizer.row(Some(at(2 * HOUR)))
+    })
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { cases: 64, rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
+
+    #[test]
+    fn a_mean_is_that_of_the_good_values_by_time_whatever_their_unit(said in said((0..4000).prop_map(f64::from))) {
+        let (held, within) = (held(&said), || said.iter().filter(|(at, ..)| *at >= HOUR));
+        for row in summed_up(&said, Kind::Amount, |at, watts| if at % 7 == 0 { (watts / 1000.0, "kW") } else { (watts, "W") }) {
+            prop_assert_eq!(row.missing as usize, within().filter(|(.., good)| !good).count());
+            prop_assert_eq!(row.values.is_some(), !held.is_empty());
+            let Some(values) = row.values else { continue };
+            let watts = if values.unit.as_deref() == Some("kW") { 1000.0 } else { 1.0 };
+            prop_assert_eq!(values.count as usize, within().filter(|(.., good)| *good).count());
+            let mean = held.iter().sum::<f64>() / held.len() as f64;
+            prop_assert!((values.mean * watts - mean).abs() < 0.6, "{} {mean}", values.mean * watts);
+            prop_assert!((values.max * watts - held.iter().copied().fold(0.0, f64::max)).abs() < 1e-6);
+        }
+    }
+
+    #[test]
+    fn a_switch_is_on_for_its_share_of_the_time(said in said((0..2).prop_map(f64::from))) {
+        let held = held(&said);
+        for values in summed_up(&said, Kind::State, |_, value| (value, "")).into_iter().filter_map(|row| row.values) {
+            prop_assert!((values.mean - held.iter().sum::<f64>() / held.len() as f64).abs() < 0.001);
+        }
+    }
+
+    #[test]
+    fn directions_are_added_as_vectors(said in said((-60..60).prop_map(|degrees| f64::from(degrees).rem_euclid(360.0)))) {
+        let sum = |part: fn(f64) -> f64| held(&said).iter().map(|degrees| part(degrees.to_radians())).sum::<f64>();
+        let mean = sum(f64::sin).atan2(sum(f64::cos)).to_degrees();
+        for values in summed_up(&said, Kind::Amount, |_, value| (value, "°")).into_iter().filter_map(|row| row.values) {
+            prop_assert!((0.0..360.0).contains(&values.mean));
+            prop_assert!(((values.mean - mean + 180.0).rem_euclid(360.0) - 180.0).abs() < 0.1, "{} {mean}", values.mean);
+        }
+    }
+
+    #[test]
+    fn a_counter_increases_by_all_its_steps_also_across_resets(steps in said((0..50).prop_map(f64::from))) {
+        let (mut said, mut counted, mut increase) = (Said::new(), 1000.0, 0.0);
+        for (at, step, _) in steps {
+            counted = if at % 5 == 0 && counted > 100.0 { step } else { counted + step };
+            increase += if at >= HOUR && !said.is_empty() { step } else { 0.0 };
+            said.push((at, counted, true));
+        }
+        for row in summed_up(&said, Kind::Counter, |_, value| (value, "kWh")) {
+            prop_assert_eq!(row.increase().unwrap_or(0.0), increase);
+        }
+    }
+}

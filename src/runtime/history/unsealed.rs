@@ -1,0 +1,83 @@
+//! The samples that are in no block yet, as a query needs them.
+
+use std::sync::Arc;
+
+use crate::history::read::SeriesFilter;
+use sensorctl_core::id::NodeId;
+use sensorctl_core::keeping::Piece;
+use sensorctl_core::message::history::HistoryReturn;
+use sensorctl_core::series::{self, Picker, Sample, Source};
+use sensorctl_core::time::Wall;
+
+/// Samples that are held unpacked. Further pieces are unpacked each time that they are needed.
+const UNPACKED_MAX: usize = 10_000;
+
+/// The pieces that have wanted samples, earlier ones first.
+#[derive(Default)]
+pub struct Unsealed(Vec<Part>);
+
+struct Part {
+    /// The gateway in whose tail it is.
+    of: NodeId,
+    /// Its earliest and its latest time.
+    from: Wall,
+    to: Wall,
+    piece: Arc<Piece>,
+    unpacked: Option<Vec<(Source, Vec<Sample>)>>,
+}
+
+impl Unsealed {
+    pub fn new(tails: Vec<HistoryReturn>, wanted: SeriesFilter<'_>) -> Self {
+        let (mut picker, mut count, mut parts) = (Picker::new(wanted), 0, Vec::new());
+        for HistoryReturn { chain, pieces } in tails {
+            for piece in pieces {
+                let samples = picker.unpack(&piece.samples).unwrap_or_default();
+                let times =
+                    || samples.values().flat_map(|all| all.first().into_iter().chain(all.last())).map(|it| it.time);
+                let (Some(from), Some(to)) = (times().min(), times().max()) else { continue };
+                count += samples.values().map(Vec::len).sum::<usize>();
+                let unpacked = (count <= UNPACKED_MAX).then(|| samples.into_iter().collect());
+                parts.push(Part { of: chain.node.clone(), from, to, piece, unpacked });
+            }
+        }
+        parts.sort_by_key(|part| part.piece.place);
+        Self(parts)
+    }
+
+    /// The first time from this one on at which there may be a sample.
+    pub(super) fn next_time(&self, from: Wall) -> Option<Wall> {
+        self.0.iter().filter(|part| part.to >= from).map(|part| part.from.max(from)).min()
+    }
+
+    /// Number of parts. Of two samples of one time, that in the later part counts.
+    pub(super) fn len(&self) -> usize {
+        self.0.len()
+    }
+
+    /// Gives the wanted samples of a part within a time to `take`, with the gateway in whose tail they are.
+    pub(super) fn each(
+        &self,
+        part: usize,
+        (from, to): (Wall, Wall),
+        wanted: SeriesFilter<'_>,
+        mut take: impl FnMut(&NodeId, Source, Vec<Sample>),
+    ) {
+        let part = &self.0[part];
+        if part.from >= to || part.to < from {
+            return;
+        }
+        let Some(unpacked) = &part.unpacked else {
+            // It was read before.
+            let _ =
+                series::each_samples(&part.piece.samples, wanted, from..to, |source, all| take(&part.of, source, all));
+            return;
+        };
+        for (source, all) in unpacked.iter().filter(|((node, channel), _)| wanted(node, channel)) {
+            take(
+                &part.of,
+                source.clone(),
+                all.iter().filter(|sample| (from..to).contains(&sample.time)).cloned().collect(),
+            );
+        }
+    }
+}

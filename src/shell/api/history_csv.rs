@@ -1,0 +1,67 @@
+//! Rows of the history as CSV, for the API and the command line alike.
+
+use std::borrow::Cow;
+
+use crate::api::model::HistoryRow;
+
+/// The first line.
+pub const HEADER: &str = "time,node,region,channel,value,unit,sigma,quality,note,min,max,last,count\n";
+
+/// Appends a line for each row.
+pub fn write(rows: &[HistoryRow], into: &mut Vec<u8>) {
+    let mut csv = csv::Writer::from_writer(into);
+    let mut digits = Vec::new();
+    for row in rows {
+        let mut write = || {
+            let mut number = |csv: &mut csv::Writer<_>, number: Option<f64>| {
+                digits.clear();
+                number.iter().for_each(|number| serde_json::to_writer(&mut digits, number).expect("a number is JSON"));
+                csv.write_field(&digits)
+            };
+            let text = |csv: &mut csv::Writer<_>, text: Option<&str>| {
+                csv.write_field(cell(text.unwrap_or_default()).as_bytes())
+            };
+            [&row.time, &row.node, &row.region, &row.channel]
+                .into_iter()
+                .try_for_each(|it| text(&mut csv, Some(it)))?;
+            number(&mut csv, row.value)?;
+            text(&mut csv, row.unit.as_deref())?;
+            number(&mut csv, row.sigma)?;
+            [Some(&*row.quality), row.note.as_deref()].into_iter().try_for_each(|it| text(&mut csv, it))?;
+            [row.min, row.max, row.last].into_iter().try_for_each(|it| number(&mut csv, it))?;
+            csv.write_record([row.count.map(|count| count.to_string()).unwrap_or_default()])
+        };
+        write().expect("a vector takes everything");
+    }
+}
+
+/// A text as a cell. Control characters are written out, and what a spreadsheet would take for a formula begins with an
+/// apostrophe.
+fn cell(text: &str) -> Cow<'_, str> {
+    let is_obeyed = |c: char| c.is_control() || matches!(c, '\u{2028}'..='\u{202E}' | '\u{2066}'..='\u{2069}');
+    let written = |c: char| if is_obeyed(c) { c.escape_default().to_string() } else { c.to_string() };
+    let text: Cow<'_, str> = if text.contains(is_obeyed) { text.chars().map(written).collect() } else { text.into() };
+    let is_formula = text.trim_start().starts_with(['=', '+', '-', '@', '＝', '＋', '－', '＠']);
+    if is_formula && text.parse::<f64>().is_err() { format!("'{text}").into() } else { text }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn numbers_are_exact_and_texts_stay_texts() {
+        let (unit, note) = (Some("=1+1".into()), Some("a, b\n".into()));
+        let row = HistoryRow {
+            time: "t".into(),
+            value: Some(-0.1 - 0.2),
+            unit,
+            note,
+            count: Some(2),
+            ..HistoryRow::default()
+        };
+        let mut text = Vec::new();
+        write(&[row], &mut text);
+        assert_eq!(String::from_utf8(text).unwrap(), "t,,,,-0.30000000000000004,'=1+1,,,\"a, b\\n\",,,,2\n");
+    }
+}

@@ -1,0 +1,140 @@
+use std::sync::Arc;
+
+use super::*;
+use sensorctl_core::id::{Hash, RegionId, StoreId, Voter};
+use sensorctl_core::keeping::{Block, Keep, Piece, TailPosition};
+use sensorctl_core::reading::Quality;
+use sensorctl_core::series::{Header, Sample, Sealed, pack};
+use sensorctl_runtime::storage::Depth;
+
+/// Midnight in UTC.
+const START: u64 = 20_000 * DAY;
+
+struct Past {
+    store: History,
+    chain: Voter,
+    blocks: u64,
+    tail: Vec<Arc<Piece>>,
+}
+
+fn samples(channel: &str, unit: &str, values: impl Iterator<Item = (u64, f64)>) -> Series {
+    let sample = |(at, value)| {
+        let time = Wall::from_millis(START + at);
+        Sample { time, value: Some(value), sigma: None, unit: Some(unit.into()), quality: Quality::Good, note: None }
+    };
+    Series::from([(("gw-1".parse().unwrap(), channel.parse().unwrap()), values.map(sample).collect())])
+}
+
+impl Past {
+    fn new() -> Self {
+        let chain = Voter { node: "gw-1".parse().unwrap(), store: StoreId(1) };
+        let (store, _) = History::open(None, &chain, 1 << 30, Depth::System);
+        store.follow(Default::default(), RegionId::new("main").unwrap());
+        Self { store, chain, blocks: 0, tail: Vec::new() }
+    }
+
+    fn keep(&mut self, Sealed { kind, payload, from, to, count }: Sealed) {
+        self.blocks += 1;
+        let (Voter { node, store }, len, hash) = (self.chain.clone(), payload.len() as u64, Hash::of(&payload));
+        let header =
+            Header { node, store, number: self.blocks, parent: hash, kind, from, to, count, len, payload: hash };
+        let block = Block { header, covers: TailPosition::default(), payload: Some(payload) };
+        self.store.keep(&[Keep::Block(block.into())]).unwrap();
+    }
+
+    fn seal(&mut self, series: &Series) {
+        let times = || series.values().flatten().map(|sample| sample.time);
+        let (from, to, count) = (times().min().unwrap(), times().max().unwrap(), times().count() as u64);
+        self.keep(Sealed { kind: Kind::Raw, payload: pack(series), from, to, count });
+    }
+
+    fn sum_up(&mut self) {
+        while let Some(sums) = self.store.sum_up(Wall::from_millis(START + 100 * DAY)) {
+            self.keep(sums);
+        }
+    }
+
+    /// All pages.
+    fn ask(&self, every: Option<&str>, limit: usize) -> Vec<HistoryRow> {
+        let (mut all, mut next) = (Vec::new(), Some(Wall::default()));
+        while let Some(since) = next {
+            let (pattern, every) =
+                (Pattern::parse("**").unwrap(), every.map(|every| Spans::parse(every, None).unwrap()));
+            let asked = HistoryRequest { pattern, since, until: Wall::from_millis(START + 99 * DAY), every, limit };
+            let tails = vec![HistoryReturn { chain: self.chain.clone(), pieces: self.tail.clone() }];
+            let mut rows;
+            (rows, next) = read(&asked, &|_| "main".to_owned(), &self.store, tails);
+            rows.sort_by_key(|(time, row)| (*time, row.channel.clone()));
+            all.extend(rows.into_iter().map(|(_, row)| row));
+        }
+        all
+    }
+
+    fn values(&self, every: &str, limit: usize) -> Vec<f64> {
+        self.ask(Some(every), limit).iter().map(|row| (row.value.unwrap() * 100.0).round() / 100.0).collect()
+    }
+}
+
+#[test]
+fn a_page_ends_between_two_times() {
+    let at = |time: &u64| (Wall::from_millis(*time), HistoryRow::default());
+    let times = |rows: &[u64], limit| {
+        let (rows, next) = cut_off(rows.iter().map(at).collect(), limit, Some(Wall::from_millis(99)));
+        (rows.len(), next.map(Wall::as_millis))
+    };
+    assert_eq!(times(&[1, 2, 2, 3], 2), (1, Some(2)), "both of one time come on the next page");
+    assert_eq!(times(&[2, 2, 2, 3], 1), (3, Some(3)), "more than a page of one time");
+    assert_eq!(times(&[2, 2, 2], 1), (3, Some(99)));
+}
+
+#[test]
+fn summaries_are_the_same_in_pages_of_any_size_from_samples_and_from_stored_rows() {
+    let mut past = Past::new();
+    // A meter that is reset on the second day and silent on the third, and a value that holds on into the next hour.
+    for (day, values) in [(0, [100.0, 102.0]), (1, [105.0, 3.0]), (3, [7.0, 8.0])] {
+        past.seal(&samples("meter", "kWh", [day * DAY, day * DAY + 5 * HOUR].into_iter().zip(values)));
+    }
+    past.seal(&samples("plug", "W", [(9 * DAY + 58 * MINUTE, 600.0), (9 * DAY + 61 * MINUTE, 0.0)].into_iter()));
+    for _ in 0..2 {
+        for limit in [1, 2, 100] {
+            assert_eq!(past.values("1d", limit), [2.0, 6.0, 5.0, 225.0]);
+            assert_eq!(past.values("1h", limit), [0.0, 2.0, 3.0, 3.0, 4.0, 1.0, 600.0, 100.0]);
+            assert_eq!(past.values("30m", limit), past.values("1h", limit));
+        }
+        past.sum_up();
+    }
+}
+
+#[test]
+fn readings_come_in_pages_and_what_is_struck_out_is_in_no_answer() {
+    let mut past = Past::new();
+    let mut both = samples("a", "°C", (0..500).map(|at| (at * 1000, 4.0)));
+    both.extend(samples("b", "°C", (0..500).map(|at| (at * 700, if at == 7 { -127.0 } else { 4.0 }))));
+    past.seal(&both);
+    past.sum_up();
+    assert_eq!((past.ask(None, 7), past.ask(None, 7).len()), (past.ask(None, 5000), 1000));
+    let struck =
+        Series::from([(both.keys().last().unwrap().clone(), vec![Sample::struck(Wall::from_millis(START + 4900))])]);
+    past.tail.push(Piece { place: TailPosition::default(), samples: pack(&struck) }.into());
+    for step in 0..3 {
+        assert_eq!((past.ask(None, 7).len(), past.values("1d", 9)), (999, vec![4.0, 4.0]), "step {step}");
+        if past.tail.pop().is_some() { past.seal(&struck) } else { past.sum_up() }
+    }
+}
+
+#[test]
+fn rows_of_a_released_version_are_made_again_while_their_readings_are_held() {
+    let mut past = Past::new();
+    let series = samples("plug", "W", [(0, 0.0), (50_000, 600.0), (60_000, 0.0)].into_iter());
+    past.seal(&series);
+    let old = |(source, all): (&Source, &Vec<Sample>)| {
+        let mut rows = sensorctl_core::series::rows(all, Span::Minute);
+        (rows[0].detail, rows[0].values.as_mut().unwrap().mean) = (None, 300.0);
+        (source.clone(), rows)
+    };
+    let due = Due { kind: Kind::Minute, from: Wall::from_millis(START), to: Wall::from_millis(START + HOUR) };
+    past.keep(due.seal(&series.iter().map(old).collect()));
+    assert_eq!(past.values("1m", 9), [100.0, 0.0]);
+    past.sum_up();
+    assert_eq!((past.blocks, past.values("1m", 9)), (4, vec![100.0, 0.0]));
+}

@@ -1,0 +1,167 @@
+//! The spans of time that readings are summed up over: of a fixed length, or days, weeks and months of a time zone.
+
+use jiff::civil::{DateTime, date};
+use jiff::tz::{Offset, TimeZone};
+use jiff::{SignedDuration, Timestamp};
+
+use crate::config::Span;
+use sensorctl_core::time::Wall;
+
+const HOUR: u64 = 3_600_000;
+const DAY: u64 = 24 * HOUR;
+/// 1970 began on a Thursday, four days before a Monday.
+const MONDAY: i64 = 4 * DAY as i64;
+/// The mean month of the calendar.
+const MONTH: u64 = 2_629_746_000;
+
+/// How time is divided.
+#[derive(Clone, Debug)]
+pub struct Spans {
+    length: Length,
+    /// Without one, spans are counted from the beginning of 1970 in UTC.
+    zone: Option<TimeZone>,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Length {
+    Millis(u64),
+    Months(u32),
+}
+
+impl Spans {
+    /// Spans of so many milliseconds in UTC.
+    pub fn fixed(millis: u64) -> Self {
+        Self { length: Length::Millis(millis.max(1)), zone: None }
+    }
+
+    /// Reads a length such as `5m`, `1d`, `1w`, `1mo` or `1y`, and the name of a time zone.
+    ///
+    /// # Errors
+    /// What to write instead.
+    pub fn parse(every: &str, zone: Option<&str>) -> Result<Self, String> {
+        let (number, unit) = every.trim().split_at(every.trim().find(|c: char| !c.is_ascii_digit()).unwrap_or(0));
+        let count = number.parse::<u32>().ok().filter(|count| (1..=1200).contains(count));
+        let length = match (unit.trim(), count) {
+            ("mo" | "month" | "months", Some(count)) => Length::Months(count),
+            ("y" | "year" | "years", Some(count)) => Length::Months(12 * count),
+            _ => match every.parse::<Span>().map(|every| u64::try_from(every.0.as_millis())) {
+                Ok(Ok(millis)) if (1..=1200 * MONTH).contains(&millis) => Length::Millis(millis),
+                _ => return Err("every is no duration; write 5m, 1h, 1d, 1w or 1mo".to_owned()),
+            },
+        };
+        let zone = zone.map(crate::formats::times::zone_named).transpose()?;
+        // Other lengths have no place in a calendar, and all zones are a whole number of quarter hours apart.
+        let is_civil = |millis: u64| {
+            (millis.is_multiple_of(DAY) || DAY.is_multiple_of(millis)) && !(HOUR / 4).is_multiple_of(millis)
+        };
+        Ok(Self { length, zone: zone.filter(|_| !matches!(length, Length::Millis(millis) if !is_civil(millis))) })
+    }
+
+    /// The usual length of a span, in milliseconds.
+    pub fn millis(&self) -> u64 {
+        match self.length {
+            Length::Millis(millis) => millis,
+            Length::Months(months) => u64::from(months) * MONTH,
+        }
+    }
+
+    /// The parameters of a request for these spans, each after a `&`.
+    pub fn query(&self) -> String {
+        let name = |zone: &TimeZone| {
+            zone.iana_name().map_or_else(|| zone.to_offset(Timestamp::now()).to_string(), str::to_owned)
+        };
+        let zone = self.zone.as_ref().map(|zone| format!("&tz={}", sensorctl_core::spelling::encode(&name(zone))));
+        match self.length {
+            Length::Millis(millis) => format!("&every={millis}ms{}", zone.unwrap_or_default()),
+            Length::Months(months) => format!("&every={months}mo{}", zone.unwrap_or_default()),
+        }
+    }
+
+    /// The beginning and the end of the span that holds this time.
+    pub fn around(&self, time: Wall) -> (Wall, Wall) {
+        let start = time.as_millis() / self.millis() * self.millis();
+        let fixed = (Wall::from_millis(start), Wall::from_millis(start.saturating_add(self.millis())));
+        if self.zone.is_none() && matches!(self.length, Length::Millis(_)) {
+            fixed
+        } else {
+            self.civil(time).unwrap_or(fixed)
+        }
+    }
+
+    fn civil(&self, time: Wall) -> Option<(Wall, Wall)> {
+        let zone = self.zone.as_ref().unwrap_or(&TimeZone::UTC).clone();
+        let at = Timestamp::from_millisecond(time.as_millis().try_into().ok()?).ok()?;
+        let wall = |millis: i64| Wall::from_millis(millis.max(0).unsigned_abs());
+        let local: [Option<DateTime>; 2] = match self.length {
+            Length::Months(months) => {
+                let (now, months) = (zone.to_datetime(at), months as i32);
+                let first = (i32::from(now.year()) * 12 + i32::from(now.month()) - 1) / months * months;
+                let of =
+                    |month: i32| jiff::civil::Date::new((month / 12).try_into().ok()?, (month % 12 + 1) as i8, 1).ok();
+                [first, first + months].map(|month| of(month).map(DateTime::from))
+            }
+            Length::Millis(millis) => {
+                let (offset, length) = (i64::from(zone.to_offset(at).seconds()) * 1000, millis as i64);
+                let origin = if millis.is_multiple_of(7 * DAY) { MONDAY } else { 0 };
+                let first = (at.as_millisecond() + offset - origin).div_euclid(length) * length + origin;
+                // The hour that comes twice is two spans.
+                if millis <= HOUR {
+                    return Some((wall(first - offset), wall(first - offset + length)));
+                }
+                let epoch = DateTime::from(date(1970, 1, 1));
+                [first, first + length].map(|millis| epoch.checked_add(SignedDuration::from_millis(millis)).ok())
+            }
+        };
+        let [start, end] = local.map(|local| Some(wall(zone.to_timestamp(local?).ok()?.as_millisecond())));
+        // A span that begins in the hour that is skipped, or ends in the one that comes twice.
+        Some((start?.min(time), end?.max(Wall::from_millis(time.as_millis() + 1))))
+    }
+
+    /// True if all spans from one time until another begin at a multiple of `millis` in UTC.
+    pub fn begin_at_multiples_of(&self, millis: u64, since: Wall, until: Wall) -> bool {
+        let at = |time: Wall| {
+            Timestamp::from_millisecond(time.as_millis().try_into().unwrap_or(i64::MAX)).unwrap_or(Timestamp::MAX)
+        };
+        let fits = |offset: Offset| (u64::from(offset.seconds().unsigned_abs()) * 1000).is_multiple_of(millis);
+        let zone_fits = |zone: &TimeZone| {
+            let changes = zone.following(at(since)).take_while(|change| change.timestamp() < at(until)).take(200);
+            changes.map(|change| change.offset()).chain([zone.to_offset(at(since))]).all(fits)
+        };
+        !matches!(self.length, Length::Millis(length) if !length.is_multiple_of(millis))
+            && self.zone.as_ref().is_none_or(zone_fits)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::api::rfc3339;
+
+    #[test]
+    fn spans_are_those_of_the_calendar_of_a_zone() {
+        for (every, zone, time, start, hours) in [
+            ("1d", Some("Europe/Berlin"), "2024-10-27T12:00Z", "2024-10-26T22:00", 25),
+            ("1d", Some("Europe/Berlin"), "2024-03-31T12:00Z", "2024-03-30T23:00", 23),
+            ("1h", Some("Europe/Berlin"), "2024-10-27T01:30Z", "2024-10-27T01:00", 1),
+            ("6h", Some("Europe/Berlin"), "2024-10-27T01:30Z", "2024-10-26T22:00", 7),
+            ("1h", Some("+05:30"), "2024-10-27T01:20Z", "2024-10-27T00:30", 1),
+            ("1w", Some("UTC"), "2024-10-27T12:00Z", "2024-10-21T00:00", 168),
+            ("1mo", Some("Europe/Berlin"), "2024-09-30T22:00Z", "2024-09-30T22:00", 31 * 24 + 1),
+            ("1y", None, "2024-10-27T12:00Z", "2024-01-01T00:00", 366 * 24),
+            ("7d", None, "2024-10-27T12:00Z", "2024-10-24T00:00", 168),
+            ("1d", None, "2024-10-27T12:00Z", "2024-10-27T00:00", 24),
+        ] {
+            if zone.is_some_and(|zone| zone.contains('/') && TimeZone::get(zone).is_err()) {
+                eprintln!("SKIPPED {zone:?}: this machine has no time zones");
+                continue;
+            }
+            let time = Wall::from_millis(time.parse::<Timestamp>().unwrap().as_millisecond() as u64);
+            let (from, to) = Spans::parse(every, zone).unwrap().around(time);
+            assert_eq!((&rfc3339(from)[..16], to.millis_after(from)), (start, hours * HOUR as i64), "{every} {zone:?}");
+        }
+        let india = Spans::parse("1d", Some("+05:30")).unwrap();
+        let fits = |millis| india.begin_at_multiples_of(millis, Wall::default(), Wall::from_millis(DAY));
+        assert_eq!((fits(HOUR), fits(60_000)), (false, true));
+        assert!(Spans::parse("0mo", None).is_err() && Spans::parse("1d", Some("Berlin/Europe")).is_err());
+    }
+}
