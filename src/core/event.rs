@@ -11,7 +11,7 @@ use crate::message::content::Content;
 use crate::message::{Message, QueryMessage};
 use crate::reading::Reading;
 use crate::roster::{Closed, Grant, Newcomer, NotAdmitted, Welcome};
-use crate::series::Sealed;
+use crate::series::{Sample, Sealed};
 use crate::state::entry::Key;
 use crate::system::{Addr, Serving};
 use crate::work::Done;
@@ -69,6 +69,8 @@ pub enum Event {
 pub enum Command {
     /// Write readings, and answer when they are as safe as `ack` says.
     Put { readings: Vec<(Channel, Reading)>, ack: Ack },
+    /// Write samples of this node's channels into the history alone, and answer when they are [mirrored](Ack::Mirrored).
+    Correct { samples: Vec<(Channel, Vec<Sample>)> },
     /// The newest committed checkpoint of the node's region, or with `top` the newest global one.
     Latest { linearizable: bool, top: bool },
     /// Drop the entries of a dead node on all nodes.

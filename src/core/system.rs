@@ -261,6 +261,9 @@ pub const ALARMS: &str = "@alarms";
 pub const TOLD: &str = "@told";
 /// Channel of [`Letters`].
 pub const TELL: &str = "@tell";
+/// The channel of the history that has a record of each correction. No entry has it.
+#[doc(hidden)]
+pub const CORRECTION: &str = "@correction";
 /// Channel of [`Turn`].
 pub const TURN: &str = "@turn";
 /// Channel of [`Upgrade`].

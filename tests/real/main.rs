@@ -8,6 +8,7 @@ mod attacks;
 mod benches;
 mod browsers;
 mod closed;
+mod corrections;
 mod crashes;
 mod entering;
 mod first_hour;

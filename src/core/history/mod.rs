@@ -185,7 +185,7 @@ impl History {
         self.take_samples(cx, (self.me.node.clone(), channel.clone()), [Sample::from(reading)]);
     }
 
-    fn take_samples(&mut self, cx: &mut Cx<'_>, source: Source, samples: impl IntoIterator<Item = Sample>) {
+    pub(crate) fn take_samples(&mut self, cx: &mut Cx<'_>, source: Source, samples: impl IntoIterator<Item = Sample>) {
         let held = self.fresh.entry(source).or_default();
         let before = held.len();
         held.extend(samples);

@@ -130,7 +130,7 @@ impl Clients {
     }
 
     /// Answers a write, or has it wait for the history.
-    fn acknowledge(&mut self, cx: &mut Cx<'_>, request: RequestId, answer: Reply) {
+    pub fn acknowledge(&mut self, cx: &mut Cx<'_>, request: RequestId, answer: Reply) {
         match self.history.get_mut(&request) {
             Some(held) => *held = Some(answer),
             None => reply(cx, request, answer),

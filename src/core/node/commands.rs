@@ -20,6 +20,7 @@ impl Node {
             Command::Put { readings, ack } => self.on_put(cx, request, readings, ack),
             Command::Latest { linearizable, top: false } => self.on_latest(cx, request, linearizable),
             Command::Latest { linearizable, top: true } => self.on_latest_global(cx, request, linearizable),
+            Command::Correct { samples } => self.on_correct(cx, request, samples),
             Command::Forget { node } => self.on_forget(cx, request, &node),
             Command::ForgetChannel { key } => self.on_forget_channel(cx, request, key),
             Command::RemoveVoter { node } => self.on_remove_voter(cx, request, node),

@@ -3,14 +3,16 @@
 use std::collections::BTreeSet;
 
 use crate::cx::Cx;
-use crate::event::Ack;
+use crate::event::{Ack, RefusedCommand, Reply};
 use crate::history::{Fact, History, REPLACED_AFTER, Safety};
 use crate::id::{Channel, LinkId, NodeId, RequestId};
 use crate::keeping::TailPosition;
 use crate::message::HistoryMessage;
 use crate::message::history::Medium;
 use crate::node::Node;
+use crate::node::clients::refuse;
 use crate::reading::Reading;
+use crate::series::Sample;
 use crate::state::entry::Value;
 use crate::system;
 use crate::view::Liveness;
@@ -52,6 +54,19 @@ impl Node {
             self.clients.await_history(request);
             history.secure(cx, request, after, safety);
         }
+    }
+
+    /// Writes the samples of a correction over those of the same times.
+    pub(super) fn on_correct(&mut self, cx: &mut Cx<'_>, request: RequestId, samples: Vec<(Channel, Vec<Sample>)>) {
+        let Some(history) = self.history.as_mut().filter(|_| self.sharing.start().is_some()) else {
+            return refuse(cx, request, RefusedCommand::NotStored("this gateway keeps no history now".to_owned()));
+        };
+        let before = history.last();
+        for (channel, samples) in samples {
+            history.take_samples(cx, (self.me.node.clone(), channel), samples);
+        }
+        self.secure_readings(cx, request, before, Ack::Mirrored);
+        self.clients.acknowledge(cx, request, Reply::Done);
     }
 
     /// Handles the facts of the history. Returns true if there were any.

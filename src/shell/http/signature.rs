@@ -150,6 +150,31 @@ impl<A: JsonSchema> Responder for Json<A> {
     }
 }
 
+/// An answer in the form that the client has asked for.
+pub(super) enum JsonOrCsv<A> {
+    Json(A),
+    Csv(Body),
+}
+
+impl<A: serde::Serialize> axum::response::IntoResponse for JsonOrCsv<A> {
+    fn into_response(self) -> Response {
+        match self {
+            Self::Json(answer) => Json(answer).into_response(),
+            Self::Csv(body) => ([(axum::http::header::CONTENT_TYPE, "text/csv; charset=utf-8")], body).into_response(),
+        }
+    }
+}
+
+impl<A: JsonSchema> Responder for JsonOrCsv<A> {
+    fn describe(operation: &mut Operation<'_>) {
+        <Json<A> as Responder>::describe(operation);
+        operation
+            .answer
+            .iter_mut()
+            .for_each(|answer| answer["content"]["text/csv"] = json!({ "schema": { "type": "string" } }));
+    }
+}
+
 impl<S> Responder for Sse<S> {
     fn describe(operation: &mut Operation<'_>) {
         operation.answer = Some(json!({ "description": "events", "content": { "text/event-stream": {} } }));

@@ -1,6 +1,8 @@
 //! `sensorctl history`: what is kept of the past.
 
+pub(crate) mod correct;
 mod proof;
+pub(crate) mod tails;
 pub(crate) mod verify;
 
 use clap::{Args, Subcommand};
@@ -18,10 +20,16 @@ pub struct HistoryArgs {
 enum HistoryVerb {
     /// Prove from checkpoints that nobody has changed a reading since
     Verify(verify::VerifyArgs),
+    /// Strike out the readings of a time; the original stays provable
+    Strike(correct::StrikeArgs),
+    /// Give the past of a channel another name, or move it to another gateway
+    Rename(correct::RenameArgs),
 }
 
 pub async fn run(cx: &Context, args: HistoryArgs) -> Result<(), CliError> {
     match args.verb {
         HistoryVerb::Verify(args) => verify::run(cx, args).await,
+        HistoryVerb::Strike(args) => correct::strike(cx, args).await,
+        HistoryVerb::Rename(args) => correct::rename(cx, args).await,
     }
 }

@@ -18,12 +18,15 @@ use crate::print::progress::{Progress, bar};
 use crate::print::{output, time};
 use crate::verbs::checkpoint::{Ledger, Naming, ledger};
 use crate::verbs::history::proof::{BrokenBlock, Proof, prove};
+use crate::verbs::history::tails::tails;
 use sensorctl_core::id::{Channel, Hash, NodeId, Voter};
 use sensorctl_core::pattern::Pattern;
 use sensorctl_core::series;
 use sensorctl_core::series::{Header, Kind as Sort};
 use sensorctl_core::spelling::encode;
+use sensorctl_core::system::CORRECTION;
 use sensorctl_core::time::Wall;
+use sensorctl_shell::api::corrections::CorrectionRecord;
 use sensorctl_shell::api::model::{BlockChains, BlockHeaders, DamagedBlock, Status};
 use sensorctl_shell::api::rfc3339;
 
@@ -56,6 +59,27 @@ struct Verified {
     broken: Vec<BrokenBlock>,
     /// Gateways whose blocks nobody could be asked for.
     silent: Vec<String>,
+    /// The corrections that were made since the beginning of the time.
+    corrections: BTreeSet<ListedCorrection>,
+}
+
+#[derive(PartialEq, Eq, PartialOrd, Ord, Serialize)]
+struct ListedCorrection {
+    time: String,
+    node: String,
+    #[serde(flatten)]
+    record: CorrectionRecord,
+}
+
+/// The records of corrections among these samples.
+fn corrections(samples: &[u8]) -> impl Iterator<Item = ListedCorrection> + use<> {
+    let records = series::unpack(samples, |_, channel| channel.as_str() == CORRECTION).unwrap_or_default();
+    records.into_iter().flat_map(|((node, _), samples)| {
+        samples.into_iter().filter_map(move |sample| {
+            let record = serde_json::from_str(sample.note.as_deref()?).ok()?;
+            Some(ListedCorrection { time: rfc3339(sample.time), node: node.to_string(), record })
+        })
+    })
 }
 
 /// What was found of the wanted readings in one chain.
@@ -116,10 +140,10 @@ impl Selection {
     fn count(&self, payload: &[u8]) -> Result<u64, series::SeriesError> {
         let named = |node: &NodeId, channel: &Channel| {
             let region = self.regions.get(node.as_str()).unwrap_or(&self.home);
-            self.pattern.matches(region, node.as_str(), &channel.written())
+            !channel.is_system() && self.pattern.matches(region, node.as_str(), &channel.written())
         };
         let samples = series::unpack(payload, named)?;
-        let times = samples.values().flatten().map(|sample| sample.time);
+        let times = samples.values().flatten().filter(|sample| !sample.is_struck()).map(|sample| sample.time);
         Ok(times.filter(|time| (self.since..self.until).contains(time)).count() as u64)
     }
 }
@@ -129,8 +153,15 @@ pub async fn run(cx: &Context, args: VerifyArgs) -> Result<(), CliError> {
     let status: Status = client.get("/v1/status", TIMEOUT).await?;
     let mut wanted = Selection::new(&args, &status)?;
     let schema = "sensorctl/history-verify/v1";
-    let mut verified =
-        Verified { schema, ok: true, checkpoint: None, chains: Vec::new(), broken: Vec::new(), silent: Vec::new() };
+    let mut verified = Verified {
+        schema,
+        ok: true,
+        checkpoint: None,
+        chains: Vec::new(),
+        broken: Vec::new(),
+        silent: Vec::new(),
+        corrections: BTreeSet::new(),
+    };
     verified.checkpoint = verify_region(cx, &client, None, &wanted, &mut verified).await?;
     let home = wanted.home.clone();
     let only = wanted.pattern.only_node().and_then(|node| wanted.regions.get(node)).cloned();
@@ -163,6 +194,10 @@ async fn verify_region(
     wanted: &Selection,
     verified: &mut Verified,
 ) -> Result<Option<Naming>, CliError> {
+    let tails = tails(client).await?.0;
+    verified
+        .corrections
+        .extend(tails.iter().flat_map(|tail| &tail.pieces).flat_map(|piece| corrections(&piece.samples)));
     let found: BlockChains = client.get("/v1/history/blocks", TIMEOUT).await?;
     let Ledger { newest, named } = ledger(cx, region).await?.map_err(|why| {
         CliError::failed(format!("the ledger proves nothing, because it is broken: {why}"))
@@ -194,7 +229,7 @@ async fn verify_region(
         match headers(client, chain).await {
             Ok(headers) => {
                 let proof = prove(chain, headers, named);
-                let row = check(client, wanted, chain, proof, &mut verified.broken).await?;
+                let row = check(client, wanted, chain, proof, verified).await?;
                 if row.blocks + row.unnamed_blocks + row.headers_only > 0 {
                     verified.chains.push(row);
                 }
@@ -234,11 +269,16 @@ async fn check(
     wanted: &Selection,
     chain: &Voter,
     proof: Proof,
-    broken: &mut Vec<BrokenBlock>,
+    Verified { broken, corrections: listed, .. }: &mut Verified,
 ) -> Result<Row, CliError> {
     let mut row = Row { node: chain.node.to_string(), store: chain.store.to_string(), ..Row::default() };
     let newest = proof.blocks.first().map_or(0, |(header, _)| header.number);
-    let blocks: Vec<_> = proof.blocks.into_iter().filter(|(header, _)| wanted.overlaps(header)).collect();
+    let (blocks, others): (Vec<_>, Vec<_>) = proof.blocks.into_iter().partition(|(header, _)| wanted.overlaps(header));
+    // A correction is recorded when it is made, which is after the time that it is about.
+    for (header, _) in others.iter().filter(|(header, _)| header.kind == Sort::Raw && header.to >= wanted.since) {
+        let payload = client.get_if_kept(&format!("{}/{}", path(chain), header.number), TIMEOUT).await?;
+        listed.extend(payload.iter().filter(|payload| header.holds(payload)).flat_map(|payload| corrections(payload)));
+    }
     // An old loss does not matter to what came later. The block just before may have been moved out of the time.
     let first = blocks.last().map_or(newest.saturating_add(1), |(header, _)| header.number.saturating_sub(1));
     broken.extend(proof.broken.into_iter().filter(|broken| broken.block >= first));
@@ -260,6 +300,7 @@ async fn check(
         if header.kind != Sort::Raw {
             continue;
         }
+        listed.extend(corrections(&payload));
         let readings = wanted.count(&payload).map_err(|error| {
             CliError::because(format!("block {} of {} cannot be read", header.number, chain.node), &error)
         })?;
@@ -293,6 +334,9 @@ fn print_verdict(verified: &Verified, pattern: &str, is_for_people: bool) {
     }
     if !is_for_people {
         return;
+    }
+    for ListedCorrection { time, node, record } in &verified.corrections {
+        say(&format!("corrected {} on {node} by {}: {}", time::date_time(time), record.by, record.what));
     }
     let sum = |of: fn(&Row) -> u64| verified.chains.iter().map(of).sum::<u64>();
     let (blocks, unnamed) = (sum(|row| row.blocks), sum(|row| row.unnamed_blocks));

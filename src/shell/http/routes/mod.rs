@@ -5,11 +5,13 @@ mod alarms;
 mod blocks;
 mod checkpoints;
 mod commands;
+mod corrections;
 mod disk;
 mod events;
 mod fuse;
 mod fuse_history;
 mod history;
+mod history_rows;
 pub(super) mod influx;
 mod local_history;
 mod login;
@@ -83,6 +85,7 @@ pub(super) fn all() -> Routes {
         .admin(Method::POST, "/v1/forget/{*what}", commands::forget)
         .admin(Method::DELETE, "/v1/voters/{node}", commands::remove_voter)
         .admin(Method::PUT, "/v1/voters/{node}", commands::allow_voter)
+        .admin(Method::POST, "/v1/history/corrections", corrections::correct)
         .admin(Method::POST, "/v1/rekey", rekey::rekey)
         .admin(Method::POST, "/v1/restart", restart::restart)
         .admin(Method::POST, "/v1/turn", restart::turn)

@@ -1,0 +1,319 @@
+//! `sensorctl history strike` and `rename`, and what `import --undo` needs: corrections of the past.
+//!
+//! All readings are looked through before any is corrected. A correction that was interrupted is finished by running it
+//! again.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use clap::Args;
+use jiff::Timestamp;
+use reqwest::Method;
+use serde::Serialize;
+
+use crate::client::Client;
+use crate::context::Context;
+use crate::error::CliError;
+use crate::print::output::{Column, number, say, text};
+use crate::print::{output, time};
+use crate::verbs::get::history::{Pages, PastArgs};
+use sensorctl_core::id::{Channel, NodeId};
+use sensorctl_shell::api::corrections::{Corrected, Correction};
+use sensorctl_shell::api::model::HistoryRow;
+use sensorctl_shell::formats::json::PushReading;
+
+const TIMEOUT: Duration = Duration::from_secs(90);
+/// Bytes of a request: one that is passed on to another gateway has 64 KiB at most.
+const PART_BYTES: usize = 48 << 10;
+
+#[derive(Args)]
+pub struct StrikeArgs {
+    /// Readings to strike out: [[REGION/]NODE:]CHANNEL, with * and ** for any text
+    pattern: String,
+    /// From this time on: 1h, yesterday, 14:30, or a date
+    #[arg(long, value_name = "TIME", value_parser = time::moment)]
+    since: Timestamp,
+    /// Until before this time
+    #[arg(long, value_name = "TIME", value_parser = time::moment)]
+    until: Timestamp,
+    #[command(flatten)]
+    common: CorrectionArgs,
+}
+
+#[derive(Args)]
+pub struct RenameArgs {
+    /// The channel as it is: NODE:CHANNEL, or CHANNEL if one gateway alone has it
+    old: String,
+    /// What it is to be: CHANNEL, or NODE:CHANNEL to move it to another gateway
+    new: String,
+    /// Leave what is earlier as it is [default: all]
+    #[arg(long, value_name = "TIME", value_parser = time::moment)]
+    since: Option<Timestamp>,
+    #[command(flatten)]
+    common: CorrectionArgs,
+}
+
+#[derive(Args, Default)]
+pub struct CorrectionArgs {
+    /// Why, for the record that `history verify` lists
+    #[arg(long, value_name = "TEXT")]
+    reason: Option<String>,
+    /// Only count the readings
+    #[arg(long)]
+    dry_run: bool,
+}
+
+/// The readings of one channel that a correction is about.
+#[derive(Serialize)]
+struct Affected {
+    node: String,
+    channel: String,
+    readings: u64,
+    first: String,
+    last: String,
+}
+
+#[derive(Serialize)]
+struct Report<'a> {
+    schema: &'static str,
+    what: &'a str,
+    written: bool,
+    channels: &'a [Affected],
+}
+
+const COLUMNS: &[Column<Affected>] = &[
+    text("node", |it| it.node.clone()),
+    text("channel", |it| it.channel.clone()),
+    number("readings", |it| it.readings.to_string()),
+    text("first", |it| time::date_time(&it.first)),
+    text("last", |it| time::date_time(&it.last)),
+];
+
+/// Readings of the past that are to be corrected.
+pub struct Selection<'a> {
+    pub pattern: &'a str,
+    pub since: Timestamp,
+    pub until: Option<Timestamp>,
+    /// Says which of them.
+    pub is_meant: &'a dyn Fn(&HistoryRow) -> bool,
+}
+
+impl Selection<'_> {
+    /// Gives the readings to `take`, page by page.
+    async fn each(
+        &self,
+        client: &Client,
+        mut take: impl AsyncFnMut(Vec<HistoryRow>) -> Result<(), CliError>,
+    ) -> Result<(), CliError> {
+        let past = PastArgs { begin: None, until: self.until, every: None };
+        let mut pages = Pages::new(client, self.pattern, &past, self.since);
+        while let Some(mut page) = pages.next().await? {
+            if !page.silent.is_empty() {
+                return Err(CliError::unreachable(format!(
+                    "nobody who keeps them gives readings of {}",
+                    page.silent.join(", ")
+                )));
+            }
+            page.rows.retain(self.is_meant);
+            if let Some(row) = page.rows.iter().rfind(|row| row.count.is_some()) {
+                let message = format!(
+                    "of {} at {} only means are kept, which cannot be corrected",
+                    row.channel,
+                    time::date_time(&row.time)
+                );
+                return Err(CliError::failed(message)
+                    .hint("`sensorctl status` shows the oldest reading; begin after it with --since"));
+            }
+            take(page.rows).await?;
+        }
+        Ok(())
+    }
+
+    async fn count(&self, client: &Client) -> Result<Vec<Affected>, CliError> {
+        let mut all = BTreeMap::<(String, String), Affected>::new();
+        let count = async |rows: Vec<HistoryRow>| {
+            for HistoryRow { node, channel, time, .. } in rows {
+                let key = (node.clone(), channel.clone());
+                let it = all.entry(key).or_insert_with(|| Affected {
+                    node,
+                    channel,
+                    readings: 0,
+                    first: time.clone(),
+                    last: String::new(),
+                });
+                (it.readings, it.last) = (it.readings + 1, time);
+            }
+            Ok(())
+        };
+        self.each(client, count).await?;
+        match all.is_empty() {
+            true => Err(CliError::failed(format!(
+                "the history has no such readings of {}; nothing was changed",
+                self.pattern
+            ))),
+            false => Ok(all.into_values().collect()),
+        }
+    }
+}
+
+/// Sends the parts of one correction to the gateways whose channels they are.
+struct Corrector<'a> {
+    client: &'a Client,
+    what: &'a str,
+    /// The correction's id at each gateway.
+    ids: BTreeMap<String, u64>,
+}
+
+impl Corrector<'_> {
+    async fn send(&mut self, node: &str, part: Correction) -> Result<(), CliError> {
+        let body = Correction { what: self.what.to_owned(), id: self.ids.get(node).copied(), ..part };
+        let path = format!("/via/{node}/v1/history/corrections");
+        let done: Corrected = self.client.command(Method::POST, &path, Some(&body), TIMEOUT).await?;
+        self.ids.insert(node.to_owned(), done.id);
+        Ok(())
+    }
+
+    async fn strike(&mut self, mut rows: Vec<HistoryRow>) -> Result<(), CliError> {
+        rows.sort_by(|a, b| (&a.node, &a.channel).cmp(&(&b.node, &b.channel)));
+        for of_node in rows.chunk_by(|a, b| a.node == b.node) {
+            let (mut strike, mut bytes) = (Vec::<(String, Vec<u64>)>::new(), 0);
+            for (left, row) in (0..of_node.len()).rev().zip(of_node) {
+                if strike.last().is_none_or(|(channel, _)| *channel != row.channel) {
+                    bytes += row.channel.len() + 8;
+                    strike.push((row.channel.clone(), Vec::new()));
+                }
+                strike.last_mut().expect("it has a channel").1.extend(millis(row).map(i64::unsigned_abs));
+                bytes += 14;
+                if left == 0 || bytes >= PART_BYTES {
+                    bytes = 0;
+                    self.send(&row.node, Correction { strike: std::mem::take(&mut strike), ..Correction::default() })
+                        .await?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    async fn write(&mut self, node: &str, channel: &str, rows: &[HistoryRow]) -> Result<(), CliError> {
+        let (mut write, mut bytes) = (Vec::new(), 0);
+        for (left, row) in (0..rows.len()).rev().zip(rows) {
+            let HistoryRow { time, value, unit, sigma, quality, note, .. } = row.clone();
+            let (channel, value, time, quality) =
+                (channel.to_owned(), value.map(Into::into), Some(time), Some(quality));
+            let reading =
+                PushReading { channel, value, unit, sigma, quality, note, time, device: None, recorded: false };
+            bytes += serde_json::to_vec(&reading).map_or(0, |json| json.len() + 1);
+            write.push(reading);
+            if left == 0 || bytes >= PART_BYTES {
+                bytes = 0;
+                self.send(node, Correction { write: std::mem::take(&mut write), ..Correction::default() }).await?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The time of a row, in milliseconds since 1970.
+pub fn millis(row: &HistoryRow) -> Option<i64> {
+    row.time.parse().ok().map(Timestamp::as_millisecond)
+}
+
+pub async fn strike(cx: &Context, args: StrikeArgs) -> Result<(), CliError> {
+    let StrikeArgs { pattern, since, until, common } = args;
+    let selection = Selection { pattern: &pattern, since, until: Some(until), is_meant: &|_| true };
+    strike_out(cx, &selection, &format!("struck out {pattern} from {since} until {until}"), &common).await
+}
+
+impl CorrectionArgs {
+    pub fn new(dry_run: bool) -> Self {
+        Self { reason: None, dry_run }
+    }
+
+    fn what(&self, what: &str) -> String {
+        self.reason.as_ref().map_or_else(|| what.to_owned(), |reason| format!("{what}: {reason}"))
+    }
+}
+
+/// Strikes out the selected readings.
+///
+/// # Errors
+/// If there are none, or a gateway does not answer.
+pub async fn strike_out(
+    cx: &Context,
+    selection: &Selection<'_>,
+    what: &str,
+    args: &CorrectionArgs,
+) -> Result<(), CliError> {
+    let (client, what) = (cx.client()?, args.what(what));
+    let affected = selection.count(&client).await?;
+    if !args.dry_run {
+        let mut corrector = Corrector { client: &client, what: &what, ids: BTreeMap::new() };
+        selection.each(&client, async |rows| corrector.strike(rows).await).await.map_err(unfinished)?;
+    }
+    report(cx, &what, &affected, args.dry_run)
+}
+
+pub async fn rename(cx: &Context, args: RenameArgs) -> Result<(), CliError> {
+    let (client, since) = (cx.client()?, args.since.unwrap_or_default());
+    // What is measured from now on is not renamed.
+    let until = Some(Timestamp::now() + Duration::from_secs(1));
+    let selection = Selection { pattern: &args.old, since, until, is_meant: &|_| true };
+    let affected = selection.count(&client).await?;
+    let [old] = &affected[..] else {
+        let names: Vec<String> = affected.iter().take(5).map(|it| format!("{}:{}", it.node, it.channel)).collect();
+        return Err(CliError::usage(format!("{} names several channels; choose one: {}", args.old, names.join(", "))));
+    };
+    let (node, channel) = args.new.split_once(':').unwrap_or((&old.node, &args.new));
+    NodeId::new(node).map_err(|error| CliError::usage(error.to_string()))?;
+    let channel = Channel::new(channel).map_err(|error| CliError::usage(error.to_string()))?.to_string();
+    if (node, &channel) == (&old.node, &old.channel) {
+        return Err(CliError::usage("the old and the new name are the same"));
+    }
+    let target = format!("{node}:{channel}");
+    selection.each(&client, async |rows| refuse_clashes(&client, &target, &rows).await).await?;
+    let what = args.common.what(&format!("renamed {}:{} to {target}", old.node, old.channel));
+    if args.common.dry_run {
+        return report(cx, &what, &affected, true);
+    }
+    let mut corrector = Corrector { client: &client, what: &what, ids: BTreeMap::new() };
+    selection.each(&client, async |rows| corrector.write(node, &channel, &rows).await).await.map_err(unfinished)?;
+    selection.each(&client, async |rows| corrector.strike(rows).await).await.map_err(|error| {
+        let message = format!("{target} has the readings, and the old name still has them too: {}", error.message);
+        unfinished(CliError::new(error.kind, message))
+    })?;
+    report(cx, &what, &affected, false)?;
+    say(&format!(
+        "change the name in the sensor's source too; `sensorctl forget {}:{}` hides its latest value",
+        old.node, old.channel
+    ));
+    Ok(())
+}
+
+/// Fails if `target` has other readings at the times of these.
+async fn refuse_clashes(client: &Client, target: &str, rows: &[HistoryRow]) -> Result<(), CliError> {
+    let time = |row: Option<&HistoryRow>| row.and_then(|row| row.time.parse::<Timestamp>().ok());
+    let (Some(since), Some(last)) = (time(rows.first()), time(rows.last())) else { return Ok(()) };
+    let values: BTreeMap<&str, Option<f64>> = rows.iter().map(|row| (row.time.as_str(), row.value)).collect();
+    let clashes = |row: &HistoryRow| values.get(row.time.as_str()).is_some_and(|value| *value != row.value);
+    let selection =
+        Selection { pattern: target, since, until: Some(last + Duration::from_millis(1)), is_meant: &clashes };
+    let refuse = async |rows: Vec<HistoryRow>| {
+        let Some(row) = rows.first() else { return Ok(()) };
+        let message = format!("{target} has another reading at {}; nothing was changed", time::date_time(&row.time));
+        Err(CliError::failed(message).hint("strike that out first, or choose another name"))
+    };
+    selection.each(client, refuse).await
+}
+
+fn unfinished(error: CliError) -> CliError {
+    error.hint("the correction is not finished; run the command again once the gateway answers")
+}
+
+fn report(cx: &Context, what: &str, channels: &[Affected], is_dry: bool) -> Result<(), CliError> {
+    let report = Report { schema: "sensorctl/history-correction/v1", what, written: !is_dry, channels };
+    output::print(cx.format, &report, channels, COLUMNS)?;
+    if cx.format.is_for_people() {
+        say(if is_dry { "nothing was changed" } else { what });
+    }
+    Ok(())
+}

@@ -1,0 +1,40 @@
+//! Collects the readings of a region that are in no block yet.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use crate::client::Client;
+use crate::error::CliError;
+use sensorctl_core::id::Voter;
+use sensorctl_core::message::history::HistoryReturn;
+use sensorctl_shell::api::model::{Status, Tails};
+
+const TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The pieces of each chain, and the gateways that have not answered if so many have not that some may be missing.
+pub async fn tails(client: &Client) -> Result<(Vec<HistoryReturn>, Vec<String>), CliError> {
+    let status: Status = client.get("/v1/status", TIMEOUT).await?;
+    let home = status.nodes.iter().find(|node| node.id == status.answered_by).map(|node| &node.region);
+    let (mut all, mut silent) = (BTreeMap::<Voter, BTreeMap<_, _>>::new(), Vec::new());
+    for node in status.nodes.iter().filter(|node| Some(&node.region) == home) {
+        let via = if node.id == status.answered_by { String::new() } else { format!("/via/{}", node.id) };
+        match client.get::<Tails>(&format!("{via}/v1/history/tails"), TIMEOUT).await {
+            Ok(found) => {
+                for HistoryReturn { chain, pieces } in found.tails {
+                    all.entry(chain).or_default().extend(pieces.into_iter().map(|piece| (piece.place, piece)));
+                }
+            }
+            Err(_) => silent.push(node.id.clone()),
+        }
+    }
+    // Two others keep the readings of each gateway.
+    if silent.len() <= 2 && !silent.contains(&status.answered_by) {
+        silent.clear();
+    }
+    Ok((
+        all.into_iter()
+            .map(|(chain, pieces)| HistoryReturn { chain, pieces: pieces.into_values().collect() })
+            .collect(),
+        silent,
+    ))
+}

@@ -1,0 +1,39 @@
+//! Corrections of the history.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::formats::json::PushReading;
+
+/// Body of `POST /v1/history/corrections`: a correction of channels of the gateway that is asked, or a part of one.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Correction {
+    /// What is corrected and why, for the record.
+    pub what: String,
+    /// Of a further part, the `id` in the answer to the first.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub id: Option<u64>,
+    /// Readings to strike out: each channel with their times, in milliseconds since 1970.
+    #[serde(default)]
+    pub strike: Vec<(String, Vec<u64>)>,
+    /// Readings to write at their own times. The latest values stay as they are.
+    #[serde(default)]
+    pub write: Vec<PushReading>,
+}
+
+/// Its answer.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Corrected {
+    /// `sensorctl/correction/v1`.
+    pub schema: String,
+    /// The time of its record, in milliseconds since 1970.
+    pub id: u64,
+}
+
+/// What the history holds of a correction, as the note of a sample.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct CorrectionRecord {
+    pub by: String,
+    pub what: String,
+}

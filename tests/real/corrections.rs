@@ -1,0 +1,80 @@
+//! Mistakes in the history are corrected, and a backup brings the history back.
+
+use std::fs;
+
+use serde_json::{Value, json};
+
+use crate::harness::Cluster;
+
+/// The values of a pattern, as this gateway answers.
+fn values(c: &Cluster, node: &str, pattern: &str, more: &[&str]) -> Vec<f64> {
+    let page = c.json(&[&["get", pattern, "--since", "2020-01-01T00:00Z", "--node", node], more].concat());
+    page["rows"].as_array().unwrap().iter().filter_map(|row| row["value"].as_f64()).collect()
+}
+
+fn import(c: &Cluster, node: &str, values: &[f64], more: &[&str]) {
+    let file = c.dir("gw-1").with_extension("csv");
+    let rows: String =
+        values.iter().enumerate().map(|(at, value)| format!("2024-01-01T00:0{at}:00Z,{value}\n")).collect();
+    fs::write(&file, format!("time,temp\n{rows}")).unwrap();
+    c.ok(&[&["import", file.to_str().unwrap(), "--node", node], more].concat());
+}
+
+#[test]
+fn readings_are_struck_out_written_again_and_moved_and_each_correction_is_listed() {
+    let c = Cluster::start();
+    let everywhere = |pattern: &str, wanted: &[f64]| {
+        c.until(pattern, || {
+            ["gw-1", "gw-2", "gw-3"].iter().all(|node| values(&c, node, pattern, &[]) == wanted).then_some(())
+        });
+    };
+    import(&c, "gw-1", &[4.0, 40.0, 4.0], &[]);
+    let strike =
+        ["history", "strike", "temp", "--since", "2024-01-01T00:01Z", "--until", "2024-01-01T00:02Z", "--node", "gw-2"];
+    assert_eq!(c.json(&[&strike[..], &["--dry-run"]].concat())["channels"][0]["readings"], 1);
+    everywhere("temp", &[4.0, 40.0, 4.0]);
+    c.ok(&[&strike[..], &["--reason", "lay outside"]].concat());
+    everywhere("temp", &[4.0, 4.0]);
+    assert_eq!(values(&c, "gw-1", "temp", &["--every", "1d"]), [4.0]);
+    assert!(c.fails(1, &strike).contains("nothing was changed"));
+
+    import(&c, "gw-1", &[4.0, 5.0], &[]);
+    import(&c, "gw-3", &[9.0], &["--prefix", "taken/"]);
+    everywhere("taken/temp", &[9.0]);
+    assert!(c.fails(1, &["history", "rename", "gw-1:temp", "gw-3:taken/temp"]).contains("has another reading"));
+    c.ok(&["history", "rename", "gw-1:temp", "gw-3:fridge/temp", "--node", "gw-1"]);
+    everywhere("gw-3:fridge/temp", &[4.0, 5.0, 4.0]);
+    everywhere("gw-1:temp", &[]);
+    import(&c, "gw-3", &[9.0], &["--prefix", "taken/", "--undo"]);
+    everywhere("taken/temp", &[]);
+
+    let listed = c.json(&["history", "verify"])["corrections"].clone();
+    let said = |it: &Value| it["what"].as_str().unwrap().split(' ').next().unwrap().to_owned();
+    assert_eq!(
+        listed.as_array().unwrap().iter().map(said).collect::<Vec<_>>(),
+        ["struck", "renamed", "renamed", "undid"]
+    );
+    assert!(listed[0]["what"].as_str().unwrap().ends_with(": lay outside") && listed[0]["by"] != json!(""), "{listed}");
+
+    let path = "/v1/history?pattern=fridge/temp&since=2020-01-01T00:00:00Z&format=csv&limit=1";
+    let (status, csv) = crate::alone::ask(&c.apis[2], "GET", path, &[("Host", "localhost")], "").unwrap();
+    assert_eq!((status, csv.matches(",gw-3,main,fridge/temp,").count()), (200, 3), "{csv}");
+}
+
+#[test]
+fn a_backup_restores_the_history_of_all_gateways_onto_empty_disks() {
+    let c = Cluster::start();
+    import(&c, "gw-2", &[1.0, 2.0, 3.0], &[]);
+    c.ok(&["put", "door", "1", "--ack", "checkpoint"]);
+    let file = c.dir("gw-1").with_extension("backup").display().to_string();
+    c.ok(&["backup", &file]);
+    c.ok(&["cluster", "stop"]);
+    for node in ["gw-1", "gw-2", "gw-3"] {
+        fs::remove_dir_all(c.dir(node).join("data")).unwrap();
+    }
+    c.ok(&["restore", &file]);
+    c.ok(&["cluster", "start", "--detach"]);
+    for node in ["gw-1", "gw-2", "gw-3"] {
+        c.until("the past is back", || (values(&c, node, "gw-2:temp", &[]) == [1.0, 2.0, 3.0]).then_some(()));
+    }
+}
