@@ -1,33 +1,40 @@
 //! Tables in files, as spreadsheets and loggers write them: with commas, semicolons or tabs, title rows and further
-//! columns, plain or gzip.
+//! columns; in UTF-8, Latin-1 or UTF-16; plain, gzip or `.xlsx`.
+
+mod utf16;
+mod workbook;
 
 use std::borrow::Cow;
 use std::fs::File;
-use std::io::{BufRead, BufReader, Read, Seek, SeekFrom};
-use std::path::Path;
+use std::io::{self, BufRead, BufReader, Read};
+use std::path::{Path, PathBuf};
 
-use csv::{ByteRecord, ReaderBuilder, Trim};
+use csv::{ByteRecord, ReaderBuilder};
 
 use crate::formats::gunzip::Gunzip;
-use crate::formats::lines::LimitLines;
+use crate::formats::lines::{LINE_BYTES_MAX, LimitLines};
 use crate::formats::names::composed;
 
-/// Bytes of a file in which the header must stand.
-const HEAD_BYTES: usize = 16 * 1024;
-/// Rows before the header, such as a title.
-const TITLE_ROWS_MAX: usize = 20;
+use utf16::Utf16;
+use workbook::Workbook;
+
+/// Bytes of a file in which the header and the first row must stand.
+const HEAD_BYTES: usize = 4 * LINE_BYTES_MAX;
+/// Rows in which the header must stand, below a title or the settings of a logger.
+const HEAD_ROWS: usize = 100;
 /// What may stand between columns.
 const DELIMITERS: [u8; 4] = *b",;\t|";
 /// Formats that are no text, by their first bytes.
-const FORMATS: [(&[u8], &str); 7] = [
-    (b"\xFF\xFE", "UTF-16 text: save it as UTF-8"),
-    (b"\xFE\xFF", "UTF-16 text: save it as UTF-8"),
-    (b"PK\x03\x04", "a zip file, as .xlsx files are: save the table as CSV"),
+const FORMATS: [(&[u8], &str); 6] = [
+    (ZIP, "a zip file, as .xlsx files are: save the table as CSV"),
+    (b"\xD0\xCF\x11\xE0", "an .xls file, or a workbook with a password: save the table as CSV"),
     (b"\xFD7zXZ", "an xz file: unpack it first"),
     (b"\x28\xB5\x2F\xFD", "a zstd file: unpack it first"),
     (b"BZh", "a bzip2 file: unpack it first"),
     (b"PAR1", "a Parquet file: save the table as CSV"),
 ];
+
+const ZIP: &[u8] = b"PK\x03\x04";
 
 /// A row as it stands in its table.
 pub struct Cells<'a> {
@@ -41,9 +48,35 @@ impl Cells<'_> {
         text(self.record.get(column).unwrap_or_default())
     }
 
+    /// The text of a cell with the blanks around it.
+    pub(crate) fn verbatim(&self, column: usize) -> Cow<'_, str> {
+        decoded(self.record.get(column).unwrap_or_default())
+    }
+
+    /// The texts of all cells.
+    pub(crate) fn texts(&self) -> impl Iterator<Item = Cow<'_, str>> {
+        self.record.iter().map(text)
+    }
+
+    /// The number of cells, also of empty ones.
+    pub(crate) fn width(&self) -> usize {
+        self.record.len()
+    }
+
+    /// Whether a quote that is never closed has made one cell of the rows below it.
+    pub(crate) fn has_open_quote(&self) -> bool {
+        let is_end = |byte: &u8| matches!(byte, b'\r' | b'\n');
+        let is_row = |line: &[u8]| {
+            line.split(|byte| *byte == self.layout.delimiter).count() >= self.layout.width
+                && line.iter().any(u8::is_ascii_digit)
+        };
+        self.record.as_slice().iter().any(is_end)
+            && self.record.iter().any(|cell| cell.split(is_end).skip(1).any(is_row))
+    }
+
     /// Whether no cell has a text.
     pub fn is_empty(&self) -> bool {
-        self.record.iter().all(<[u8]>::is_empty)
+        self.record.iter().all(|cell| cell.trim_ascii().is_empty())
     }
 
     /// A cell that holds a number, with a point before the decimals.
@@ -51,18 +84,23 @@ impl Cells<'_> {
     /// # Errors
     /// If the decimals may stand in a cell of their own.
     pub fn number(&self, column: usize) -> Result<String, String> {
+        self.check_decimals(column)?;
         let said = self.text(column);
-        // One field too many may be a remark, or the decimals of this value.
-        let next = self.record.get(column + 1).unwrap_or_default();
-        if self.record.len() > self.layout.width && !next.is_empty() && next.iter().all(u8::is_ascii_digit) {
-            let next = text(next);
-            return Err(format!("value {said} may be {said}.{next}: write decimals with a point, or quote the value"));
-        }
         // Semicolons stand between columns where commas stand before decimals.
         Ok(match self.layout.delimiter == b';' && !said.contains('.') {
             true => said.replacen(',', ".", 1),
             false => said.into_owned(),
         })
+    }
+
+    /// Fails if the row has a field too many, which may be a remark, or the decimals of this cell.
+    pub(crate) fn check_decimals(&self, column: usize) -> Result<(), String> {
+        let next = self.record.get(column + 1).unwrap_or_default().trim_ascii();
+        if self.record.len() > self.layout.width && !next.is_empty() && next.iter().all(u8::is_ascii_digit) {
+            let (said, next) = (self.text(column), text(next));
+            return Err(format!("value {said} may be {said}.{next}: write decimals with a point, or quote the value"));
+        }
+        Ok(())
     }
 }
 
@@ -94,6 +132,7 @@ impl<const N: usize> Row<'_, N> {
 }
 
 /// Where the table begins, and how it is written.
+#[derive(Clone, Copy)]
 struct Layout {
     delimiter: u8,
     /// Rows up to the header.
@@ -160,77 +199,189 @@ pub fn read_known<T>(
     missing: &str,
     mut take: impl FnMut(&T, u64, Cells<'_>) -> bool,
 ) -> Result<(), String> {
-    let mut input = open(path).map_err(|error| error.to_string())?;
-    let (layout, found) = layout(input.fill_buf().map_err(|error| error.to_string())?, find, missing)?;
-    // The last line may have no end.
-    let end: &[u8] = if layout.end == LineEnd::Lf { b"\n" } else { b"" };
-    let mut csv = reader(layout.delimiter, input.chain(end));
-    let mut record = ByteRecord::new();
-    let mut rows = 0;
-    loop {
-        match csv.read_byte_record(&mut record) {
-            Ok(true) => rows += 1,
-            Ok(false) => return Ok(()),
-            Err(error) => return Err(format!("line {}: {error}", csv.position().line())),
+    let locate = |rows: &[Vec<String>]| {
+        rows.iter().enumerate().find_map(|(i, row)| {
+            let fields: Vec<Cow<'_, str>> = row.iter().map(|field| field.as_str().into()).collect();
+            Some(Located { rows: i + 1, width: row.len(), is_named: true, header: find(&fields)? })
+        })
+    };
+    let (table, found) = Table::of_text(path, locate, missing)?;
+    table.rows(|line, cells| take(&found, line, cells))
+}
+
+/// Where in its first rows a table begins.
+pub(crate) struct Located<T> {
+    /// Rows above the first one with readings.
+    pub rows: usize,
+    /// Fields of a row.
+    pub width: usize,
+    /// Whether the header was known by its names, which is surer than by what stands below it.
+    pub is_named: bool,
+    pub header: T,
+}
+
+/// A table whose beginning is known, and which can be read any number of times.
+#[derive(Clone)]
+pub(crate) struct Table {
+    path: PathBuf,
+    /// Its sheet, if the file is a workbook.
+    sheet: Option<String>,
+    layout: Layout,
+}
+
+impl Table {
+    /// Finds the table in a text file or a workbook. `locate` gets the first rows; `missing` says that it found nothing.
+    pub fn open<T>(
+        path: &Path,
+        sheet: Option<&str>,
+        locate: impl Fn(&[Vec<String>]) -> Option<Located<T>>,
+        missing: &str,
+    ) -> Result<(Self, T), String> {
+        if !path.metadata().map_err(|error| error.to_string())?.is_file() {
+            return Err("it is no regular file, which can be read more than once: save the table as a file".to_owned());
         }
-        if rows > layout.rows {
-            let line = layout.end.line(&csv, &record, rows);
-            if !take(&found, line, Cells { record: &record, layout: &layout }) {
+        let mut magic = Vec::new();
+        File::open(path).and_then(|file| file.take(4).read_to_end(&mut magic)).map_err(|error| error.to_string())?;
+        match sheet {
+            _ if magic == ZIP => Self::of_workbook(path, sheet, locate, missing),
+            Some(_) => Err("it is no .xlsx file and has no sheets: leave out --sheet".to_owned()),
+            None => Self::of_text(path, locate, missing),
+        }
+    }
+
+    /// Whether semicolons stand between the columns.
+    pub fn has_semicolons(&self) -> bool {
+        self.layout.delimiter == b';'
+    }
+
+    /// Reads the rows below the header, each with the number of its line, until `take` says enough.
+    pub fn rows(&self, mut take: impl FnMut(u64, Cells<'_>) -> bool) -> Result<(), String> {
+        let (layout, mut rows) = (&self.layout, 0);
+        if let Some(sheet) = &self.sheet {
+            return Workbook::open(&self.path)?.rows(sheet, |line, record| {
+                rows += 1;
+                rows <= layout.rows || take(line, Cells { record, layout })
+            });
+        }
+        let input = open(&self.path).map_err(|error| error.to_string())?;
+        // The last line may have no end.
+        let end: &[u8] = if layout.end == LineEnd::Lf { b"\n" } else { b"" };
+        let mut csv = reader(layout.delimiter, input.chain(end));
+        let mut record = ByteRecord::new();
+        loop {
+            match csv.read_byte_record(&mut record) {
+                Ok(true) => rows += 1,
+                Ok(false) => return Ok(()),
+                Err(error) => return Err(format!("line {}: {error}", csv.position().line())),
+            }
+            if rows > layout.rows && !take(layout.end.line(&csv, &record, rows), Cells { record: &record, layout }) {
                 return Ok(());
             }
         }
     }
+
+    /// Of several delimiters that give a header, that counts which gives the row below it as many fields.
+    fn of_text<T>(
+        path: &Path,
+        locate: impl Fn(&[Vec<String>]) -> Option<Located<T>>,
+        missing: &str,
+    ) -> Result<(Self, T), String> {
+        let mut head = Vec::new();
+        // An error below the header is reported with its line, when the rows are read.
+        let read = open(path).map_err(|error| error.to_string())?.take(HEAD_BYTES as u64).read_to_end(&mut head);
+        if let Some((_, what)) = FORMATS.iter().find(|(magic, _)| head.starts_with(magic)) {
+            return Err(format!("it is {what}"));
+        }
+        let is_end = |byte: &u8| matches!(byte, b'\r' | b'\n');
+        if read.is_err() || head.len() == HEAD_BYTES {
+            head.truncate(head.iter().rposition(is_end).map_or(0, |last| last + 1));
+        }
+        let end = LineEnd::of(&head);
+        let candidates = DELIMITERS.iter().rev().filter_map(|delimiter| {
+            let rows = reader(*delimiter, &*head).into_byte_records().take(HEAD_ROWS).map_while(Result::ok);
+            let rows: Vec<Vec<String>> = rows.map(|row| texts(&row)).collect();
+            let located = locate(&rows)?;
+            let fits = rows.get(located.rows).is_some_and(|next| next.len() == located.width);
+            Some((*delimiter, fits, located))
+        });
+        let best = candidates.max_by_key(|(_, fits, located)| (located.is_named, *fits, located.width));
+        let Some((delimiter, _, Located { rows, width, header, .. })) = best else {
+            read.map_err(|error| error.to_string())?;
+            let first = head.split(is_end).find(|line| !line.trim_ascii().is_empty());
+            let first: String = text(first.unwrap_or_default()).chars().take(80).collect();
+            return Err(format!("{missing}; the first is {first:?}"));
+        };
+        Ok((Self { path: path.to_owned(), sheet: None, layout: Layout { delimiter, rows, width, end } }, header))
+    }
+
+    fn of_workbook<T>(
+        path: &Path,
+        sheet: Option<&str>,
+        locate: impl Fn(&[Vec<String>]) -> Option<Located<T>>,
+        missing: &str,
+    ) -> Result<(Self, T), String> {
+        workbook::check_size(path)?;
+        let mut workbook = Workbook::open(path)?;
+        let sheets = workbook.sheets();
+        if let Some(sheet) = sheet.filter(|sheet| !sheets.iter().any(|name| name == sheet)) {
+            return Err(format!("it has no sheet {sheet:?}, only {sheets:?}"));
+        }
+        let mut tables = Vec::new();
+        for name in sheets.into_iter().filter(|name| sheet.is_none_or(|sheet| sheet == name)) {
+            let mut rows = Vec::new();
+            workbook.rows(&name, |_, record| {
+                rows.push(texts(record));
+                rows.len() < HEAD_ROWS
+            })?;
+            tables.extend(locate(&rows).map(|located| (name, located)));
+        }
+        if tables.len() > 1 {
+            let names: Vec<&String> = tables.iter().map(|(name, _)| name).collect();
+            return Err(format!("the sheets {names:?} all have tables: say which to read with --sheet NAME"));
+        }
+        let (name, Located { rows, header, .. }) = tables.pop().ok_or(missing)?;
+        // No delimiter can cut a cell of a workbook in two, so no row is too wide.
+        let layout = Layout { delimiter: b',', rows, width: usize::MAX, end: LineEnd::Lf };
+        Ok((Self { path: path.to_owned(), sheet: Some(name), layout }, header))
+    }
 }
 
-fn open(path: &Path) -> std::io::Result<Box<dyn BufRead + Send>> {
-    let mut file = File::open(path)?;
-    let mut magic = [0; 2];
-    let read = file.read(&mut magic)?;
-    file.seek(SeekFrom::Start(0))?;
-    let input = BufReader::with_capacity(64 * 1024, file);
-    Ok(match read == 2 && magic == [0x1F, 0x8B] {
-        true => Box::new(BufReader::with_capacity(HEAD_BYTES, LimitLines::new(Gunzip::new(input)))),
-        false => Box::new(BufReader::with_capacity(HEAD_BYTES, LimitLines::new(input))),
-    })
+/// The text of a file, unpacked and not in UTF-16.
+fn open(path: &Path) -> io::Result<impl Read> {
+    let mut file = BufReader::with_capacity(64 * 1024, File::open(path)?);
+    let mut bytes: Box<dyn BufRead> = match file.fill_buf()?.starts_with(&[0x1F, 0x8B]) {
+        true => Box::new(BufReader::new(Gunzip::new(file))),
+        false => Box::new(file),
+    };
+    let text: Box<dyn Read> = match utf16::byte_order(bytes.fill_buf()?) {
+        Some(order) => Box::new(Utf16::new(bytes, order)),
+        None => Box::new(bytes),
+    };
+    Ok(LimitLines::new(text))
 }
 
 fn reader<R: Read>(delimiter: u8, input: R) -> csv::Reader<R> {
-    ReaderBuilder::new().delimiter(delimiter).has_headers(false).flexible(true).trim(Trim::All).from_reader(input)
+    ReaderBuilder::new().delimiter(delimiter).has_headers(false).flexible(true).from_reader(input)
 }
 
-/// Finds the header in the first bytes of a file. Of several delimiters that give one, that counts which gives the row
-/// below it as many fields.
-fn layout<T>(head: &[u8], find: impl Fn(&[Cow<'_, str>]) -> Option<T>, missing: &str) -> Result<(Layout, T), String> {
-    if let Some((_, what)) = FORMATS.iter().find(|(magic, _)| head.starts_with(magic)) {
-        return Err(format!("it is {what}"));
-    }
-    let end = LineEnd::of(head);
-    let candidates = DELIMITERS.iter().rev().filter_map(|delimiter| {
-        let rows = reader(*delimiter, head).into_byte_records().take(TITLE_ROWS_MAX + 1).map_while(Result::ok);
-        let rows: Vec<ByteRecord> = rows.collect();
-        let (i, found) = rows.iter().take(TITLE_ROWS_MAX).enumerate().find_map(|(i, row)| {
-            let fields: Vec<Cow<'_, str>> = row.iter().map(text).collect();
-            Some((i, find(&fields)?))
-        })?;
-        let width = rows[i].len();
-        let fits = rows.get(i + 1).is_some_and(|next| next.len() == width);
-        Some((fits, Layout { delimiter: *delimiter, rows: i + 1, width, end }, found))
-    });
-    let best = candidates.max_by_key(|(fits, layout, _)| (*fits, layout.width));
-    best.map(|(_, layout, found)| (layout, found)).ok_or_else(|| {
-        let first = head.split(|byte| matches!(byte, b'\r' | b'\n')).find(|line| !line.trim_ascii().is_empty());
-        let first: String = text(first.unwrap_or_default()).chars().take(80).collect();
-        format!("{missing}; the first is {first:?}")
-    })
+fn texts(record: &ByteRecord) -> Vec<String> {
+    record.iter().map(|field| text(field).into_owned()).collect()
 }
 
-/// A field's text. What is no UTF-8 is taken for Latin-1, in which many loggers write. Fields of a fixed width may end with
-/// zero bytes.
+/// A field's text without the blanks around it. Fields of a fixed width may end with zero bytes.
 fn text(field: &[u8]) -> Cow<'_, str> {
+    let field = field.trim_ascii();
     let end = field.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
-    let field = &field[..end];
+    match decoded(&field[..end]) {
+        Cow::Borrowed(text) => composed(text.trim()),
+        Cow::Owned(text) => text.trim().to_owned().into(),
+    }
+}
+
+/// What is no UTF-8 is taken for Latin-1, in which many loggers write.
+fn decoded(field: &[u8]) -> Cow<'_, str> {
     match std::str::from_utf8(field) {
-        Ok(text) => composed(text),
+        Ok(text) => text.into(),
         Err(_) => field.iter().map(|byte| char::from(*byte)).collect::<String>().into(),
     }
 }
