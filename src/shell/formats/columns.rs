@@ -7,7 +7,7 @@ use std::borrow::Cow;
 use jiff::tz::Offset;
 
 use crate::formats::names::{composed, part};
-use crate::formats::times;
+use crate::formats::times::{self, Order};
 use sensorctl_core::fusion::units;
 use sensorctl_core::id::Channel;
 
@@ -68,6 +68,7 @@ const TIME: &[&str] = &[
     "datumzeit",
     "datumuhrzeit",
     "unixtime",
+    "utcdatetime",
     "epoch",
 ];
 const BESIDE_TIME: &[&str] = &[
@@ -95,7 +96,10 @@ const BESIDE_TIME: &[&str] = &[
     "logger",
     "measurement",
     "reading",
+    "mess",
 ];
+/// Parts of a pattern of times, as in `dd.MM.yyyy HH:mm`.
+const PATTERN: &[&str] = &["yyyy", "yy", "jjjj", "mm", "dd", "tt", "hh", "ss"];
 /// Headers of times that do not say so by a word of their own.
 const TIMES: &[&str] = &["created at", "recorded at", "measured at", "last changed", "last updated"];
 /// Times that are dates without a time of day, or the other way round.
@@ -141,36 +145,72 @@ const SENSOR: &[&str] = &[
 /// Columns that hold the values of a long table.
 const VALUE: &[&str] = &["value", "reading", "wert", "messwert", "state", "val", "result"];
 const UNIT: &[&str] = &["unit", "units", "einheit", "unit of measurement"];
+/// Columns that sum up the values of a sensor, and so have its unit.
+const SUMMARY: &[&str] = &["mean", "min", "max", "sum"];
 /// Columns that count rows.
 const COUNTS: &[&str] = &["", "no", "nr", "index", "record", "id", "row", "entry id", "table"];
 /// Units that are known behind a name without anything between them. Others may be a part of it, as in `Temp min`.
 const BARE_UNITS: &[&str] =
     &["hPa", "kPa", "mbar", "mV", "mA", "kW", "kWh", "Wh", "ppm", "ppb", "lx", "dB", "km/h", "m/s", "l/min"];
 
+/// Quantities and units that meters tell for each phase, as in `Energy Wh (A)`.
+const ELECTRIC: &[&str] = &["voltage", "current", "power", "energy", "factor", "frequency", "phase"];
+const ELECTRIC_UNITS: &[&str] = &["V", "W", "kW", "Wh", "kWh", "VA", "kVA", "var", "kvar", "Hz"];
+
 /// Reads a header. `asked` names the columns of times if the user has.
 pub fn find(header: &[Cow<'_, str>], asked: &[String]) -> Option<Columns> {
-    let words: Vec<String> = header.iter().map(|field| words(field)).collect();
-    let is_one = |i: &usize, of: &[&str]| of.contains(&words[*i].as_str());
+    let header: Vec<String> = header.iter().map(|field| field.to_string()).collect();
+    classify(&header, find_times(&header, asked, &[])?, &[], &[])
+}
+
+/// The column that the user means.
+pub(crate) fn position(header: &[String], name: &str) -> Option<usize> {
+    let name = composed(name.trim()).to_lowercase();
+    header.iter().position(|field| field.to_lowercase() == name)
+}
+
+/// The columns that are named as times. `sample` is a row of readings, if one is known.
+fn named_times(header: &[String], sample: &[String]) -> Vec<usize> {
+    let mut all: Vec<usize> = (0..header.len()).filter(|i| is_time(&header[*i])).collect();
+    if all.len() > 1 {
+        // `Ts` is also the temperature of a sonic anemometer.
+        all.retain(|i| words(&header[*i]) != "ts" || sample.get(*i).is_none_or(|cell| times::is_date(cell)));
+    }
+    all
+}
+
+/// The column of times or those of date and time of day, by their names; none if this row is no header.
+pub(crate) fn find_times(header: &[String], asked: &[String], sample: &[String]) -> Option<Vec<usize>> {
     // A row with a date in it is no header but a remark above it, or a reading.
-    let is_data = |field: &Cow<'_, str>| times::read(field, None).is_some() || times::is_time_of_day(field);
-    if header.len() < 2 || header.iter().any(is_data) {
+    if header.len() < 2 || header.iter().any(|field| times::is_date(field) || times::is_time_of_day(field)) {
         return None;
     }
-    let all: Vec<usize> = (0..header.len()).filter(|i| is_time(&header[*i])).collect();
-    let asked = asked.iter().map(|name| {
-        let name = composed(name.trim()).to_lowercase();
-        header.iter().position(|field| field.to_lowercase() == name)
-    });
-    let asked: Vec<usize> = asked.collect::<Option<_>>()?;
-    let first = |of: &[&str]| all.iter().copied().find(|i| is_one(i, of));
-    let times = match (first(DATE), first(CLOCK)) {
-        _ if !asked.is_empty() => asked,
-        (Some(date), Some(clock)) if all.len() == 2 => vec![date, clock],
-        _ => vec![all.iter().copied().find(|i| !is_one(i, DATE) && !is_one(i, CLOCK)).or(all.first().copied())?],
+    if !asked.is_empty() {
+        return asked.iter().map(|name| position(header, name)).collect();
+    }
+    let all = named_times(header, sample);
+    let is_only = |i: &usize, of: &[&str]| {
+        let words = words(&header[*i]);
+        let mut own = words.split(' ').filter(|word| TIME.contains(word)).peekable();
+        own.peek().is_some() && own.all(|word| of.contains(&word))
     };
-    let offset = times.last().and_then(|last| times::zone(header[*last].trim_end_matches([')', ']'])).1);
+    let first = |of: &[&str]| all.iter().copied().find(|i| is_only(i, of));
+    if let (Some(date), Some(clock)) = (first(DATE), first(CLOCK)) {
+        let whole = all.iter().find(|i| !is_only(i, DATE) && !is_only(i, CLOCK));
+        return Some(whole.map_or(vec![date, clock], |whole| vec![*whole]));
+    }
+    let is_bare = |i: &usize| [DATE, CLOCK].iter().any(|of| of.contains(&&*words(&header[*i])));
+    Some(vec![*all.iter().find(|i| !is_bare(i)).or(all.first())?])
+}
+
+/// Tells what the columns beside the times are. The user has said that those in `sensors` name sensors.
+pub(crate) fn classify(header: &[String], times: Vec<usize>, sensors: &[usize], sample: &[String]) -> Option<Columns> {
+    let words: Vec<String> = header.iter().map(|field| words(field)).collect();
+    let is_one = |i: &usize, of: &[&str]| of.contains(&words[*i].as_str());
+    let all = named_times(header, sample);
+    let offset = times.iter().rev().find_map(|i| offset_of(&header[*i]));
     let mut columns = Columns { times, offset, ..Columns::default() };
-    let rest = (0..header.len()).filter(|i| !columns.times.contains(i));
+    let rest = (0..header.len()).filter(|i| !columns.times.contains(i) && !sensors.contains(i));
     let (others, rest): (Vec<usize>, Vec<usize>) = rest.partition(|i| all.contains(i) || is_one(i, COUNTS));
     let (keys, data): (Vec<usize>, Vec<usize>) = rest.iter().partition(|i| is_one(i, DEVICE) || is_one(i, SENSOR));
     let value = VALUE.iter().find_map(|name| data.iter().copied().find(|i| words[*i] == *name));
@@ -182,28 +222,52 @@ pub fn find(header: &[Cow<'_, str>], asked: &[String]) -> Option<Columns> {
         Value { column, header: header[column].to_string(), name, unit }
     };
     let mut left_out = others;
-    if let Some(value) = value.filter(|_| has_sensor || !keys.is_empty() && is_alone) {
+    if let Some(value) = value.filter(|_| has_sensor || keys.len() + sensors.len() > 0 && is_alone) {
         columns.unit = unit;
         columns.values = vec![Value { name: String::new(), ..value_of(value) }];
         left_out.extend(data.into_iter().filter(|i| *i != value && Some(*i) != unit));
     } else if data.is_empty() {
         columns.values = keys.iter().map(|i| value_of(*i)).collect();
     } else {
-        columns.values = data.into_iter().map(value_of).collect();
+        let is_one_quantity = data.iter().all(|i| is_one(i, VALUE) || is_one(i, SUMMARY) || Some(*i) == unit);
+        columns.unit = unit.filter(|_| is_one_quantity || data.len() == 2);
+        columns.values = data.into_iter().filter(|i| Some(*i) != columns.unit).map(value_of).collect();
     }
     // The device stands before its sensor, whatever their order in the table.
-    let (devices, sensors): (Vec<usize>, Vec<usize>) = keys.into_iter().partition(|i| is_one(i, DEVICE));
-    let keys = [devices, sensors].concat();
-    if !keys.iter().any(|i| columns.values.iter().any(|value| value.column == *i)) {
-        columns.keys = keys.into_iter().map(|column| Key { column, value: value_of(column) }).collect();
-    }
+    let keys = keys.into_iter().filter(|i| columns.values.iter().all(|value| value.column != *i));
+    let (devices, others): (Vec<usize>, Vec<usize>) = keys.partition(|i| is_one(i, DEVICE));
+    let keys = [sensors, &devices, &others].concat();
+    columns.keys = keys.into_iter().map(|column| Key { column, value: value_of(column) }).collect();
     left_out.sort_unstable();
     columns.others = left_out.into_iter().map(|i| header[i].to_string()).filter(|name| !name.is_empty()).collect();
     (!columns.values.is_empty()).then_some(columns)
 }
 
+/// The zone that a header of times names.
+fn offset_of(header: &str) -> Option<Offset> {
+    let begins_with_utc = || matches!(words(header).split(' ').next(), Some("utc" | "utcdatetime"));
+    times::zone(header.trim_end_matches([')', ']'])).1.or_else(|| begins_with_utc().then_some(Offset::UTC))
+}
+
+/// What comes first in dates, if their header has a pattern such as `MM/DD/YYYY`.
+pub(crate) fn order_of(header: &str) -> Option<Order> {
+    let words = words(header);
+    let words: Vec<&str> = words.split(' ').collect();
+    words.windows(3).find_map(|three| match three {
+        ["yyyy" | "yy" | "jjjj", "mm", "dd" | "tt"] => Some(Order::Ymd),
+        ["dd" | "tt", "mm", "yyyy" | "yy" | "jjjj"] => Some(Order::Dmy),
+        ["mm", "dd" | "tt", "yyyy" | "yy" | "jjjj"] => Some(Order::Mdy),
+        _ => None,
+    })
+}
+
+/// Whether this is the header of a column that counts rows.
+pub(crate) fn is_count(header: &str) -> bool {
+    COUNTS.contains(&&*words(header))
+}
+
 /// The words of a header, in small letters.
-fn words(header: &str) -> String {
+pub(crate) fn words(header: &str) -> String {
     let words = header.split(|c: char| !c.is_alphanumeric()).filter(|word| !word.is_empty());
     words.map(str::to_lowercase).collect::<Vec<_>>().join(" ")
 }
@@ -211,9 +275,12 @@ fn words(header: &str) -> String {
 /// Whether this is the header of a column of times.
 pub fn is_time(header: &str) -> bool {
     let words = &*words(header);
-    let is_beside = |word: &str| BESIDE_TIME.contains(&word) || word.bytes().all(|byte| byte.is_ascii_digit());
+    let is_beside = |word: &str| {
+        BESIDE_TIME.contains(&word) || PATTERN.contains(&word) || word.bytes().all(|byte| byte.is_ascii_digit())
+    };
     TIMES.contains(&words)
-        || words.split(' ').any(|word| TIME.contains(&word))
+        || words.starts_with("timestamp for ")
+        || (words.split(' ').any(|word| TIME.contains(&word)) || order_of(header).is_some())
             && words.split(' ').all(|word| TIME.contains(&word) || is_beside(word))
 }
 
@@ -225,31 +292,76 @@ pub fn unit(text: &str) -> Option<String> {
 /// Takes the unit out of a header: `Inside (°C)`, `Temp, °F`, `Temperatur / °C`, `RH %`.
 pub fn unit_of(header: &str) -> (String, Option<String>) {
     let header = header.trim();
+    let mut remark = None;
     for (open, close) in [('(', ')'), ('[', ']'), ('{', '}'), ('（', '）')] {
-        for (from, _) in header.match_indices(open) {
-            let Some(to) = header[from..].find(close).map(|at| from + at) else { break };
-            let inner = header[from + open.len_utf8()..to].trim();
-            let has_sign = inner.len() <= 12 && inner.contains(['/', '%', '°', '²', '³', 'µ', 'μ']);
-            if let Some(unit) = unit(inner).or_else(|| has_sign.then(|| inner.to_owned())) {
-                let rest = format!("{} {}", header[..from].trim_end(), header[to + close.len_utf8()..].trim_start());
-                return (rest.trim().to_owned(), Some(unit));
+        for (from, _) in header.match_indices(open).take(BRACKETS_MAX) {
+            let Some((inner, after)) = enclosed(&header[from + open.len_utf8()..], open, close) else { break };
+            let before = header[..from].trim_end();
+            if let Some(unit) = marked_unit(inner).filter(|_| !is_phase(before, inner)) {
+                return (format!("{before} {after}").trim().to_owned(), Some(unit));
+            }
+            if after.is_empty() {
+                remark.get_or_insert((before, inner));
             }
         }
     }
-    for between in [", ", " / ", " in "] {
-        if let Some((name, unit)) = header.rsplit_once(between)
-            && let Some(unit) = self::unit(unit)
-        {
-            return (name.trim().to_owned(), Some(unit));
-        }
+    if let Some((name, unit)) = trailing_unit(header, &[]) {
+        return (name.to_owned(), Some(unit));
     }
-    if let Some((name, unit)) = header.rsplit_once(char::is_whitespace)
-        && (BARE_UNITS.contains(&unit) || !unit.chars().all(|c| c.is_ascii_alphanumeric()))
-        && let Some(unit) = self::unit(unit)
-    {
-        return (name.trim().to_owned(), Some(unit));
+    let Some((before, remark)) = remark else { return (header.to_owned(), None) };
+    let bare = if is_phase(before, remark) { &[ELECTRIC_UNITS, &["A"]].concat() } else { &Vec::new() };
+    match trailing_unit(before, bare) {
+        Some((name, unit)) => (format!("{name} ({})", label(remark)), Some(unit)),
+        None => (header.to_owned(), None),
     }
-    (header.to_owned(), None)
+}
+
+/// Brackets of one kind in which a unit is looked for.
+const BRACKETS_MAX: usize = 8;
+
+/// What stands before the bracket that closes an open one, and behind it.
+fn enclosed(text: &str, open: char, close: char) -> Option<(&str, &str)> {
+    let mut depth = 1;
+    let (at, _) = text.char_indices().find(|(_, c)| {
+        depth += i32::from(*c == open) - i32::from(*c == close);
+        depth == 0
+    })?;
+    Some((text[..at].trim(), text[at + close.len_utf8()..].trim_start()))
+}
+
+/// A unit that is known, or has a sign that only units have.
+fn marked_unit(text: &str) -> Option<String> {
+    let has_sign = text.len() <= 12 && text.contains(['/', '%', '°', '²', '³', 'µ', 'μ']) && !text.contains(':');
+    unit(text).or_else(|| unit(&text.replace(['(', ')'], ""))).or_else(|| has_sign.then(|| text.to_owned()))
+}
+
+/// Whether a letter in brackets names a phase, and not amperes, bytes or degrees.
+fn is_phase(before: &str, inner: &str) -> bool {
+    let (last, words) = (before.rsplit(' ').next().unwrap_or_default(), words(before));
+    let quantity = words.rsplit(' ').next().unwrap_or_default();
+    let has_unit = ELECTRIC_UNITS.contains(&last) || words.ends_with("current a");
+    matches!(inner, "A" | "B" | "C")
+        && (has_unit || ELECTRIC.contains(&quantity) && (quantity, inner) != ("current", "A"))
+}
+
+/// A name and the unit at its end. Those in `bare` are known there too without anything before them.
+fn trailing_unit<'a>(header: &'a str, bare: &[&str]) -> Option<(&'a str, String)> {
+    let separated = [", ", " / ", " in "].into_iter().find_map(|between| {
+        let (name, text) = header.rsplit_once(between)?;
+        let is_word = between == ", " && !text.contains([' ', ')']);
+        Some((name.trim(), if is_word { marked_unit(text) } else { unit(text) }?))
+    });
+    separated.or_else(|| {
+        let (name, text) = header.rsplit_once(char::is_whitespace)?;
+        let is_plain = text.chars().all(|c| c.is_ascii_alphanumeric());
+        let unit = unit(text).filter(|_| BARE_UNITS.contains(&text) || bare.contains(&text) || !is_plain)?;
+        Some((name.trim(), unit))
+    })
+}
+
+/// Of `LGR S/N: 1, SEN S/N: 2, LBL: Lobby`, as HOBOware writes it, the last value; any other remark whole.
+fn label(remark: &str) -> &str {
+    remark.rsplit_once(": ").filter(|_| remark.starts_with("LGR S/N")).map_or(remark, |(_, last)| last)
 }
 
 /// A name as a channel or a part of one: one that is a channel already stays as it is.
@@ -285,6 +397,10 @@ mod tests {
             ("Datum;Uhrzeit;Innen;Außen", &[0, 1], &[], &[2, 3], None),
             ("#;Date Time, GMT+01:00;Temp, °F (Lobby)", &[1], &[], &[2], None),
             ("Zeit;Sensor", &[0], &[], &[1], None),
+            ("Datum;Uhrzeit (UTC);Temperatur", &[0, 1], &[], &[2], None),
+            ("Date (MM/DD/YYYY);Time (HH:mm:ss);pH", &[0, 1], &[], &[2], None),
+            ("Timestamp for sample frequency every 1 min min;RH", &[0], &[], &[1], None),
+            ("time;value;unit", &[0], &[], &[1], Some(2)),
             ("Unix Timestamp;Date;Time;temp", &[0], &[], &[3], None),
         ] {
             let columns = found(header).unwrap();
@@ -311,6 +427,15 @@ mod tests {
             ("Temp, °F", "Temp", Some("°F")),
             ("Pressure hPa", "Pressure", Some("hPa")),
             ("Flow (gal/min²)", "Flow", Some("gal/min²")),
+            ("Active energy Wh (A)", "Active energy (A)", Some("Wh")),
+            ("Voltage V (C)", "Voltage (C)", Some("V")),
+            ("Current A (B)", "Current (B)", Some("A")),
+            ("Current (A)", "Current", Some("A")),
+            ("Power (C)", "Power (C)", None),
+            ("Sensor A (C)", "Sensor A", Some("°C")),
+            ("Humidity (RH(%))", "Humidity", Some("%")),
+            ("Temp, °F (LGR S/N: 11, SEN S/N: 12)", "Temp (12)", Some("°F")),
+            ("Light, lum/ft² (LGR S/N: 11, SEN S/N: 12, LBL: Roof)", "Light (Roof)", Some("lum/ft²")),
             ("Temp (Lobby)", "Temp (Lobby)", None),
             ("Temp min", "Temp min", None),
             ("Sensor A", "Sensor A", None),

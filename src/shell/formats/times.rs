@@ -5,9 +5,9 @@
 
 use std::str::FromStr;
 
-use jiff::Timestamp;
 use jiff::civil::{Date, DateTime, Time};
 use jiff::tz::{AmbiguousOffset, Offset, TimeZone};
+use jiff::{SignedDuration, Timestamp};
 
 /// What comes first in a date of numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -21,10 +21,13 @@ pub enum Order {
 }
 
 const ORDERS: [Order; 3] = [Order::Ymd, Order::Dmy, Order::Mdy];
+const ORDER_NAMES: [&str; 3] = ["ymd", "dmy", "mdy"];
 /// Numbers below this are no seconds since 1970 but since something else, such as a start.
 const SECONDS_MIN: u64 = 100_000_000;
 /// Numbers from here on are milliseconds; a thousand times as much are microseconds, and so on.
 const MILLIS_MIN: u64 = 100_000_000_000;
+/// No clock on a wall is further ahead of UTC.
+const AHEAD_MAX: SignedDuration = SignedDuration::from_hours(14);
 /// Rows that are further apart than this repeat their time if the clock was set back between them.
 const FAR_APART_MS: i64 = 30 * 60 * 1000;
 
@@ -50,11 +53,31 @@ pub enum Moment {
     Local(DateTime),
 }
 
-/// Reads a date, with or without a time of day and a zone. Without an order, dates such as `03/04/2024` are none.
+impl Moment {
+    /// What a clock showed: one in UTC, if the moment is sure.
+    fn civil(self) -> DateTime {
+        match self {
+            Self::Sure(ms) => {
+                Timestamp::from_millisecond(ms).map_or(DateTime::MAX, |time| Offset::UTC.to_datetime(time))
+            }
+            Self::Local(time) => time,
+        }
+    }
+
+    /// Whether it has not come yet in any zone.
+    pub(crate) fn is_future(self) -> bool {
+        self.civil() > Offset::UTC.to_datetime(Timestamp::now() + AHEAD_MAX)
+    }
+}
+
+/// Reads a date, with or without a time of day and a zone. Without an order, dates such as `03/04/2024` and `21.04.08`
+/// are none.
 pub fn read(text: &str, order: Option<Order>) -> Option<Moment> {
     let text = text.trim();
-    if text.bytes().all(|byte| byte.is_ascii_digit() || b".,".contains(&byte)) && number(text).is_some() {
-        return number(text);
+    if text.bytes().all(|byte| byte.is_ascii_digit() || b".,".contains(&byte))
+        && let Some(moment) = number(text)
+    {
+        return Some(moment);
     }
     if let Ok(time) = text.parse::<Timestamp>() {
         return Some(Moment::Sure(time.as_millisecond()));
@@ -67,7 +90,12 @@ pub fn read(text: &str, order: Option<Order>) -> Option<Moment> {
     }
 }
 
-/// Whether this is a time of day alone.
+/// Whether this is a date in any order.
+pub(crate) fn is_date(text: &str) -> bool {
+    read(text, None).is_some() || ORDERS.iter().any(|order| read(text, Some(*order)).is_some())
+}
+
+/// Whether this begins with a time of day.
 pub fn is_time_of_day(text: &str) -> bool {
     let text = text.trim();
     text.starts_with(|c: char| c.is_ascii_digit()) && text.find(':').is_some_and(|at| at <= 2)
@@ -92,9 +120,13 @@ fn number(text: &str) -> Option<Moment> {
     Some(Moment::Sure(i64::try_from(millis).ok()?))
 }
 
-/// `20240304`, `202403041200` or `20240304120000`.
+/// `20240304`, `2024030412`, `202403041200` or `20240304120000`.
 fn compact(digits: &str) -> Option<DateTime> {
-    if !matches!(digits.len(), 8 | 12 | 14) || !(digits.starts_with("19") || digits.starts_with("20")) {
+    if !matches!(digits.len(), 8 | 10 | 12 | 14) || !(digits.starts_with("19") || digits.starts_with("20")) {
+        return None;
+    }
+    // Ten digits are a date and an hour only as long as they cannot be seconds since 1970.
+    if digits.len() == 10 && !Moment::Sure(digits.parse::<i64>().ok()? * 1000).is_future() {
         return None;
     }
     let part = |from: usize, to: usize| digits.get(from..to).map_or(Some(0), |part| part.parse::<i8>().ok());
@@ -122,30 +154,41 @@ pub fn zone(text: &str) -> (&str, Option<Offset>) {
     let before = text[..at].trim_end();
     let sign = if text[at..].starts_with('+') { 1 } else { -1 };
     let digits: String = text[at..].chars().skip(1).filter(|c| *c != ':').collect();
-    let is_offset = matches!(digits.len(), 1 | 2 | 4) && digits.bytes().all(|byte| byte.is_ascii_digit());
+    let is_offset = matches!(digits.len(), 1..=4) && digits.bytes().all(|byte| byte.is_ascii_digit());
     let utc = named(before).filter(|(_, hours)| *hours == 0);
-    // Behind a date alone, it is a part of that.
-    if !is_offset || (utc.is_none() && !before.contains(':')) {
+    // Behind a date, it is a part of that.
+    let is_behind_time = before.rsplit(['-', '/']).next().is_some_and(|last| last.contains(':'));
+    if !is_offset || (utc.is_none() && !is_behind_time) {
         return (text, None);
     }
-    let (hours, minutes) = digits.split_at(digits.len().min(2));
+    let (hours, minutes) = digits.split_at(if digits.len() == 3 { 1 } else { digits.len().min(2) });
     let seconds = hours.parse::<i32>().unwrap_or(0) * 3600 + minutes.parse::<i32>().unwrap_or(0) * 60;
     let offset = Offset::from_seconds(sign * seconds).ok();
     if offset.is_none() { (text, None) } else { (utc.map_or(before, |(at, _)| text[..at].trim_end()), offset) }
 }
 
+/// What stands behind a time of a clock with twelve hours, and whether it means the afternoon.
+const HALVES: [(&str, bool); 4] = [("am", false), ("pm", true), ("a", false), ("p", true)];
+
+/// Puts a time of day that stands before its date behind it.
+fn date_first(text: String) -> String {
+    let Some((time, rest)) = text.split_once(char::is_whitespace).filter(|_| is_time_of_day(&text)) else {
+        return text;
+    };
+    let (time, rest) = (time.trim_end_matches(','), rest.trim_start());
+    match rest.split_once([' ', ',']).filter(|(half, _)| HALVES.iter().any(|(word, _)| word == half)) {
+        Some((half, date)) => format!("{date} {time} {half}"),
+        None => format!("{rest} {time}"),
+    }
+}
+
 /// Date and time of day, both as people write them.
 fn civil(text: &str, order: Option<Order>) -> Option<DateTime> {
-    let lower = text.to_lowercase().replace("a.m.", "am").replace("p.m.", "pm");
-    let (text, noon) = match (lower.strip_suffix("am"), lower.strip_suffix("pm")) {
-        (Some(rest), _) => (rest.trim_end(), Some(false)),
-        (_, Some(rest)) => (rest.trim_end(), Some(true)),
-        _ => (lower.as_str(), None),
-    };
+    let lower = date_first(text.to_lowercase().replace("a.m.", "am").replace("p.m.", "pm"));
+    let half = HALVES.iter().find_map(|(word, is_pm)| Some((lower.strip_suffix(word)?.trim_end(), Some(*is_pm))));
+    let (text, noon) = half.unwrap_or((&lower, None));
     let Some(colon) = text.find(':') else { return Some(date(text, order)?.at(0, 0, 0, 0)) };
-    let begin = text[..colon].rfind(|c: char| !c.is_ascii_digit()).map_or(0, |at| at + 1);
-    // What stands before may end in a character of several bytes.
-    let (day, time) = (text.get(..begin)?, text.get(begin..)?);
+    let (day, time) = text.split_at(text[..colon].trim_end_matches(|c: char| c.is_ascii_digit()).len());
     let mut parts = time.split(':').map(str::trim);
     let (hour, minute) = (parts.next()?.parse::<i8>().ok()?, parts.next()?.parse::<i8>().ok()?);
     let (second, fraction) = parts.next().map_or(("0", ""), |text| text.split_once(['.', ',']).unwrap_or((text, "")));
@@ -158,7 +201,8 @@ fn civil(text: &str, order: Option<Order>) -> Option<DateTime> {
         Some(is_pm) => hour % 12 + if is_pm { 12 } else { 0 },
         None => hour,
     };
-    let day = date(day.trim_end_matches(|c: char| !c.is_alphanumeric()).trim_end_matches(" t"), order)?;
+    let day = day.trim_end_matches(|c: char| !c.is_alphanumeric());
+    let day = date(day.strip_suffix('t').unwrap_or(day), order)?;
     let second = second.parse().ok()?;
     match (hour, minute, second) {
         // The end of a day.
@@ -195,11 +239,12 @@ fn date(text: &str, order: Option<Order>) -> Option<Date> {
     let number = |part: &str| part.parse::<i16>().ok().filter(|_| part.len() <= 4);
     let (year, month, day) = match (month_of(a), month_of(b)) {
         (Some(month), _) => (c, month as i16 + 1, b),
-        (None, Some(month)) if a.len() == 4 => (a, month as i16 + 1, c),
+        (None, Some(month)) if a.len() == 4 || order == Some(Order::Ymd) && c.len() < 3 => (a, month as i16 + 1, c),
         (None, Some(month)) => (c, month as i16 + 1, a),
         (None, None) => match order {
             _ if a.len() == 4 => (a, number(b)?, c),
-            None if is_dotted => (c, number(b)?, a),
+            // Whoever writes points and the whole year last begins with the day.
+            None if is_dotted && c.len() == 4 => (c, number(b)?, a),
             Some(Order::Dmy) => (c, number(b)?, a),
             Some(Order::Mdy) => (c, number(a)?, b),
             Some(Order::Ymd) if c.len() < 3 => (a, number(b)?, c),
@@ -208,7 +253,7 @@ fn date(text: &str, order: Option<Order>) -> Option<Date> {
     };
     let full = match year.len() {
         4 => number(year)?,
-        2 => number(year)? + 2000,
+        2 => number(year).map(|year| year + if year < 70 { 2000 } else { 1900 })?,
         _ => return None,
     };
     Date::new(full, i8::try_from(month).ok()?, i8::try_from(number(day)?).ok()?).ok()
@@ -221,6 +266,8 @@ pub struct Dates {
     impossible: [Option<String>; 3],
     /// Texts that two of the orders read as different dates, for each two of them.
     differ: [Option<String>; 3],
+    /// Orders in which some date has not come yet.
+    is_future: [bool; 3],
     is_needed: bool,
 }
 
@@ -246,6 +293,9 @@ impl Dates {
         for (impossible, _) in self.impossible.iter_mut().zip(&read).filter(|(_, read)| read.is_none()) {
             impossible.get_or_insert_with(|| text.to_owned());
         }
+        for (is_future, read) in self.is_future.iter_mut().zip(&read) {
+            *is_future |= read.is_some_and(Moment::is_future);
+        }
         for (differ, (a, b)) in self.differ.iter_mut().zip(PAIRS) {
             if read[a] != read[b] {
                 differ.get_or_insert_with(|| text.to_owned());
@@ -253,17 +303,26 @@ impl Dates {
         }
     }
 
+    /// Whether all texts so far are dates in this order.
+    pub(crate) fn allow(&self, order: Order) -> bool {
+        ORDERS.iter().zip(&self.impossible).any(|(known, impossible)| *known == order && impossible.is_none())
+    }
+
     /// The order of all dates, `None` if they need none.
     ///
     /// # Errors
     /// If more than one order fits, or none.
     pub fn order(&self) -> Result<Option<Order>, String> {
-        let fits: Vec<usize> = (0..3).filter(|i| self.impossible[*i].is_none()).collect();
-        let say = "say --date-order dmy if the day comes first, or mdy for the month";
+        let mut fits: Vec<usize> = (0..3).filter(|i| self.impossible[*i].is_none()).collect();
+        // Nothing was measured in the future.
+        if fits.iter().any(|i| !self.is_future[*i]) {
+            fits.retain(|i| !self.is_future[*i]);
+        }
         match fits[..] {
             _ if !self.is_needed => Ok(None),
             [] => {
                 let two: Vec<&str> = self.impossible[1..].iter().flatten().map(String::as_str).collect();
+                let say = "correct them, or say which order counts with --date-order dmy, mdy or ymd";
                 Err(format!("its dates are not all written in one order: {}; {say}", two.join(" and ")))
             }
             [only] => Ok(Some(ORDERS[only])),
@@ -272,7 +331,14 @@ impl Dates {
                 let mut open = pairs.filter(|((a, b), _)| fits.contains(a) && fits.contains(b));
                 match open.find_map(|(_, text)| text.as_ref()) {
                     None => Ok(Some(ORDERS[first])),
-                    Some(text) => Err(format!("{text} may be more than one date, and no other row tells which: {say}")),
+                    Some(text) => {
+                        let choice = |i: &usize| {
+                            let date = read(text, Some(ORDERS[*i]))?.civil();
+                            Some(format!("--date-order {} for {}", ORDER_NAMES[*i], date.strftime("%-d %B %Y")))
+                        };
+                        let say = fits.iter().filter_map(choice).collect::<Vec<_>>().join(", or ");
+                        Err(format!("{text} may be more than one date, and no other row tells which: say {say}"))
+                    }
                 }
             }
         }
@@ -367,16 +433,34 @@ mod tests {
             ("20240304120000", "2024-03-04T12:00:00"),
             ("202403041200", "2024-03-04T12:00:00"),
             ("4.3.2024, 7:05:09,5", "2024-03-04T07:05:09.5"),
-            ("04.03.24 24:00", "2024-03-05T00:00:00"),
+            ("04.03.2024 24:00", "2024-03-05T00:00:00"),
+            ("2021/08/01T00:00:41z", "2021-08-01T00:00:41Z"),
+            ("2024-03-04 12:00 GMT+5:30", "2024-03-04T06:30:00Z"),
+            ("2023091507", "2023-09-15T07:00:00"),
+            ("10:00:00 01/Mar/2024", "2024-03-01T10:00:00"),
+            ("1:05 PM, 01-Mar-24", "2024-03-01T13:05:00"),
+            ("4.3.2024 12:30 a", "2024-03-04T00:30:00"),
+            ("4.3.2024 1:30\u{202F}PM", "2024-03-04T13:30:00"),
             ("4. März 2024 12:00", "2024-03-04T12:00:00"),
             ("Mar 4, 2024 12:05 AM", "2024-03-04T00:05:00"),
             ("Mon, 04-Mar-24 1:00 p.m.", "2024-03-04T13:00:00"),
         ] {
             assert_eq!(said(text, None).as_deref(), Some(time), "{text}");
         }
-        for text in
-            ["", "12:00", "45355.5", "17", "1.70955E+12", "03/04/2024", "2024-13-01", "soon", "Mittel", "é:é", "1:é"]
-        {
+        for text in [
+            "",
+            "12:00",
+            "45355.5",
+            "17",
+            "1.70955E+12",
+            "03/04/2024",
+            "21.04.08",
+            "2024-13-01",
+            "soon",
+            "Mittel",
+            "é:é",
+            "1:é",
+        ] {
             assert_eq!(said(text, None), None, "{text}");
         }
     }
@@ -399,6 +483,21 @@ mod tests {
         assert!(order(&["25/06/12"]).unwrap_err().contains("--date-order"), "25 June 2012, or 12 June 2025");
         assert!(order(&["13/04/2024", "04/13/2024"]).unwrap_err().contains("13/04/2024"));
         assert_eq!(said("03/04/2024 1:00 pm", Some(Order::Mdy)).unwrap(), "2024-03-04T13:00:00");
+    }
+
+    #[test]
+    fn a_year_of_two_digits_is_asked_about_unless_one_order_lies_in_the_future() {
+        let mut dates = Dates::default();
+        dates.learn("21.04.08 12:00");
+        let asked = dates.order().unwrap_err();
+        assert!(asked.ends_with("--date-order ymd for 8 April 2021, or --date-order dmy for 21 April 2008"), "{asked}");
+        dates.learn("21.04.00 12:00");
+        assert_eq!(dates.order(), Ok(Some(Order::Dmy)), "no day is 0");
+
+        let mut dates = Dates::default();
+        dates.learn("21.05.31 12:00");
+        let has_come = !read("2031-05-21 12:00", None).unwrap().is_future();
+        assert_eq!(dates.order().ok(), (!has_come).then_some(Some(Order::Ymd)));
     }
 
     #[test]

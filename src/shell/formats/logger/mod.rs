@@ -3,24 +3,32 @@
 //! A table is read more than once, since only a whole column tells what it is: whether its dates begin with the day, or
 //! whether it holds numbers at all. What is remembered grows with the number of channels, and not with that of the rows.
 
-use std::borrow::Cow;
-use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+mod header;
+mod rows;
+mod cell;
+mod series;
+mod export;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 
 use jiff::tz::TimeZone;
 
-use crate::formats::columns::Columns;
-use crate::formats::names::{Names, part};
-use crate::formats::table::Cells;
-use crate::formats::times::{Dates, Moment, Order, Passes};
-use crate::formats::value::ParsedValue;
-use crate::formats::{columns, table, times, value};
+use crate::formats::names::Names;
+use crate::formats::table::Table;
+use crate::formats::times::{Dates, Order};
+use crate::formats::{columns, times};
 use sensorctl_core::id::Channel;
+use sensorctl_core::reading::{self, Quality};
+use sensorctl_core::time::Wall;
 
-/// Rows from which a habit is learned, such as how decimals are written.
+use cell::{Content, DecimalMarks};
+use header::{Header, Kind};
+use rows::{Device, Field, has_digit, time_text};
+use series::Series;
+
+/// Rows from which is learned whether dates need an order, and whether a column has names or values.
 const LEARNED_ROWS: u64 = 1000;
-/// More channels than this come from a column that names no sensors.
-const CHANNELS_MAX: usize = 10_000;
 
 /// What the user says of a table.
 #[derive(Clone, Debug, Default)]
@@ -33,6 +41,30 @@ pub struct Settings {
     pub order: Option<Order>,
     /// What stands before each channel.
     pub prefix: String,
+}
+
+/// All that `import` says of a table.
+#[doc(hidden)]
+#[derive(Clone, Debug, Default)]
+pub struct Options {
+    pub settings: Settings,
+    /// Columns that tell sensors apart, besides those whose names say so.
+    pub sensor_columns: Vec<String>,
+    /// The sheet of a workbook.
+    pub sheet: Option<String>,
+}
+
+/// One reading of a table with its quality, sigma and note. It may have no value.
+#[doc(hidden)]
+#[derive(Clone, Debug, PartialEq)]
+pub struct Row {
+    /// Its line in the file.
+    pub line: u64,
+    /// When it was taken, in milliseconds since 1970.
+    pub time_ms: i64,
+    pub channel: Channel,
+    /// What was read, as of 1970.
+    pub reading: reading::Reading,
 }
 
 /// One reading of a table.
@@ -61,9 +93,9 @@ pub struct LeftOut {
 
 /// A table whose columns are known.
 pub struct Logger {
-    path: PathBuf,
+    table: Table,
     settings: Settings,
-    columns: Columns,
+    header: Header,
     zone: TimeZone,
     /// What comes first in dates that may begin with the day or the month.
     order: Option<Order>,
@@ -71,45 +103,15 @@ pub struct Logger {
     newest_first: bool,
     /// Whether a time named no zone.
     is_local: bool,
-    /// Whether commas stand before decimals.
-    has_commas: bool,
+    /// What stands before the decimals of each column.
+    marks: Vec<DecimalMarks>,
+    /// Columns that have cells and no header.
+    unnamed: BTreeSet<usize>,
     names: Names,
     /// By the names in a row.
     devices: BTreeMap<String, Device>,
-    channels: usize,
-}
-
-/// What rows with the same names have in common.
-#[derive(Default)]
-struct Device {
-    passes: Passes,
-    /// One for each column of values.
-    series: Vec<Series>,
-}
-
-/// The values of one channel.
-struct Series {
-    channel: Channel,
-    header: String,
-    numbers: u64,
-    words: u64,
-    /// The first text that is no number, and why.
-    odd: Option<String>,
-}
-
-impl Series {
-    /// Why these are no readings, if they are not.
-    fn fault(&self) -> Option<String> {
-        match &self.odd {
-            _ if self.is_read() => None,
-            Some(odd) => Some(odd.clone()),
-            None => Some("it is empty".to_owned()),
-        }
-    }
-
-    fn is_read(&self) -> bool {
-        self.numbers > 0 && self.words <= self.numbers
-    }
+    /// The column or sensor of each channel.
+    origins: BTreeMap<Channel, String>,
 }
 
 impl Logger {
@@ -118,43 +120,43 @@ impl Logger {
     /// # Errors
     /// If it cannot be read, or in more than one way. The text names the way out.
     pub fn open(path: &Path, settings: Settings) -> Result<Self, String> {
-        let mut logger = Self {
-            path: path.to_owned(),
-            columns: Columns::default(),
-            zone: settings.zone.clone().unwrap_or_else(TimeZone::system),
-            order: None,
-            newest_first: false,
-            is_local: false,
-            has_commas: false,
-            names: Names::default(),
-            devices: BTreeMap::new(),
-            channels: 0,
-            settings,
-        };
-        logger.learn()?;
-        logger.survey()?;
-        Ok(logger)
+        Self::new(path, Options { settings, ..Options::default() }, false)
+    }
+
+    /// Looks through a table, which may also be a recording or what `get -o csv` wrote.
+    ///
+    /// # Errors
+    /// As [`Logger::open`].
+    #[doc(hidden)]
+    pub fn open_with(path: &Path, options: Options) -> Result<Self, String> {
+        Self::new(path, options, true)
     }
 
     /// The zone that was taken for that of the logger, if a time named none and neither did the user.
     pub fn assumed_zone(&self) -> Option<String> {
-        let is_assumed = self.is_local && self.settings.zone.is_none() && self.columns.offset.is_none();
+        let is_assumed = self.is_local && self.settings.zone.is_none() && self.header.columns.offset.is_none();
         is_assumed.then(|| self.zone.iana_name().unwrap_or("UTC").to_owned())
     }
 
     /// What is in no channel.
     pub fn left_out(&self) -> Vec<LeftOut> {
-        let others = self.columns.others.iter();
-        let others = others.map(|name| LeftOut { name: name.clone(), why: "it holds no values of sensors".to_owned() });
-        let series = self.devices.values().flat_map(|device| &device.series);
-        let series = series.filter_map(|series| Some(LeftOut { name: series.header.clone(), why: series.fault()? }));
-        others.chain(series).collect()
+        let left = |name: String, why: &str| LeftOut { name, why: why.to_owned() };
+        let others = self.header.columns.others.iter().map(|name| left(name.clone(), "it holds no values of sensors"));
+        let unnamed = self.unnamed.iter().map(|column| left(header::numbered(*column), "it has no header"));
+        let series = self.series().filter(|_| matches!(self.header.kind, Kind::Logger));
+        let series = series.filter_map(|series| Some(left(series.header.clone(), &series.fault()?)));
+        others.chain(unnamed).chain(series).collect()
+    }
+
+    /// A sentence for each channel with integers that a reading cannot hold exactly.
+    #[doc(hidden)]
+    pub fn roundings(&self) -> Vec<String> {
+        self.series().filter_map(Series::rounding).collect()
     }
 
     /// The column or sensor whose values a channel has.
     pub fn origin(&self, channel: &Channel) -> Option<&str> {
-        let mut series = self.devices.values().flat_map(|device| &device.series);
-        series.find(|series| series.channel == *channel).map(|series| series.header.as_str())
+        self.origins.get(channel).map(String::as_str)
     }
 
     /// Gives each reading to `take` until that says enough, and what cannot be read as an error.
@@ -162,237 +164,165 @@ impl Logger {
     /// # Errors
     /// If the file cannot be read.
     pub fn read(&mut self, mut take: impl FnMut(Result<Reading, String>) -> bool) -> Result<(), String> {
-        self.rows(|seen| match seen {
-            Field::Cell { series, said: Ok(ParsedValue::Value(value, printed)), line, time_ms, unit, .. }
-                if series.is_read() =>
-            {
-                take(Ok(Reading { line, time_ms, channel: series.channel.clone(), value, unit: unit.or(printed) }))
-            }
-            Field::Cell { series, said: Err(why), line, .. } if series.is_read() => {
-                take(Err(format!("line {line}: {}: {why}", series.header)))
-            }
-            Field::Cell { .. } => true,
+        self.read_rows(|row| match row {
+            Ok(Row { line, time_ms, channel, reading }) => reading
+                .value
+                .is_none_or(|value| take(Ok(Reading { line, time_ms, channel, value, unit: reading.unit }))),
+            Err(why) => take(Err(why)),
+        })
+    }
+
+    /// As [`Logger::read`], with all that the table says of a reading.
+    ///
+    /// # Errors
+    /// If the file cannot be read.
+    #[doc(hidden)]
+    pub fn read_rows(&mut self, mut take: impl FnMut(Result<Row, String>) -> bool) -> Result<(), String> {
+        let is_recording = matches!(self.header.kind, Kind::Recording);
+        self.fields(|field| match field {
+            Field::Cell { series, .. } if !is_recording && !series.is_read() => true,
+            Field::Cell { content: Content::Nothing(_), .. } if !is_recording => true,
+            Field::Cell { line, time_ms, series, unit, content } => take(match reading_of(content, unit, series) {
+                Ok(reading) => Ok(Row { line, time_ms, channel: series.channel.clone(), reading }),
+                Err(why) => Err(format!("line {line}: {}: {why}", series.header)),
+            }),
+            Field::Whole(row) => take(Ok(row)),
             Field::Broken(why) => take(Err(why)),
         })
     }
 
-    /// Learns from the first rows how times and decimals are written; from all, if dates need it.
+    /// The columns that may tell apart the sensors of two lines with the same time, the likeliest first.
+    ///
+    /// # Errors
+    /// If the file cannot be read.
+    #[doc(hidden)]
+    pub fn distinguishing_columns(&self, lines: [u64; 2]) -> Result<Vec<String>, String> {
+        let mut rows: Vec<Vec<String>> = Vec::new();
+        self.table.rows(|line, cells| {
+            if lines.contains(&line) {
+                rows.push((0..self.header.names.len()).map(|column| cells.text(column).into_owned()).collect());
+            }
+            rows.len() < 2
+        })?;
+        let ([a, b], Header { names, columns, .. }) = (&rows.try_into().unwrap_or([vec![], vec![]]), &self.header);
+        let is_only_value = |i: usize| matches!(&columns.values[..], [only] if only.column == i);
+        let differ = (0..a.len()).filter(|i| a[*i] != b[*i] && !names[*i].is_empty() && !is_only_value(*i));
+        let differ = differ.filter(|i| !columns.times.contains(i) && !times::is_date(&a[*i]));
+        let (numbers, words): (Vec<usize>, Vec<usize>) =
+            differ.partition(|i| cell::is_value(&a[*i]) || cell::is_value(&b[*i]));
+        let is_integer = |i: &usize| a[*i].parse::<u64>().is_ok() && b[*i].parse::<u64>().is_ok();
+        let mut likely = if words.is_empty() { numbers.into_iter().filter(is_integer).collect() } else { words };
+        likely.sort_by_key(|i| columns::is_count(&names[*i]));
+        Ok(likely.into_iter().map(|i| names[i].clone()).collect())
+    }
+
+    fn new(path: &Path, options: Options, knows_own: bool) -> Result<Self, String> {
+        let missing = match &options.settings.times[..] {
+            [] => "no row names a column of times: say which it is with --time COLUMN".to_owned(),
+            asked => format!("no row names the column {}", asked.join(" and ")),
+        };
+        let locate = |rows: &[Vec<String>]| header::locate(rows, &options, knows_own);
+        let (table, header) = Table::open(path, options.sheet.as_deref(), locate, &missing)?;
+        if let Some(name) = options.sensor_columns.iter().find(|name| columns::position(&header.names, name).is_none())
+        {
+            return Err(format!("it has no column {name:?}; there are {}", header.names.join(", ")));
+        }
+        let zone = options.settings.zone.clone().or(header.columns.offset.map(TimeZone::fixed));
+        let mut logger = Self {
+            table,
+            settings: options.settings,
+            header,
+            zone: zone.unwrap_or_else(TimeZone::system),
+            order: None,
+            newest_first: false,
+            is_local: false,
+            marks: Vec::new(),
+            unnamed: BTreeSet::new(),
+            names: Names::default(),
+            devices: BTreeMap::new(),
+            origins: BTreeMap::new(),
+        };
+        logger.learn()?;
+        logger.survey()?;
+        Ok(logger)
+    }
+
+    fn series(&self) -> impl Iterator<Item = &Series> {
+        self.devices.values().flat_map(|device| &device.series)
+    }
+
+    /// Learns how dates and decimals are written.
     fn learn(&mut self) -> Result<(), String> {
-        let (mut columns, mut dates) = (None, Dates::default());
-        let (mut rows, mut commas, mut points) = (0, false, false);
-        self.table(|found, _, cells| {
-            let columns: &mut Columns = columns.get_or_insert_with(|| found.clone());
+        let Header { columns, names, sensors, .. } = &mut self.header;
+        let (mut rows, mut dates, mut marks) = (0, Dates::default(), vec![DecimalMarks::default(); names.len()]);
+        let is_wide = columns.values.iter().all(|value| !value.name.is_empty());
+        self.table.rows(|_, cells| {
             let text = time_text(columns, &cells);
-            if rows == 0 && !has_digit(&text) {
-                // Some loggers write units below the header.
-                columns.values.iter_mut().for_each(|value| {
-                    value.unit = value.unit.take().or_else(|| columns::unit(&cells.text(value.column)));
-                });
+            if !has_digit(&text) {
                 return true;
             }
             rows += 1;
-            dates.learn(&text);
-            for value in &columns.values {
-                let text = cells.text(value.column);
-                points |= text.contains('.');
-                commas |= text.split_once(',').is_some_and(|(_, decimals)| decimals.len() != 3);
+            if rows <= LEARNED_ROWS || dates.is_needed() {
+                dates.learn(&text);
             }
-            // In a wide table, a column with decimals holds values whatever its name is.
-            let is_value =
-                |column| matches!(value::read(&cells.text(column)), Ok(ParsedValue::Value(v, _)) if v.fract() != 0.0);
-            if columns.values.iter().all(|value| !value.name.is_empty()) {
-                let values = columns.keys.extract_if(.., |key| is_value(key.column)).map(|key| key.value);
-                columns.values.extend(values);
+            if rows <= LEARNED_ROWS && is_wide {
+                // In a wide table, a column with decimals holds values whatever its name is.
+                let is_value = |column| {
+                    let content = cell::read(&cells.text(column), DecimalMarks::default());
+                    !sensors.contains(&column)
+                        && matches!(content, Content::Number { value, .. } if value.fract() != 0.0)
+                };
+                columns.values.extend(columns.keys.extract_if(.., |key| is_value(key.column)).map(|key| key.value));
             }
-            rows < LEARNED_ROWS || dates.is_needed()
+            columns.values.iter().for_each(|value| marks[value.column].learn(&cells.text(value.column)));
+            // The first column often counts the rows.
+            let unnamed = (1..cells.width()).filter(|i| names.get(*i).is_none_or(String::is_empty));
+            self.unnamed.extend(unnamed.filter(|i| !columns.times.contains(i) && !cells.text(*i).is_empty()));
+            true
         })?;
-        self.columns = columns.ok_or("it has a header and no rows")?;
-        self.has_commas = commas && !points;
-        self.order = match self.settings.order {
+        let all = DecimalMarks { point: marks.iter().any(|of| of.point), comma: marks.iter().any(|of| of.comma) };
+        self.marks = marks.into_iter().map(|marks| marks.or(all)).collect();
+        self.order = match self.settings.order.or(self.header.order.filter(|order| dates.allow(*order))) {
             None => dates.order()?,
             order => order,
         };
-        if let (None, Some(offset)) = (&self.settings.zone, self.columns.offset) {
-            self.zone = TimeZone::fixed(offset);
-        }
         Ok(())
     }
 
     /// Counts what each column holds, and finds out in which order the rows stand.
     fn survey(&mut self) -> Result<(), String> {
-        let (mut last, mut later, mut earlier) = (None, 0u64, 0u64);
-        self.rows(|seen| {
-            let Field::Cell { series, said, time_ms, is_word, .. } = seen else { return true };
+        let (mut last, mut later, mut earlier, mut is_empty) = (None, 0u64, 0u64, true);
+        self.fields(|field| {
+            is_empty = false;
+            let Field::Cell { series, content, time_ms, .. } = field else { return true };
             later += u64::from(last.is_some_and(|last| last < time_ms));
             earlier += u64::from(last.is_some_and(|last| last > time_ms));
             last = Some(time_ms);
-            match said {
-                Ok(ParsedValue::Value(..)) => series.numbers += 1,
-                Ok(ParsedValue::Nothing(_)) => {}
-                Err(why) => {
-                    series.words += u64::from(is_word);
-                    series.odd.get_or_insert(why);
-                }
-            }
+            series.count(content);
             true
         })?;
         self.newest_first = earlier > later;
-        Ok(())
-    }
-
-    fn table(&self, take: impl FnMut(&Columns, u64, Cells<'_>) -> bool) -> Result<(), String> {
-        let asked = &self.settings.times;
-        let missing = match asked.is_empty() {
-            true => "no row names a column of times: say which it is with --time COLUMN".to_owned(),
-            false => format!("no row names the column {}", asked.join(" and ")),
-        };
-        table::read_known(&self.path, |header| columns::find(header, asked), &missing, take)
-    }
-
-    fn rows(&mut self, mut each: impl FnMut(Field<'_>) -> bool) -> Result<(), String> {
-        self.devices.values_mut().for_each(|device| device.passes = Passes::default());
-        let (path, asked) = (self.path.clone(), self.settings.times.clone());
-        let (mut begun, mut fatal) = (false, None);
-        let find = |header: &[Cow<'_, str>]| columns::find(header, &asked);
-        table::read_known(&path, find, "its header has changed", |_, line, cells| {
-            let went = self.row(line, &cells, &mut begun, &mut each);
-            went.unwrap_or_else(|why| {
-                fatal = Some(format!("line {line}: {why}"));
-                false
-            })
-        })?;
-        fatal.map_or(Ok(()), Err)
-    }
-
-    /// Shows all cells of a row. Returns whether more are wanted.
-    ///
-    /// # Errors
-    /// If the table as a whole is to be read in another way.
-    fn row(
-        &mut self,
-        line: u64,
-        cells: &Cells<'_>,
-        begun: &mut bool,
-        each: &mut impl FnMut(Field<'_>) -> bool,
-    ) -> Result<bool, String> {
-        let text = time_text(&self.columns, cells);
-        let Some(moment) = times::read(&text, self.order) else {
-            // Units below the header, and the header again after a restart.
-            let is_heading = !*begun && !has_digit(&text) || columns::is_time(&text);
-            return Ok(cells.is_empty()
-                || is_heading
-                || each(Field::Broken(format!("line {line}: {}", no_time(&text)))));
-        };
-        *begun = true;
-        let names: Vec<Cow<'_, str>> = self.columns.keys.iter().map(|key| cells.text(key.column)).collect();
-        let key = names.join("\n");
-        if !self.devices.contains_key(&key) {
-            if self.columns.values.iter().any(|value| value.name.is_empty()) && names.iter().all(|name| name.is_empty())
-            {
-                return Ok(each(Field::Broken(format!("line {line}: it names no sensor"))));
-            }
-            let device = self.device(&key, &names)?;
-            self.devices.insert(key.clone(), device);
-        }
-        let device = self.devices.get_mut(&key).expect("it was there or has been added");
-        let time_ms = match moment {
-            Moment::Sure(time_ms) => {
-                device.passes.note(time_ms);
-                time_ms
-            }
-            Moment::Local(local) => {
-                self.is_local = true;
-                device.passes.moment(local, &self.zone, self.newest_first)?
-            }
-        };
-        if time_ms < 0 {
-            return Ok(each(Field::Broken(format!("line {line}: {text} is before 1970"))));
-        }
-        let unit = self.columns.unit.map(|column| cells.text(column).into_owned()).filter(|unit| !unit.is_empty());
-        for (value, series) in self.columns.values.iter().zip(&mut device.series) {
-            let said = cells.number(value.column).and_then(|text| {
-                let text = if self.has_commas { text.replacen(',', ".", 1) } else { text };
-                value::read(&text).map_err(|why| format!("{text:?}: {why}"))
-            });
-            let is_word = said.is_err() && cells.text(value.column).starts_with(char::is_alphabetic);
-            let unit = unit.clone().or_else(|| value.unit.clone());
-            if !each(Field::Cell { line, time_ms, series, unit, said, is_word }) {
-                return Ok(false);
-            }
-        }
-        Ok(true)
-    }
-
-    /// The channels of rows with these names.
-    fn device(&mut self, key: &str, names: &[Cow<'_, str>]) -> Result<Device, String> {
-        self.channels += self.columns.values.len();
-        if self.channels > CHANNELS_MAX {
-            let columns: Vec<&str> = self.columns.keys.iter().map(|key| key.value.header.as_str()).collect();
-            return Err(format!(
-                "{} would make more than {CHANNELS_MAX} channels: leave out the column if it names no sensors",
-                columns.join(" and ")
-            ));
-        }
-        let mut series = Vec::new();
-        for value in &self.columns.values {
-            let said: Vec<&str> = names.iter().map(|name| &**name).chain([&*value.name]).collect();
-            let said: Vec<&str> = said.into_iter().filter(|name| !name.is_empty()).collect();
-            let name = match said[..] {
-                [only] => columns::named(only),
-                _ => said.iter().map(|name| part(name)).collect::<Vec<_>>().join("/"),
-            };
-            let name = self.names.apart(&format!("{key}\n{}", value.column), format!("{}{name}", self.settings.prefix));
-            let channel = Channel::new(&name).map_err(|error| error.to_string())?;
-            let header = if value.name.is_empty() { said.join(" ") } else { value.header.clone() };
-            series.push(Series { channel, header, numbers: 0, words: 0, odd: None });
-        }
-        Ok(Device { passes: Passes::default(), series })
+        if is_empty { Err("it has a header and no rows".to_owned()) } else { Ok(()) }
     }
 }
 
-/// What a row has.
-enum Field<'a> {
-    /// A cell of a column of values.
-    Cell {
-        line: u64,
-        time_ms: i64,
-        series: &'a mut Series,
-        unit: Option<String>,
-        said: Result<ParsedValue, String>,
-        /// Whether it is a text in place of a number, and not a number that cannot be read.
-        is_word: bool,
-    },
-    /// Nothing that can be read, and why.
-    Broken(String),
-}
-
-fn has_digit(text: &str) -> bool {
-    text.contains(|c: char| c.is_ascii_digit())
-}
-
-/// The time of a row. If date and time of day stand apart, the date may have a time of its own, which is midnight.
-fn time_text<'a>(columns: &Columns, cells: &'a Cells<'_>) -> Cow<'a, str> {
-    let text = |column: &usize| cells.text(*column);
-    match &columns.times[..] {
-        [date, clock] => {
-            let (date, clock) = (text(date), text(clock));
-            match (times::is_time_of_day(&clock), date.find(':')) {
-                (true, None) => format!("{date} {clock}").into(),
-                (true, Some(_)) => format!("{} {clock}", date.split([' ', 'T']).next().unwrap_or_default()).into(),
-                (false, _) if clock.is_empty() => date,
-                (false, _) if times::read(&clock, None).is_some() => clock,
-                // Not midnight: what cannot be read is refused.
-                (false, _) => format!("{date} {clock}").into(),
-            }
+/// The reading of a cell whose column has this unit.
+fn reading_of(content: Content, unit: Option<String>, series: &Series) -> Result<reading::Reading, String> {
+    let of = |value, unit| reading::Reading { unit, ..reading::Reading::new(value, Wall::from_millis(0)) };
+    match content {
+        Content::Number { value, unit: printed, .. } => {
+            // A unit behind the number counts if it is another one than that of the column.
+            let differs = |known: String| unit.as_deref().and_then(columns::unit) != Some(known);
+            let is_own = printed.as_deref().and_then(columns::unit).is_some_and(differs);
+            Ok(of(value, if is_own { printed } else { unit.or(printed) }))
         }
-        all => all.first().map_or(Cow::Borrowed(""), text),
-    }
-}
-
-fn no_time(text: &str) -> String {
-    match text.parse::<f64>() {
-        Ok(_) => format!("{text} is neither a date nor seconds since 1970: write 2026-01-09 06:05:00"),
-        Err(_) => format!("{text:?} is no date and time: write 2026-01-09 06:05:00"),
+        Content::Switch(is_on) if series.is_switch() => Ok(of(f64::from(is_on), unit)),
+        Content::Switch(_) => Err("on or off stands among other values: write a number".to_owned()),
+        Content::Nothing(word) => {
+            let note = Some(format!("the recording says {word:?} in place of a value"));
+            Ok(reading::Reading { value: None, quality: Quality::Bad, note, ..of(0.0, unit) })
+        }
+        Content::Ambiguous(why) | Content::Text { why, .. } => Err(why),
     }
 }
 

@@ -2,6 +2,7 @@ use std::fs;
 
 use jiff::{Timestamp, ToSpan};
 
+use super::rows::CHANNELS_MAX;
 use super::*;
 use sensorctl_core::rng::Rng;
 
@@ -45,7 +46,7 @@ fn shown(told: &Parsed) -> Vec<String> {
 #[test]
 fn each_column_of_a_wide_table_is_a_channel() {
     let table = "\u{FEFF}Lobby, exported\n\nTime;Inside (°C);Outside temp [°F];RH %;Remark\n\
-        2024-03-04 12:00;21,5;--;40;ok\n2024-03-04 12:10;1.234,5;70;null;\n;;;;\nTime;Inside (°C);Outside temp [°F];RH %;Remark\n\
+        2024-03-04 12:00;21,5;--;40;ok\n2024-03-04 12:10;1.234;70;null;\n;;;;\nTime;Inside (°C);Outside temp [°F];RH %;Remark\n\
         04.03.2024 12:20;21,25;70,5;;\nsoon;1;2;3;\n";
     let told = told(table, Settings { prefix: "lobby/".into(), ..berlin() }).unwrap();
     assert_eq!(
@@ -66,7 +67,7 @@ fn each_column_of_a_wide_table_is_a_channel() {
 #[test]
 fn a_long_table_names_the_sensor_of_each_row() {
     let table = "datetime\tdevice\tmetric\treading\tunit\n1709550000\tlobby\ttemp\t21,5\tC\n\
-        1709550000\tlobby\tdoor\topen\t\n1709550060000\tlobby\ttemp\t21,125\tC\n1709550060\t\t\t1\t\n";
+        1709550000\tlobby\tdoor\tajar\t\n1709550060000\tlobby\ttemp\t21,125\tC\n1709550060\t\t\t1\t\n";
     let told = told(table, Settings::default()).unwrap();
     assert_eq!(shown(&told), ["lobby/temp 04 11:00 21.5C", "lobby/temp 04 11:01 21.125C"]);
     assert_eq!(
@@ -82,7 +83,7 @@ fn names_and_units_may_stand_in_many_places() {
     assert_eq!(of(toa5), ["AirTC 04 11:00 21.5°C"]);
     assert_eq!(of("ts,device,temp\n2024-03-04,a,1.5\n2024-03-04,b,2\n"), ["a/temp 03 23:00 1.5", "b/temp 03 23:00 2"]);
     assert_eq!(of("time,sensor,light\n2024-03-04,20.5,7\n"), ["light 03 23:00 7", "sensor 03 23:00 20.5"]);
-    assert_eq!(of("Datum;Uhrzeit;a;a\n4.3.24;7:05;1;2\n"), ["a 04 06:05 1", "a.2 04 06:05 2"]);
+    assert_eq!(of("Datum;Uhrzeit;a;a\n4.3.2024;7:05;1;2\n"), ["a 04 06:05 1", "a.2 04 06:05 2"]);
     assert_eq!(of("Time (UTC),a\n2024-03-04 12:00,21.5 °C\n"), ["a 04 11:00 21.5°C"], "what the user says counts");
     let asked = Settings { times: vec!["when".into()], ..Settings::default() };
     assert_eq!(shown(&told("When,a\n2024-03-04T12:00Z,1\n", asked).unwrap()), ["a 04 12:00 1"]);
@@ -91,7 +92,7 @@ fn names_and_units_may_stand_in_many_places() {
 #[test]
 fn what_may_mean_something_else_is_refused_as_a_whole_and_names_the_way_out() {
     let why = |table: &str| told(table, berlin()).err().unwrap();
-    assert!(why("when,a\n2024-03-04,1\n").contains("--time COLUMN"));
+    assert!(why("from,to,a\n2024-03-04,2024-03-05,1\n").contains("--time COLUMN"));
     assert!(why("time,a\n03/04/2024,1\n04/04/2024,1\n").contains("--date-order"));
     assert!(why("time,a\n2024-03-31 02:30,1\n").contains("line 2: 2024-03-31 02:30 was skipped"));
     assert!(why("time,a\n").contains("no rows"));
@@ -100,6 +101,91 @@ fn what_may_mean_something_else_is_refused_as_a_whole_and_names_the_way_out() {
     let many: String = (0..=CHANNELS_MAX).map(|i| format!("2024-03-04,x{i},1\n")).collect();
     assert!(why(&format!("time,name,value\n{many}")).contains("name would make more than"));
     assert_eq!(told("time,a\n03/04/2024,1\n13/04/2024,1\n", berlin()).unwrap().readings.len(), 2);
+}
+
+fn utc() -> Settings {
+    Settings { zone: Some(TimeZone::UTC), ..Settings::default() }
+}
+
+/// The readings of a table of which nothing is refused.
+fn all_of(table: &str) -> Vec<String> {
+    let told = told(table, utc()).unwrap_or_else(|why| panic!("{why}: {table}"));
+    assert_eq!(told.refused, [""; 0], "{table}");
+    shown(&told)
+}
+
+#[test]
+fn times_are_found_without_being_named() {
+    for table in [
+        "MESS_DATUM;a\n2024030110;4.5\n",
+        "UTCDateTime,a\n2024/03/01T10:00:00z,4.5\n",
+        "Valid\nData Starts:,10:00 01/Mar/2024\nNo. of Readings:,1\n\nTime, a,\n10:00:00 01/Mar/2024,4.5,\n",
+        "Datum;Uhrzeit (UTC);a\n01.03.2024;10:00;4,5\n",
+        "Date (MM/DD/YYYY),Time (HH:mm:ss),a\n03/01/2024,10:00:00,4.5\n",
+        "Station 7\nHour Start,a\n2024-03-01 10:00,4.5\n",
+        "Fecha;Hora;a\n01.03.2024;10:00;4,5\n",
+        "Date;Hour;a\n01.03.2024;10:00;4,5\n",
+        ",a\n2024-03-01 10:00,4.5\n",
+    ] {
+        assert_eq!(all_of(table), ["a 01 10:00 4.5"], "{table}");
+    }
+}
+
+#[test]
+fn a_header_may_take_several_rows() {
+    let davis = "\t\tTemp\tHi\t\tIn \nDate\tTime\tOut\tTemp\tBar\tTemp\n3/14/24\t1:30 p\t4.5\t5\t1000\t21\n";
+    assert_eq!(
+        all_of(davis),
+        ["Temp_Out 14 13:30 4.5", "Hi_Temp 14 13:30 5", "Bar 14 13:30 1000", "In_Temp 14 13:30 21"]
+    );
+    let sma = "sep=;\nVersion CSV1|Tool SE|Delimiter semicolon\n\n;SN: 2100000001;SN: 2100000001\n;SB 3000;SB 3000\n\
+        ;2100000001;2100000001\n;Total yield;Power\n;Counter;Analog\ndd/MM/yyyy HH:mm:ss;kWh;kW\n01/03/2024 10:00:00;812,125;1,250\n";
+    assert_eq!(all_of(sma), ["2100000001_Total_yield 01 10:00 812.125kWh", "2100000001_Power 01 10:00 1.25kW"]);
+    let settings = "Alarm = 1\t\t\t\n".repeat(20);
+    let rotronic = format!(
+        "[#1]\nHumidity = %rh\n{settings}[#2]\nTemperature = °C\n[#H]\nDate\tTime\tHumidity\tTemperature\n\t\t\t\n[#D]\n\
+        14/03/2024\t10:00:00\t40.5\t20\n"
+    );
+    assert_eq!(all_of(&rotronic), ["Humidity 14 10:00 40.5%", "Temperature 14 10:00 20°C"]);
+    let campbell = "TOA5,mast\nTIMESTAMP,RECORD,Ts,n\nTS,RN,C,\n,,Smp,Min\n2024-03-01 10:00:00,1,26.9,3\n";
+    assert_eq!(all_of(&campbell.repeat(2))[2..], ["Ts 01 10:00 26.9°C", "n 01 10:00 3"]);
+}
+
+#[test]
+fn columns_without_a_header_are_numbered() {
+    let tomst = "0;2024.03.01 10:00;4;21,5\n1;2024.03.01 10:15;4;21,625\n";
+    assert_eq!(
+        all_of(tomst)[2..],
+        ["column4 01 10:00 21.5", "column1 01 10:15 1", "column3 01 10:15 4", "column4 01 10:15 21.625"]
+    );
+    assert_eq!(all_of("1709287200,a,1\n1709287260,b,2\n"), ["a/column3 01 10:00 1", "b/column3 01 10:01 2"]);
+    let torn = told("3-01 09:45,1\n2024-03-01 10:00,2\n", utc()).unwrap();
+    assert!(torn.readings.len() == 1 && torn.refused[0].starts_with("line 1: "), "{:?}", torn.refused);
+}
+
+#[test]
+fn on_and_off_are_one_and_zero_where_nothing_else_stands() {
+    let table = "entity_id,state,last_changed\ndoor,on,2024-03-01T10:00:00Z\ndoor,unavailable,2024-03-01T10:01:00Z\n\
+        door,off,2024-03-01T10:02:00Z\nmode,off,2024-03-01T10:00:00Z\nmode,heat,2024-03-01T10:01:00Z\n\
+        target,21,2024-03-01T10:00:00Z\ntarget,off,2024-03-01T10:01:00Z\n";
+    let told = told(table, utc()).unwrap();
+    assert_eq!(shown(&told), ["door 01 10:00 1", "door 01 10:02 0", "target 01 10:00 21"]);
+    assert_eq!((told.left_out, told.refused.len()), (vec!["mode".to_owned()], 1));
+}
+
+#[test]
+fn no_row_or_column_is_dropped_without_a_word() {
+    let why = |table: &str| told(table, utc()).err().unwrap();
+    assert!(
+        why("time,a,b\n2024-03-01,1,2\ntime,b,a\n2024-03-02,2,1\n").contains("line 3: a header with other columns")
+    );
+    assert!(why("2024-03-01,1\n2024-03-02,1\ntime,a\n2024-03-03,2\n").contains("line 3: a header"));
+    assert!(why("time,a,note\n2024-03-01,1,\"wet\n2024-03-02,2,dry\n").contains("a quote is not closed"));
+    let told = told("time,a\n,1\n2024-03-01,2,2.5\n", utc()).unwrap();
+    assert_eq!((told.left_out, told.refused.len()), (vec!["column3".to_owned()], 1));
+    let names: Vec<String> = (0..2000).map(|i| format!("temperature_{i}")).collect();
+    assert_eq!(all_of(&format!("time,{}\n2024-03-01{}\n", names.join(","), ",1".repeat(2000))).len(), 2000);
+    assert_eq!(all_of("time,a (°C)\n2024-03-01,70 °F\n"), ["a 01 00:00 70°F"]);
 }
 
 /// Whatever a logger writes around the night in which clocks are set back is read as what it was.

@@ -1,0 +1,144 @@
+//! What a cell in a column of values holds: a number in the style of its table, a switch, nothing, or a text.
+
+use crate::formats::value::{self, ParsedValue};
+
+/// From here on, a 64-bit float does not hold every integer.
+const EXACT_MAX: f64 = (1u64 << 53) as f64;
+/// What stands between thousands in any style.
+const GROUP_MARKS: [char; 5] = [' ', '\u{A0}', '\u{202F}', '\'', '’'];
+
+/// What a cell holds.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Content {
+    /// A number, with the unit behind it. `rounded` has the digits of an integer that `value` does not hold exactly.
+    Number { value: f64, unit: Option<String>, rounded: Option<String> },
+    /// On or off.
+    Switch(bool),
+    /// No value, in this word.
+    Nothing(String),
+    /// A number that can be read in two ways, and the way out.
+    Ambiguous(String),
+    /// Anything else, and why it is no number.
+    Text { why: String, is_word: bool },
+}
+
+/// What stands before decimals in those numbers of a column or table that leave no doubt.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub struct DecimalMarks {
+    pub point: bool,
+    pub comma: bool,
+}
+
+impl DecimalMarks {
+    /// Looks at one more cell.
+    pub fn learn(&mut self, text: &str) {
+        let (_, digits, rest) = split(text);
+        let (may_point, may_comma) = (!self.point && digits.contains('.'), !self.comma && digits.contains(','));
+        if (may_point || may_comma) && (rest.is_empty() || value::read(&format!("1{rest}")).is_ok()) {
+            let (point, comma) = (plain(digits, '.', ',').is_some(), plain(digits, ',', '.').is_some());
+            self.point |= may_point && point && !comma;
+            self.comma |= may_comma && comma && !point;
+        }
+    }
+
+    /// These, or the others if no number has told.
+    pub fn or(self, others: Self) -> Self {
+        if self == Self::default() { others } else { self }
+    }
+}
+
+/// Reads a cell of a column that has these marks.
+pub fn read(text: &str, marks: DecimalMarks) -> Content {
+    let (sign, digits, rest) = split(text);
+    let only_commas = marks.comma && !marks.point;
+    let number = match (plain(digits, '.', ','), plain(digits, ',', '.')) {
+        (Some(point), Some(comma)) if point != comma => match (digits.contains(','), only_commas) {
+            (true, true) => comma,
+            (false, false) => point,
+            _ => {
+                let why = format!("{text} may mean {sign}{point} or {sign}{comma}: write nothing between thousands");
+                return Content::Ambiguous(format!("{why}, and the same mark before all decimals"));
+            }
+        },
+        (Some(number), _) => number,
+        // `192.168.100.200` is a number only among others in that style.
+        (None, Some(number)) if marks.comma || digits.contains(',') => number,
+        (None, _) => return as_written(text, text, ""),
+    };
+    match number == digits {
+        true => as_written(text, text, digits),
+        false => as_written(text, &format!("{sign}{number}{rest}"), &number),
+    }
+}
+
+/// Whether a cell holds a reading, whatever the style of its table.
+pub fn is_value(text: &str) -> bool {
+    !matches!(read(text, DecimalMarks::default()), Content::Nothing(_) | Content::Text { .. })
+}
+
+/// Reads `plain`, which is `text` with a point before the decimals and has these digits.
+fn as_written(text: &str, plain: &str, digits: &str) -> Content {
+    match value::read(plain) {
+        Ok(ParsedValue::Value(value, unit)) => {
+            let whole = digits.split('.').next().unwrap_or_default().trim_start_matches('0');
+            let is_rounded = value.abs() >= EXACT_MAX && whole.len() > 15 && format!("{:.0}", value.abs()) != whole;
+            Content::Number { value, unit, rounded: is_rounded.then(|| text.to_owned()) }
+        }
+        Ok(ParsedValue::Nothing(word)) => Content::Nothing(word),
+        Err(why) => match &*text.to_ascii_lowercase() {
+            "on" | "open" | "true" => Content::Switch(true),
+            "off" | "closed" | "false" => Content::Switch(false),
+            "#n/a" => Content::Nothing(text.to_owned()),
+            _ => Content::Text { why: format!("{text:?}: {why}"), is_word: text.starts_with(char::is_alphabetic) },
+        },
+    }
+}
+
+/// The sign, the digits with their marks, and the rest.
+fn split(text: &str) -> (&str, &str, &str) {
+    let unsigned = text.strip_prefix(['+', '-', '−']).unwrap_or(text);
+    let is_part = |c: char| c.is_ascii_digit() || matches!(c, '.' | ',') || GROUP_MARKS.contains(&c);
+    let digits = unsigned[..unsigned.find(|c| !is_part(c)).unwrap_or(unsigned.len())].trim_end_matches(GROUP_MARKS);
+    (&text[..text.len() - unsigned.len()], digits, &unsigned[digits.len()..])
+}
+
+/// Digits with a point before the decimals and nothing between thousands, if they can be read with these marks.
+fn plain(digits: &str, decimal: char, group: char) -> Option<String> {
+    let is_digits = |text: &str| text.bytes().all(|byte| byte.is_ascii_digit());
+    let (whole, fraction) = digits.split_once(decimal).unwrap_or((digits, ""));
+    let is_mark = |c: char| c == group || GROUP_MARKS.contains(&c);
+    let mut groups = whole.split(is_mark);
+    let is_first = |first: &str| (1..=3).contains(&first.len()) && is_digits(first) && !first.starts_with('0');
+    let is_whole = is_digits(whole)
+        || groups.next().is_some_and(is_first) && groups.all(|next| next.len() == 3 && is_digits(next));
+    (is_whole && is_digits(fraction) && !digits.is_empty())
+        .then(|| digits.chars().filter(|c| !is_mark(*c)).map(|c| if c == decimal { '.' } else { c }).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_other_numbers_of_a_column_tell_what_a_mark_means() {
+        for (others, text, expected) in [
+            ("", "1.234", Some(1.234)),
+            ("", "1,234", None),
+            ("2,5", "-1,234", Some(-1.234)),
+            ("2,5", "1.234", None),
+            ("2.5", "1,234", None),
+            ("", "1.234,5 W", Some(1234.5)),
+            ("", "1,234.5", Some(1234.5)),
+            ("", "1\u{202F}234,5", Some(1234.5)),
+            ("", "1'234", Some(1234.0)),
+            ("", "1,5E-3", Some(0.0015)),
+            ("", "192.168.100.200", None),
+            ("", "12 34", None),
+        ] {
+            let mut marks = DecimalMarks::default();
+            marks.learn(others);
+            let value = if let Content::Number { value, .. } = read(text, marks) { Some(value) } else { None };
+            assert_eq!(value, expected, "{text} beside {others}");
+        }
+    }
+}

@@ -1,0 +1,72 @@
+//! The CSV that `get -o csv` writes: each row a whole reading, with the name of its channel.
+
+use crate::formats::columns::position;
+use crate::formats::logger::cell::Content;
+use crate::formats::table::Cells;
+use sensorctl_core::reading::{Quality, Reading};
+use sensorctl_core::time::Wall;
+
+/// The columns of an export.
+#[derive(Clone, Copy)]
+pub struct Export {
+    pub time: usize,
+    pub node: usize,
+    pub channel: usize,
+    pub value: usize,
+    unit: usize,
+    sigma: usize,
+    quality: usize,
+    note: usize,
+    /// Filled in rows that sum up readings.
+    count: Option<usize>,
+}
+
+impl Export {
+    /// The columns, if this is the header of an export.
+    pub fn of(header: &[String]) -> Option<Self> {
+        let column = |name| position(header, name);
+        Some(Self {
+            time: column("time")?,
+            node: column("node")?,
+            channel: column("channel")?,
+            value: column("value")?,
+            unit: column("unit")?,
+            sigma: column("sigma")?,
+            quality: column("quality")?,
+            note: column("note")?,
+            count: column("count"),
+        })
+    }
+
+    /// The reading of a row. `number` reads a cell.
+    pub fn reading(&self, cells: &Cells<'_>, number: impl Fn(usize) -> Content) -> Result<Reading, String> {
+        if self.count.is_some_and(|count| !cells.text(count).is_empty()) {
+            return Err("it sums up readings and is none itself: export the readings, without --every".to_owned());
+        }
+        let number = |column| match number(column) {
+            Content::Number { value, .. } => Ok(Some(value)),
+            Content::Nothing(_) => Ok(None),
+            Content::Switch(_) => Err(format!("{:?} is not a number", cells.text(column))),
+            Content::Ambiguous(why) | Content::Text { why, .. } => Err(why),
+        };
+        let text = |column| Some(unescaped(&cells.verbatim(column)).to_owned()).filter(|text| !text.trim().is_empty());
+        let word = cells.text(self.quality);
+        let mut qualities = [Quality::Good, Quality::Uncertain, Quality::Bad].into_iter();
+        let quality = qualities.find(|quality| quality.as_str().eq_ignore_ascii_case(&word));
+        let quality = quality.ok_or_else(|| format!("quality {word:?} is none of good, uncertain, bad"))?;
+        let (value, sigma) = (number(self.value)?, number(self.sigma)?);
+        if value.is_none() && quality != Quality::Bad {
+            return Err("a reading without a value must be of quality bad".to_owned());
+        }
+        let (unit, note) = (text(self.unit), text(self.note));
+        Ok(Reading { value, unit, sigma, quality, note, ..Reading::new(0.0, Wall::from_millis(0)) })
+    }
+}
+
+/// A cell without the apostrophe that keeps a spreadsheet from taking it for a formula.
+pub fn unescaped(cell: &str) -> &str {
+    let is_formula = |text: &&str| {
+        text.trim_start().starts_with(['=', '+', '-', '@', '＝', '＋', '－', '＠']) && text.parse::<f64>().is_err()
+    };
+    cell.strip_prefix('\'').filter(is_formula).unwrap_or(cell)
+}

@@ -1,0 +1,274 @@
+//! Finds the header in the first rows of a table: by its names, or else as the row above the first dates.
+//!
+//! A header may take several rows, or be missing. What each name means is left to [`columns`].
+
+use crate::formats::columns::{self, Columns, Key, Value};
+use crate::formats::logger::export::Export;
+use crate::formats::logger::{Options, cell};
+use crate::formats::table::Located;
+use crate::formats::times::{self, Order};
+
+/// The columns of a recording.
+const RECORDING: [&str; 4] = ["timestamp", "node", "sensor", "value"];
+/// Columns that are no part of a channel's name unless the user says so, and that tell sensors apart if they vary.
+const IDENTIFIERS: &[&str] = &["topic", "statistic id", "register", "obis", "serial", "serial number", "mac"];
+/// What SMA writes between the name of a column and its unit.
+const SMA_TYPES: &[&str] = &["", "Counter", "Analog", "Status"];
+/// Numbers below this, 2001 in seconds, are not taken for times unless their header says so.
+const SECONDS_MIN: f64 = 1e9;
+
+/// What a table is.
+#[derive(Clone, Copy)]
+pub enum Kind {
+    /// That of a logger or a spreadsheet.
+    Logger,
+    /// One with the columns `timestamp`, `node`, `sensor` and `value`, whose times are in UTC.
+    Recording,
+    /// What `get -o csv` wrote.
+    Export(Export),
+}
+
+/// What the first rows of a table say.
+pub struct Header {
+    pub kind: Kind,
+    /// The name of each column.
+    pub names: Vec<String>,
+    pub columns: Columns,
+    /// The columns that the user has said to name sensors.
+    pub sensors: Vec<usize>,
+    /// Columns that must not vary within a channel.
+    pub identifiers: Vec<usize>,
+    /// What comes first in dates, if a name tells.
+    pub order: Option<Order>,
+    /// The rows above the readings, without empty cells at their ends. A logger may repeat them after a restart.
+    pub above: Vec<Vec<String>>,
+}
+
+/// Finds the header. Recordings and exports are known only if `knows_own` is set.
+pub fn locate(rows: &[Vec<String>], options: &Options, knows_own: bool) -> Option<Located<Header>> {
+    let head = Head { rows, options, knows_own };
+    head.by_names().or_else(|| head.by_dates())
+}
+
+/// A row without the empty cells at its end.
+pub fn filled(row: &[String]) -> &[String] {
+    &row[..row.iter().rposition(|cell| !cell.is_empty()).map_or(0, |last| last + 1)]
+}
+
+/// What a column without a header is called.
+pub fn numbered(column: usize) -> String {
+    format!("column{}", column + 1)
+}
+
+/// The first rows of a table.
+struct Head<'a> {
+    rows: &'a [Vec<String>],
+    options: &'a Options,
+    knows_own: bool,
+}
+
+impl Head<'_> {
+    /// The first row that names a column of times; one as wide as the readings, if there is one.
+    fn by_names(&self) -> Option<Located<Header>> {
+        let asked = &self.options.settings.times;
+        let mut narrow = None;
+        for (at, row) in self.rows.iter().enumerate() {
+            if columns::find_times(row, asked, &[]).is_none() {
+                continue;
+            }
+            let first = (at + 1..self.rows.len()).find(|i| self.rows[*i].iter().any(|cell| times::is_date(cell)));
+            let sample = first.map_or(&[][..], |first| &self.rows[first]);
+            let mut times = columns::find_times(row, asked, sample)?;
+            if let Some(pair) = date_columns(sample).filter(|pair| asked.is_empty() && pair.len() > times.len())
+                && pair.contains(&times[0])
+                && pair.iter().all(|column| *column < row.len())
+                && (pair[1] == times[0] || !sample[times[0]].contains(':'))
+            {
+                times = pair;
+            }
+            let is_reading = |row: &Vec<String>| {
+                filled(row).len() == filled(sample).len()
+                    && is_readings(row)
+                    && date_columns(row).as_ref() == Some(&times)
+            };
+            if self.rows[..at].iter().any(is_reading) {
+                break;
+            }
+            let Some(header) = self.header(Some(at), first.unwrap_or(at + 1), times) else { continue };
+            let located = Located { rows: at + 1, width: row.len(), is_named: true, header };
+            if filled(row).len() >= filled(sample).len() {
+                return Some(located);
+            }
+            narrow.get_or_insert(located);
+        }
+        narrow
+    }
+
+    /// The row above the first readings; numbered columns if that is no header.
+    fn by_dates(&self) -> Option<Located<Header>> {
+        let rows = self.rows;
+        let is_first = |i: &usize| {
+            let next = rows[i + 1..].iter().find(|row| !filled(row).is_empty());
+            is_readings(&rows[*i]) && next.is_none_or(|next| next.iter().any(|cell| times::is_date(cell)))
+        };
+        let first = (0..rows.len()).find(is_first)?;
+        let sample = &rows[first];
+        // Rows of readings that cannot be read are reported, and not taken for a title.
+        let is_data = |row: &[String]| {
+            filled(row).is_empty()
+                || row.len() > 1
+                    && row.iter().any(|cell| times::is_date(cell))
+                    && !row[0].starts_with(char::is_alphabetic)
+                || row.len() >= filled(sample).len() && row.iter().any(|cell| cell::is_value(cell))
+        };
+        let begin = (0..first).rev().take_while(|i| is_data(&rows[*i])).last().unwrap_or(first);
+        let is_header = |at: &usize| {
+            let row = &rows[*at];
+            filled(row).len() >= filled(sample).len() && row.iter().skip(1).take(1).all(|name| !name.is_empty())
+        };
+        let at = begin.checked_sub(1).filter(is_header);
+        let is_units =
+            |at: &usize| rows[*at].iter().skip(1).all(|cell| cell.is_empty() || columns::unit(cell).is_some());
+        let at = at.filter(is_units).and_then(|units| units.checked_sub(1)).filter(is_header).or(at);
+        let names = self.names(at, first);
+        let times = match &self.options.settings.times[..] {
+            [] => date_columns(sample)?,
+            asked => asked.iter().map(|name| columns::position(&names, name)).collect::<Option<_>>()?,
+        };
+        let header = self.header(at, first, times)?;
+        Some(Located { rows: at.map_or(begin, |at| at + 1), width: names.len(), is_named: false, header })
+    }
+
+    fn names(&self, at: Option<usize>, first: usize) -> Vec<String> {
+        let width = || self.rows[first..].iter().map(Vec::len).max().unwrap_or_default();
+        at.map_or_else(|| (0..width()).map(numbered).collect(), |at| self.rows[at].clone())
+    }
+
+    /// The header in row `at`, if there is one, of readings that begin in row `first`.
+    fn header(&self, at: Option<usize>, first: usize, times: Vec<usize>) -> Option<Header> {
+        let sample = self.rows.get(first).map_or(&[][..], Vec::as_slice);
+        let names = at.and_then(|at| self.joined(at, &times)).unwrap_or_else(|| self.names(at, first));
+        let mut sensors: Vec<usize> =
+            self.options.sensor_columns.iter().filter_map(|name| columns::position(&names, name)).collect();
+        if at.is_none() && sensors.is_empty() {
+            // Without a header, the words before the first value say whose it is.
+            let others = (0..sample.len()).filter(|i| !times.contains(i) && !times::is_date(&sample[*i]));
+            let words = others.take_while(|i| !cell::is_value(&sample[*i]));
+            sensors.extend(
+                words.filter(|i| matches!(cell::read(&sample[*i], Default::default()), cell::Content::Text { .. })),
+            );
+        }
+        let order = times.iter().find_map(|column| columns::order_of(&names[*column]));
+        let (kind, mut columns) = match self.own(&names, &sensors, sample) {
+            Some(own) => own,
+            None => (Kind::Logger, columns::classify(&names, times, &sensors, sample)?),
+        };
+        if let Some(at) = at {
+            for value in columns.values.iter_mut().filter(|value| value.unit.is_none()) {
+                value.unit = self.unit(at, first, value);
+            }
+        }
+        let is_identifier = |i: &usize| match kind {
+            Kind::Export(export) => *i == export.node,
+            Kind::Logger | Kind::Recording => match &*columns::words(&names[*i]) {
+                // A meter's register may also be what it shows.
+                "register" => sample.get(*i).is_some_and(|cell| !cell::is_value(cell)),
+                name => IDENTIFIERS.contains(&name),
+            },
+        };
+        let identifiers = (0..names.len()).filter(|i| is_identifier(i) && !sensors.contains(i)).collect();
+        let above = &self.rows[..if at.is_some() { first.min(self.rows.len()) } else { 0 }];
+        let above = above.iter().map(|row| filled(row).to_vec()).collect();
+        Some(Header { kind, names, columns, sensors, identifiers, order, above })
+    }
+
+    /// The columns of an export or a recording.
+    fn own(&self, names: &[String], sensors: &[usize], sample: &[String]) -> Option<(Kind, Columns)> {
+        let settings = &self.options.settings;
+        if !self.knows_own || !settings.times.is_empty() {
+            return None;
+        }
+        let column = |column: usize| Value { column, header: names[column].clone(), name: String::new(), unit: None };
+        let columns = |time, keys: &[usize], value| {
+            let keys = sensors.iter().filter(|i| !keys.contains(i)).chain(keys);
+            let keys = keys.map(|i| Key { column: *i, value: column(*i) }).collect();
+            Columns { times: vec![time], keys, values: vec![column(value)], ..Columns::default() }
+        };
+        if let Some(export) = Export::of(names) {
+            return Some((Kind::Export(export), columns(export.time, &[export.channel], export.value)));
+        }
+        let [time, node, sensor, value] = RECORDING.map(|name| columns::position(names, name));
+        let mut columns = columns(time?, &[node?, sensor?], value?);
+        let year = sample.get(time?).map_or(Some("1970"), |time| time.get(..4))?;
+        if settings.zone.is_some() || settings.order.is_some() || year.parse::<u16>().is_err() {
+            return None;
+        }
+        columns.offset = Some(jiff::tz::Offset::UTC);
+        columns.unit = columns::position(names, "unit");
+        let is_used = |i: &usize| [time, node, sensor, value, columns.unit].contains(&Some(*i)) || sensors.contains(i);
+        let others = (0..names.len()).filter(|i| !is_used(i) && !names[*i].is_empty());
+        columns.others = others.map(|i| names[i].clone()).collect();
+        Some((Kind::Recording, columns))
+    }
+
+    /// The names of a header that begins in the rows above `at`, which are empty above the times.
+    fn joined(&self, at: usize, times: &[usize]) -> Option<Vec<String>> {
+        let mut names = self.rows[at].clone();
+        let values: Vec<usize> = (0..names.len()).filter(|i| !times.contains(i) && !names[*i].is_empty()).collect();
+        let cell = |row: &'_ [String], i: usize| row.get(i).cloned().unwrap_or_default();
+        let is_part = |row: &&Vec<String>| {
+            let count = values.iter().filter(|i| !cell(row, **i).is_empty()).count();
+            cell(row, 0).is_empty()
+                && times.iter().all(|i| cell(row, *i).is_empty())
+                && count * 2 >= values.len().max(3)
+        };
+        let mut upper = self.rows[..at].iter().rev().take_while(is_part);
+        if !values.iter().all(|i| columns::unit(&names[*i]).is_some()) {
+            let row = upper.next()?;
+            values.iter().for_each(|i| names[*i] = format!("{} {}", cell(row, *i), names[*i]).trim().to_owned());
+            return Some(names);
+        }
+        // The last row has only units. Above it stand the quantities, and above those the devices.
+        let mut upper = upper.filter(|row| !row.iter().all(|cell| SMA_TYPES.contains(&cell.as_str())));
+        let (quantities, devices) = (upper.next()?, upper.next().map_or(&[][..], Vec::as_slice));
+        for i in values {
+            names[i] = format!("{} {} ({})", cell(devices, i), cell(quantities, i), names[i]).trim().to_owned();
+        }
+        Some(names)
+    }
+
+    /// The unit of a column from the row below the header, or from a line above it such as `Humidity = %rh`.
+    fn unit(&self, at: usize, first: usize, value: &Value) -> Option<String> {
+        let below = self.rows.get(at + 1..first)?.iter().find(|row| !filled(row).is_empty());
+        let below = below.and_then(|row| columns::unit(row.get(value.column)?.trim_matches(['(', ')', '[', ']'])));
+        below.or_else(|| {
+            let mut settings = self.rows[..at].iter().filter_map(|row| row.first()?.split_once('='));
+            columns::unit(settings.find(|(name, _)| name.trim() == value.header)?.1)
+        })
+    }
+}
+
+/// Whether a row has a date and a value.
+fn is_readings(row: &[String]) -> bool {
+    let dates = dates(row);
+    !dates.is_empty() && row.iter().enumerate().any(|(i, cell)| !dates.contains(&i) && cell::is_value(cell))
+}
+
+/// The cells of a row that are dates. Numbers count only if nothing else is a date, and then only the first.
+fn dates(row: &[String]) -> Vec<usize> {
+    let all = (0..row.len()).filter(|i| times::is_date(&row[*i]));
+    let (numbers, dates): (Vec<usize>, Vec<usize>) = all.partition(|i| row[*i].parse::<f64>().is_ok());
+    let is_likely = |i: &usize| match times::read(&row[*i], None) {
+        Some(moment @ times::Moment::Sure(ms)) => ms as f64 >= SECONDS_MIN * 1000.0 && !moment.is_future(),
+        moment => moment.is_some(),
+    };
+    if dates.is_empty() { numbers.into_iter().filter(is_likely).take(1).collect() } else { dates }
+}
+
+/// The one column of a row that has a date, and that of a time of day beside it.
+fn date_columns(row: &[String]) -> Option<Vec<usize>> {
+    let [date] = dates(row)[..] else { return None };
+    let is_midnight = !row[date].contains(':') || row[date].ends_with("00:00:00");
+    let is_clock = |i: &usize| is_midnight && row.get(*i).is_some_and(|cell| times::is_time_of_day(cell));
+    Some([date].into_iter().chain([date + 1, date.wrapping_sub(1)].into_iter().find(is_clock)).collect())
+}

@@ -1,0 +1,235 @@
+//! One pass over the rows of a table: the time of each, its channels, and what its cells hold.
+
+use std::borrow::Cow;
+
+use super::cell::{self, Content, DecimalMarks};
+use super::header::{self, Header, Kind};
+use super::series::Series;
+use super::{Logger, Row, export};
+use crate::formats::columns::{self, Columns, Value};
+use crate::formats::names::part;
+use crate::formats::table::Cells;
+use crate::formats::times::{self, Moment, Passes};
+use sensorctl_core::id::Channel;
+
+/// More channels than this come from a column that names no sensors.
+pub(super) const CHANNELS_MAX: usize = 10_000;
+
+/// What rows with the same names have in common.
+pub(super) struct Device {
+    passes: Passes,
+    /// What its first row has in the columns that must not vary.
+    identifiers: Vec<String>,
+    /// One for each column of values.
+    pub series: Vec<Series>,
+}
+
+/// What a row has.
+pub(super) enum Field<'a> {
+    /// A cell of a column of values.
+    Cell { line: u64, time_ms: i64, series: &'a mut Series, unit: Option<String>, content: Content },
+    /// A row of an export.
+    Whole(Row),
+    /// Nothing that can be read, and why.
+    Broken(String),
+}
+
+impl Logger {
+    /// Shows all cells of all rows, until `each` says enough.
+    pub(super) fn fields(&mut self, mut each: impl FnMut(Field<'_>) -> bool) -> Result<(), String> {
+        self.devices.values_mut().for_each(|device| device.passes = Passes::default());
+        let (mut begun, mut fatal) = (false, None);
+        self.table.clone().rows(|line, cells| {
+            let went = self.row(line, &cells, &mut begun, &mut each);
+            went.unwrap_or_else(|why| {
+                fatal = Some(format!("line {line}: {why}"));
+                false
+            })
+        })?;
+        fatal.map_or(Ok(()), Err)
+    }
+
+    /// Shows all cells of a row. Returns whether more are wanted.
+    ///
+    /// # Errors
+    /// If the table as a whole is to be read in another way.
+    fn row(
+        &mut self,
+        line: u64,
+        cells: &Cells<'_>,
+        begun: &mut bool,
+        each: &mut impl FnMut(Field<'_>) -> bool,
+    ) -> Result<bool, String> {
+        let broken = |why: String| Field::Broken(format!("line {line}: {why}"));
+        if cells.has_open_quote() {
+            return Err(
+                "a quote is not closed, so the rows below it are part of one cell: close or remove it".to_owned()
+            );
+        }
+        let text = time_text(&self.header.columns, cells);
+        let Some(moment) = times::read(&text, self.order) else {
+            return Ok(self.is_heading(cells, &text, *begun)? || each(broken(no_time(&text))));
+        };
+        *begun = true;
+        let names: Vec<Cow<'_, str>> = self.header.columns.keys.iter().map(|key| cells.text(key.column)).collect();
+        let key = names.join("\n");
+        if !self.devices.contains_key(&key) {
+            if let Err(why) = self.check_names(&names) {
+                return Ok(each(broken(why)));
+            }
+            let device = self.device(&key, &names, cells)?;
+            self.devices.insert(key.clone(), device);
+        }
+        let device = self.devices.get_mut(&key).expect("it was there or has been added");
+        for (column, first) in self.header.identifiers.iter().zip(&device.identifiers) {
+            let (name, here) = (&self.header.names[*column], cells.text(*column));
+            if here != *first {
+                return Err(format!(
+                    "{name} is {here:?} here and {first:?} above, and both would go to one channel: \
+                    say --sensor-column {name:?} to keep them apart"
+                ));
+            }
+        }
+        let time_ms = match moment {
+            Moment::Sure(time_ms) => {
+                device.passes.note(time_ms);
+                time_ms
+            }
+            Moment::Local(local) => {
+                self.is_local = true;
+                device.passes.moment(local, &self.zone, self.newest_first)?
+            }
+        };
+        if time_ms < 0 {
+            return Ok(each(broken(format!("{text} is before 1970"))));
+        }
+        let content = |column: usize| match cells.check_decimals(column) {
+            Err(why) if cell::is_value(&cells.text(column)) => Content::Ambiguous(why),
+            _ => {
+                let text = cells.text(column);
+                // Semicolons stand between columns where commas stand before decimals.
+                let usual = DecimalMarks { point: false, comma: self.table.has_semicolons() && text.contains(',') };
+                cell::read(&text, self.marks[column].or(usual))
+            }
+        };
+        if let Kind::Export(export) = self.header.kind {
+            let row = |reading| Row { line, time_ms, channel: device.series[0].channel.clone(), reading };
+            return Ok(each(export.reading(cells, content).map(row).map_or_else(broken, Field::Whole)));
+        }
+        let columns = &self.header.columns;
+        let unit = columns.unit.map(|column| cells.text(column).into_owned()).filter(|unit| !unit.is_empty());
+        Ok(columns.values.iter().zip(&mut device.series).all(|(value, series)| {
+            let unit = unit.clone().or_else(|| value.unit.clone());
+            each(Field::Cell { line, time_ms, series, unit, content: content(value.column) })
+        }))
+    }
+
+    /// Whether a row without a time has no readings: it is empty, a remark, or a part of the header.
+    ///
+    /// # Errors
+    /// If it is the header of another table.
+    fn is_heading(&self, cells: &Cells<'_>, time: &str, begun: bool) -> Result<bool, String> {
+        let row: Vec<String> = cells.texts().map(Cow::into_owned).collect();
+        let columns = &self.header.columns;
+        if begun && self.header.above.iter().any(|above| above == header::filled(&row)) {
+            return Ok(true);
+        }
+        if begun && columns::find_times(&row, &self.settings.times, &[]).is_some() && header::filled(&row).len() > 1 {
+            return Err("a header with other columns begins here: import each table from a file of its own".to_owned());
+        }
+        // Rows such as `S/N,,1234` describe the columns.
+        let is_label = cells.text(0).starts_with(|c: char| c.is_alphabetic() || c == '#')
+            && columns.keys.iter().all(|key| key.column != 0);
+        let has_value = columns.values.iter().any(|value| cell::is_value(&cells.text(value.column)));
+        Ok(!has_digit(time)
+            && if begun { !has_value && !row.iter().any(|cell| has_digit(cell)) } else { !has_value || is_label })
+    }
+
+    /// Fails if a row with these names belongs to no channel.
+    fn check_names(&self, names: &[Cow<'_, str>]) -> Result<(), String> {
+        let Columns { keys, values, .. } = &self.header.columns;
+        let empty = keys.iter().zip(names).find(|(_, name)| name.is_empty()).map(|(key, _)| &key.value.header);
+        match (self.header.kind, empty) {
+            (Kind::Recording | Kind::Export(_), Some(column)) => Err(format!("its {column} is empty")),
+            (Kind::Export(_), None) => match Channel::new(&self.channel_name(names, &values[0])) {
+                Ok(channel) if channel.is_system() => Err(format!("only a gateway itself writes {channel}")),
+                channel => channel.map(drop).map_err(|error| error.to_string()),
+            },
+            _ if values[0].name.is_empty() && names.iter().all(|name| name.is_empty()) => {
+                Err("it names no sensor".to_owned())
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// The channels of rows with these names.
+    fn device(&mut self, key: &str, names: &[Cow<'_, str>], cells: &Cells<'_>) -> Result<Device, String> {
+        let Header { kind, columns, identifiers, .. } = &self.header;
+        if matches!(kind, Kind::Logger) && self.origins.len() + columns.values.len() > CHANNELS_MAX {
+            let columns: Vec<&str> = columns.keys.iter().map(|key| key.value.header.as_str()).collect();
+            return Err(format!(
+                "{} would make more than {CHANNELS_MAX} channels: leave out the column if it names no sensors",
+                columns.join(" and ")
+            ));
+        }
+        let mut series = Vec::new();
+        for value in &columns.values {
+            let name = self.channel_name(names, value);
+            let name = self.names.apart(&format!("{key}\n{}", value.column), name);
+            let channel = Channel::new(&name).map_err(|error| error.to_string())?;
+            let header = match kind {
+                Kind::Logger if value.name.is_empty() => names.join(" ").trim().to_owned(),
+                Kind::Logger => value.header.clone(),
+                Kind::Recording | Kind::Export(_) => name,
+            };
+            self.origins.insert(channel.clone(), header.clone());
+            series.push(Series::new(channel, header));
+        }
+        let identifiers = identifiers.iter().map(|column| cells.text(*column).into_owned()).collect();
+        Ok(Device { passes: Passes::default(), identifiers, series })
+    }
+
+    fn channel_name(&self, names: &[Cow<'_, str>], value: &Value) -> String {
+        let said = names.iter().map(|name| &**name).chain([&*value.name]);
+        let said: Vec<&str> = said.filter(|name| !name.is_empty()).collect();
+        let parts: Vec<String> = match (self.header.kind, &said[..]) {
+            (Kind::Export(_), [before @ .., channel]) => {
+                before.iter().map(|name| part(name)).chain([export::unescaped(channel).to_owned()]).collect()
+            }
+            (_, [only]) => vec![columns::named(only)],
+            _ => said.iter().map(|name| part(name)).collect(),
+        };
+        format!("{}{}", self.settings.prefix, parts.join("/"))
+    }
+}
+
+pub(super) fn has_digit(text: &str) -> bool {
+    text.contains(|c: char| c.is_ascii_digit())
+}
+
+/// The time of a row. If date and time of day stand apart, the date may have a time of its own, which is midnight.
+pub(super) fn time_text<'a>(columns: &Columns, cells: &'a Cells<'_>) -> Cow<'a, str> {
+    let text = |column: &usize| cells.text(*column);
+    match &columns.times[..] {
+        [date, clock] => {
+            let (date, clock) = (text(date), text(clock));
+            match (times::is_time_of_day(&clock), date.find(':')) {
+                (true, None) => format!("{date} {clock}").into(),
+                (true, Some(_)) => format!("{} {clock}", date.split([' ', 'T']).next().unwrap_or_default()).into(),
+                (false, _) if clock.is_empty() => date,
+                (false, _) if times::read(&clock, None).is_some() => clock,
+                // Not midnight: what cannot be read is refused.
+                (false, _) => format!("{date} {clock}").into(),
+            }
+        }
+        all => all.first().map_or(Cow::Borrowed(""), text),
+    }
+}
+
+fn no_time(text: &str) -> String {
+    match text.parse::<f64>() {
+        Ok(_) => format!("{text} is neither a date nor seconds since 1970: write 2026-01-09 06:05:00"),
+        Err(_) if times::is_date(text) => format!("{text:?} is no date in the order of the others: see --date-order"),
+        Err(_) => format!("{text:?} is no date and time: write 2026-01-09 06:05:00"),
+    }
+}

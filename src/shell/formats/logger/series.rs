@@ -1,0 +1,64 @@
+//! What the cells of one channel hold, from which follows whether they are readings.
+
+use crate::formats::logger::cell::Content;
+use sensorctl_core::id::Channel;
+
+/// The cells of one channel.
+pub struct Series {
+    pub channel: Channel,
+    /// Its column or sensor, as the table names it.
+    pub header: String,
+    numbers: u64,
+    switches: u64,
+    words: u64,
+    /// Why the first text is no number.
+    odd: Option<String>,
+    /// How many integers are rounded; the first as it is written, and its value.
+    rounded: Option<(u64, String, f64)>,
+}
+
+impl Series {
+    pub fn new(channel: Channel, header: String) -> Self {
+        Self { channel, header, numbers: 0, switches: 0, words: 0, odd: None, rounded: None }
+    }
+
+    /// Counts one more cell.
+    pub fn count(&mut self, content: Content) {
+        match content {
+            Content::Number { value, rounded, .. } => {
+                self.numbers += 1;
+                if let Some(text) = rounded {
+                    self.rounded.get_or_insert((0, text, value)).0 += 1;
+                }
+            }
+            Content::Ambiguous(_) => self.numbers += 1,
+            Content::Switch(_) => self.switches += 1,
+            Content::Nothing(_) => {}
+            Content::Text { why, is_word } => {
+                self.words += u64::from(is_word);
+                self.odd.get_or_insert(why);
+            }
+        }
+    }
+
+    /// Whether it is only ever on or off. Among numbers or other states, `off` is no 0.
+    pub fn is_switch(&self) -> bool {
+        self.switches > 0 && self.numbers + self.words == 0
+    }
+
+    /// Whether its cells are readings.
+    pub fn is_read(&self) -> bool {
+        self.is_switch() || self.numbers > 0 && self.words <= self.numbers
+    }
+
+    /// Why its cells are no readings, if they are not.
+    pub fn fault(&self) -> Option<String> {
+        (!self.is_read()).then(|| self.odd.clone().unwrap_or_else(|| "it is empty".to_owned()))
+    }
+
+    /// What to tell the user, if integers are rounded.
+    pub fn rounding(&self) -> Option<String> {
+        let (count, text, value) = self.rounded.as_ref()?;
+        Some(format!("{}: integers above 2^53 are rounded, as {text} to {value:.0} ({count} in all)", self.header))
+    }
+}
