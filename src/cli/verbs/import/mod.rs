@@ -1,7 +1,8 @@
 //! `sensorctl import`: readings of an old logger, each at its own time.
 
-mod plan;
 mod source;
+mod plan;
+mod conflicts;
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -21,7 +22,7 @@ use sensorctl_core::time::Wall;
 use sensorctl_runtime::task;
 use sensorctl_shell::api::rfc3339;
 use sensorctl_shell::formats::json::CLOCKS_SET;
-use sensorctl_shell::formats::logger::Settings;
+use sensorctl_shell::formats::logger::{Options, Settings};
 use sensorctl_shell::formats::times::{Order, zone_named};
 
 use plan::Plan;
@@ -41,11 +42,11 @@ const FAST_MAX_MS: i64 = 10_000;
 #[derive(Args)]
 #[command(
     after_help = "The table may have a column for each sensor, with its unit in the header, as in `Time;Inside (°C);RH %`, \
-    or one column of values beside those that name the sensor, as in `datetime,device,metric,reading`. Importing it twice \
-    changes nothing."
+    or one column of values beside those that name the sensor, as in `datetime,device,metric,reading`. It may also be what \
+    `get -o csv` wrote. The whole file is checked before anything is written. Importing it twice changes nothing."
 )]
 pub struct ImportArgs {
-    /// Table of readings with their times, as CSV, also as .gz
+    /// Table of readings with their times, as CSV, .gz or .xlsx
     file: PathBuf,
     /// Only show which columns become which channels, and from when to when
     #[arg(long)]
@@ -53,6 +54,15 @@ pub struct ImportArgs {
     /// Column of times, if its name does not tell; twice if date and time of day stand apart
     #[arg(long, value_name = "COLUMN")]
     time: Vec<String>,
+    /// Column that tells sensors apart, if its name does not say so; its cells become part of the channel
+    #[arg(long, value_name = "COLUMN")]
+    sensor_column: Vec<String>,
+    /// Sheet of an .xlsx file, if several have tables
+    #[arg(long, value_name = "NAME")]
+    sheet: Option<String>,
+    /// Write the other readings if some cannot be read; the exit code is 1 then
+    #[arg(long)]
+    skip_unreadable: bool,
     /// Zone of times that name none, as Europe/Berlin or +01:00 [default: that of this machine]
     #[arg(long, value_name = "ZONE", value_parser = zone_named)]
     timezone: Option<TimeZone>,
@@ -64,36 +74,53 @@ pub struct ImportArgs {
     prefix: String,
 }
 
+impl ImportArgs {
+    /// How the table is to be read.
+    fn options(&self) -> Options {
+        let (times, zone, prefix) = (self.time.clone(), self.timezone.clone(), self.prefix.clone());
+        let settings = Settings { times, zone, order: self.date_order, prefix };
+        Options { settings, sensor_columns: self.sensor_column.clone(), sheet: self.sheet.clone() }
+    }
+}
+
 pub async fn run(cx: &Context, args: ImportArgs) -> Result<(), CliError> {
     if args.time.len() > 2 {
         return Err(CliError::usage("--time names one column, or two for date and time of day"));
     }
-    let ImportArgs { file, dry_run, time: times, timezone: zone, date_order: order, prefix } = args;
-    let path = file.clone();
-    let named = move |why: String| CliError::usage(format!("{}: {why}", file.display()));
-    let settings = Settings { times, zone, order, prefix };
-    let opened = task::spawn_blocking(move || Source::open(&path, settings)).await;
-    let opened = opened.map_err(|error| CliError::because("reading the file", &error))?;
-    let mut source = opened.map_err(&named)?;
-    if dry_run {
-        let planned = task::spawn_blocking(move || {
-            let mut refused = Refused::default();
-            let plan = Plan::of(&mut source, |why| refused.add(&why));
-            plan.map(|plan| (plan, refused))
-        });
-        let planned = planned.await.map_err(|error| CliError::because("reading the file", &error))?;
-        let (plan, refused) = planned.map_err(&named)?;
+    let (path, options) = (args.file.clone(), args.options());
+    let named = |why: String| CliError::usage(format!("{}: {why}", args.file.display()));
+    let checked = task::spawn_blocking(move || {
+        let (mut source, mut refused) = (Source::open(&path, options)?, Refused::default());
+        let plan = Plan::of(&mut source, |why| refused.add(&why))?;
+        Ok((source, plan, refused))
+    });
+    let checked = checked.await.map_err(|error| CliError::because("reading the file", &error))?;
+    let (mut source, plan, refused) = checked.map_err(named)?;
+    refused.sum_up();
+    if args.dry_run {
         plan.print(cx)?;
         return refused.end();
     }
     source.remarks().iter().for_each(|remark| say(remark));
+    if refused.0 > 0 && !args.skip_unreadable {
+        let error =
+            CliError::failed(format!("{}: not all of it can be read; nothing was written", args.file.display()));
+        return Err(error.hint("correct the lines above, or import the rest with --skip-unreadable"));
+    }
+    if plan.is_empty() && refused.0 == 0 {
+        return Err(named("no column has readings; nothing was written".to_owned()));
+    }
     let (batches, waiting) = mpsc::channel::<Vec<u8>>(AHEAD);
     let reader = task::spawn_blocking(move || read(&mut source, &batches));
     let rows = stream::unfold(waiting, |mut waiting| async { waiting.recv().await.map(|batch| (Ok(batch), waiting)) });
     let sent = lines::send(cx, &format!("ack=disk&timeout_ms={}", DISK_TIMEOUT.as_millis()), DISK_TIMEOUT, rows).await;
-    let refused = reader.await.map_err(|error| CliError::because("reading the file", &error))?;
-    let refused = refused.map_err(&named)?;
+    let skipped = reader.await.map_err(|error| CliError::because("reading the file", &error))?;
+    let skipped = skipped.map_err(named)?;
     sent?;
+    if skipped > refused.0 {
+        return Err(CliError::failed(format!("{} has changed since it was checked", args.file.display()))
+            .hint("import it again when nothing writes to it"));
+    }
     refused.end()
 }
 
@@ -109,29 +136,32 @@ impl Refused {
         }
     }
 
-    fn end(&self) -> Result<(), CliError> {
+    fn sum_up(&self) {
         if self.0 > NAMED_MAX {
             say(&format!("{} more rows cannot be read", self.0 - NAMED_MAX));
         }
+    }
+
+    fn end(&self) -> Result<(), CliError> {
         if self.0 > 0 { Err(CliError::silent(Kind::Failed)) } else { Ok(()) }
     }
 }
 
-/// Reads the file into batches of lines.
-fn read(source: &mut Source, batches: &mpsc::Sender<Vec<u8>>) -> Result<Refused, String> {
-    let (mut batch, mut rows, mut refused) = (Vec::new(), 0, Refused::default());
+/// Reads the file into batches of lines. Returns how many rows cannot be read.
+fn read(source: &mut Source, batches: &mpsc::Sender<Vec<u8>>) -> Result<u64, String> {
+    let (mut batch, mut rows, mut skipped) = (Vec::new(), 0, 0);
     let outcome = source.read(|row| {
         match row {
             Ok(row) => {
                 batch.extend(line(&row).into_bytes());
                 rows += 1;
             }
-            Err(why) => refused.add(&why),
+            Err(_) => skipped += 1,
         }
         rows % BATCH != 0 || batch.is_empty() || batches.blocking_send(std::mem::take(&mut batch)).is_ok()
     });
     let _ = batches.blocking_send(batch);
-    outcome.map(|()| refused)
+    outcome.map(|()| skipped)
 }
 
 fn wall(ms: i64) -> Wall {
@@ -147,15 +177,23 @@ fn line(row: &Row) -> String {
     let (time, reading) = (wall(row.time_ms), &row.reading);
     let mut line = json!({
         "channel": row.channel.to_string(),
-        "value": reading.value,
         "unit": reading.unit,
         "quality": reading.quality.as_str(),
         "note": reading.note,
         "time": rfc3339(time),
     });
+    // For a value that is null, the gateway would add a note of its own.
+    for (field, number) in [("value", reading.value), ("sigma", reading.sigma)] {
+        if let Some(number) = number {
+            line[field] = number.into();
+        }
+    }
     // Gateways of older versions do not know this word, and need it for no later time.
     if time < CLOCKS_SET {
         line["recorded"] = true.into();
     }
     format!("{line}\n")
 }
+
+#[cfg(test)]
+mod tests;

@@ -1,4 +1,4 @@
-//! `import --dry-run`: what would become of a table.
+//! The check of a whole table before anything is written, and what `import --dry-run` shows of it.
 
 use std::collections::BTreeMap;
 
@@ -8,6 +8,7 @@ use crate::context::Context;
 use crate::error::CliError;
 use crate::print::output::{Column, number, or_dash, say, text};
 use crate::print::{output, time};
+use crate::verbs::import::conflicts::Conflicts;
 use crate::verbs::import::source::Source;
 use crate::verbs::import::wall;
 use sensorctl_core::id::Channel;
@@ -27,6 +28,9 @@ pub struct Plan {
     channels: Vec<Planned>,
     /// Columns in no channel.
     left_out: Vec<Left>,
+    /// Channels whose integers are rounded, a sentence each.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    rounded: Vec<String>,
     #[serde(skip)]
     remarks: Vec<String>,
 }
@@ -63,13 +67,15 @@ impl Plan {
     /// Reads a whole table. What cannot be read is given to `refuse`.
     ///
     /// # Errors
-    /// If the file cannot be read.
+    /// If the file cannot be read, or has two values for one channel and time.
     pub fn of(source: &mut Source, mut refuse: impl FnMut(String)) -> Result<Self, String> {
         let mut channels: BTreeMap<Channel, Planned> = BTreeMap::new();
         let mut span: Option<(i64, i64)> = None;
+        let mut conflicts = Conflicts::default();
         source.read(|row| {
             match row {
                 Ok(row) => {
+                    conflicts.add(&row);
                     let (first, last) = span.unwrap_or((row.time_ms, row.time_ms));
                     span = Some((first.min(row.time_ms), last.max(row.time_ms)));
                     let planned = channels.entry(row.channel).or_default();
@@ -84,6 +90,7 @@ impl Plan {
             }
             true
         })?;
+        conflicts.check(source)?;
         let named = |(channel, planned): (Channel, Planned)| {
             let column = source.origin(&channel);
             Planned { column, channel: channel.to_string(), ..planned }
@@ -98,8 +105,14 @@ impl Plan {
             assumed_timezone: source.assumed_zone(),
             channels,
             left_out: left_out.collect(),
+            rounded: source.roundings(),
             remarks: source.remarks(),
         })
+    }
+
+    /// Whether the table has no readings.
+    pub fn is_empty(&self) -> bool {
+        self.readings == 0
     }
 
     /// Prints it.

@@ -1,100 +1,73 @@
-//! The two kinds of tables that `import` reads.
+//! The table that `import` reads.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use crate::verbs::import::is_ahead;
 use sensorctl_core::id::Channel;
-use sensorctl_core::reading::Reading;
-use sensorctl_core::time::Wall;
-use sensorctl_shell::config::sources::ReplaySource;
-use sensorctl_shell::formats::logger::{LeftOut, Logger, Settings};
-use sensorctl_shell::intake::recording::{is_recording, read_rows};
+use sensorctl_shell::formats::logger::{LeftOut, Logger, Options};
+
+pub use sensorctl_shell::formats::logger::Row;
 
 /// Columns that a remark names.
 const NAMED_MAX: usize = 20;
 
 /// A table of readings.
-pub enum Source {
-    /// One with the columns timestamp, node, sensor and value, whose times are in UTC.
-    Recording { path: PathBuf, prefix: String },
-    /// Any other table, such as a data logger's.
-    Logger(Box<Logger>),
-}
-
-/// One reading of it.
-pub struct Row {
-    pub time_ms: i64,
-    pub channel: Channel,
-    pub reading: Reading,
-}
+pub struct Source(Logger);
 
 impl Source {
     /// Looks through a table.
     ///
     /// # Errors
     /// Why it cannot be read, and what to say.
-    pub fn open(path: &Path, settings: Settings) -> Result<Self, String> {
-        let says_times = !settings.times.is_empty() || settings.zone.is_some() || settings.order.is_some();
-        if !says_times && is_recording(path) {
-            return Ok(Self::Recording { path: path.to_owned(), prefix: settings.prefix });
-        }
-        Logger::open(path, settings).map(|logger| Self::Logger(Box::new(logger)))
+    pub fn open(path: &Path, options: Options) -> Result<Self, String> {
+        Logger::open_with(path, options).map(Self)
     }
 
-    /// Gives each reading to `take` until that says enough, and what cannot be read as an error.
+    /// Gives each reading to `take` until that says enough, and what a gateway would not take as an error.
     ///
     /// # Errors
     /// If the file cannot be read.
     pub fn read(&mut self, mut take: impl FnMut(Result<Row, String>) -> bool) -> Result<(), String> {
-        match self {
-            Self::Recording { path, prefix } => {
-                let config = ReplaySource { path: path.display().to_string(), ..ReplaySource::default() };
-                read_rows(path, &config, |row| {
-                    take(row.and_then(|row| {
-                        let channel = match prefix.is_empty() {
-                            true => row.channel,
-                            false => Channel::new(&format!("{prefix}{}", row.channel)).map_err(|e| e.to_string())?,
-                        };
-                        Ok(Row { time_ms: row.recorded_ms, channel, reading: row.reading })
-                    }))
-                })
-            }
-            Self::Logger(logger) => logger.read(|row| {
-                take(row.and_then(|row| {
-                    if is_ahead(row.time_ms) {
-                        let why = "its time has not come yet: see --timezone and --date-order";
-                        return Err(format!("line {}: {why}", row.line));
-                    }
-                    let reading = Reading { unit: row.unit, ..Reading::new(row.value, Wall::from_millis(0)) };
-                    Ok(Row { time_ms: row.time_ms, channel: row.channel, reading })
-                }))
-            }),
-        }
+        self.0.read_rows(|row| {
+            take(row.and_then(|row| {
+                if is_ahead(row.time_ms) {
+                    return Err(format!(
+                        "line {}: its time has not come yet: see --timezone and --date-order",
+                        row.line
+                    ));
+                }
+                row.reading.check().map_err(|error| format!("line {}: {error}", row.line))?;
+                Ok(row)
+            }))
+        })
     }
 
     /// The column or sensor whose values a channel has.
     pub fn origin(&self, channel: &Channel) -> String {
-        let origin = match self {
-            Self::Recording { .. } => None,
-            Self::Logger(logger) => logger.origin(channel).map(ToOwned::to_owned),
-        };
-        origin.unwrap_or_else(|| channel.to_string())
+        self.0.origin(channel).map_or_else(|| channel.to_string(), ToOwned::to_owned)
     }
 
     /// The zone that was taken for that of the logger without being told.
     pub fn assumed_zone(&self) -> Option<String> {
-        match self {
-            Self::Recording { .. } => None,
-            Self::Logger(logger) => logger.assumed_zone(),
-        }
+        self.0.assumed_zone()
     }
 
     /// What is in no channel.
     pub fn left_out(&self) -> Vec<LeftOut> {
-        match self {
-            Self::Recording { .. } => Vec::new(),
-            Self::Logger(logger) => logger.left_out(),
-        }
+        self.0.left_out()
+    }
+
+    /// A sentence for each channel whose integers are rounded.
+    pub fn roundings(&self) -> Vec<String> {
+        self.0.roundings()
+    }
+
+    /// The columns that may tell apart the sensors of two lines, the likeliest first.
+    ///
+    /// # Errors
+    /// If the file cannot be read.
+    pub fn distinguishing_columns(&self, lines: [u64; 2]) -> Result<Vec<String>, String> {
+        self.0.distinguishing_columns(lines)
     }
 
     /// What the user should know before anything is written.
@@ -105,6 +78,6 @@ impl Source {
         let more = left_out.len().saturating_sub(NAMED_MAX);
         let named = left_out.iter().take(NAMED_MAX).map(|column| format!("left out {}: {}", column.name, column.why));
         let more = (more > 0).then(|| format!("left out {more} more"));
-        zone.into_iter().chain(named).chain(more).collect()
+        zone.into_iter().chain(named).chain(more).chain(self.roundings()).collect()
     }
 }

@@ -1,0 +1,129 @@
+//! Finds two different readings for one channel and time, of which a history would keep only one.
+//!
+//! A channel whose rows are sorted by time needs no memory. The others are read again and sorted, a share of their times
+//! at once, so that memory stays bounded whatever the size of the table.
+
+use std::collections::BTreeMap;
+use std::hash::{DefaultHasher, Hash, Hasher};
+
+use crate::verbs::import::source::{Row, Source};
+use crate::verbs::import::wall;
+use sensorctl_core::id::Channel;
+use sensorctl_shell::api::rfc3339;
+
+/// Readings that are sorted at once, of 16 bytes each.
+const SORTED_MAX: u64 = 2_000_000;
+/// Further columns that a message names.
+const NAMED_MAX: usize = 3;
+
+/// What the rows of a table have shown so far.
+#[derive(Default)]
+pub struct Conflicts {
+    channels: BTreeMap<Channel, Sequence>,
+    /// The first conflict between neighbouring rows of a channel.
+    found: Option<(Channel, i64)>,
+}
+
+/// The rows of one channel.
+#[derive(Default)]
+struct Sequence {
+    rows: u64,
+    /// Time and fingerprint of the last one.
+    last: Option<(i64, u32)>,
+    rises: bool,
+    falls: bool,
+}
+
+impl Conflicts {
+    /// Looks at the next row.
+    pub fn add(&mut self, row: &Row) {
+        let (sequence, print) = (self.channels.entry(row.channel.clone()).or_default(), fingerprint(row));
+        sequence.rows += 1;
+        let Some((time_ms, last)) = sequence.last.replace((row.time_ms, print)) else { return };
+        sequence.rises |= row.time_ms > time_ms;
+        sequence.falls |= row.time_ms < time_ms;
+        if row.time_ms == time_ms && print != last {
+            self.found.get_or_insert_with(|| (row.channel.clone(), time_ms));
+        }
+    }
+
+    /// Ends the search, after all rows were added.
+    ///
+    /// # Errors
+    /// Which lines are in conflict, and the way out; or why the file cannot be read.
+    pub fn check(self, source: &mut Source) -> Result<(), String> {
+        let found = match self.found {
+            None => self.among_unsorted(source, SORTED_MAX)?,
+            found => found,
+        };
+        found.map_or(Ok(()), |(channel, time_ms)| Err(describe(source, &channel, time_ms)?))
+    }
+
+    pub(super) fn among_unsorted(&self, source: &mut Source, at_once: u64) -> Result<Option<(Channel, i64)>, String> {
+        let unsorted = || self.channels.iter().filter(|(_, sequence)| sequence.rises && sequence.falls);
+        let channels: Vec<&Channel> = unsorted().map(|(channel, _)| channel).collect();
+        let shares = unsorted().map(|(_, sequence)| sequence.rows).sum::<u64>().div_ceil(at_once);
+        for share in 0..shares {
+            let mut seen: Vec<(u32, i64, u32)> = Vec::new();
+            source.read(|row| {
+                if let Ok(row) = row
+                    && let Ok(channel) = channels.binary_search(&&row.channel)
+                    && hash((channel, row.time_ms)) % shares == share
+                {
+                    seen.push((channel as u32, row.time_ms, fingerprint(&row)));
+                }
+                true
+            })?;
+            seen.sort_unstable();
+            if let Some(pair) =
+                seen.windows(2).find(|two| (two[0].0, two[0].1) == (two[1].0, two[1].1) && two[0] != two[1])
+            {
+                return Ok(Some((channels[pair[0].0 as usize].clone(), pair[0].1)));
+            }
+        }
+        Ok(None)
+    }
+}
+
+/// Names the two lines, and the column that may tell them apart.
+fn describe(source: &mut Source, channel: &Channel, time_ms: i64) -> Result<String, String> {
+    let mut rows: Vec<Row> = Vec::new();
+    source.read(|row| {
+        let is_other = |row: &Row| rows.first().is_none_or(|first| fingerprint(first) != fingerprint(row));
+        let row = row.ok().filter(|row| row.time_ms == time_ms && row.channel == *channel && is_other(row));
+        rows.extend(row);
+        rows.len() < 2
+    })?;
+    let [a, b] = &rows[..] else { return Err("it has changed while it was read".to_owned()) };
+    let value = |row: &Row| row.reading.value.map_or("no value".to_owned(), |value| value.to_string());
+    let way_out = match &source.distinguishing_columns([a.line, b.line])?[..] {
+        [] => {
+            "No column tells them apart: remove one, or see --time and --timezone if their times should differ".into()
+        }
+        [first, others @ ..] => {
+            let others = &others[..others.len().min(NAMED_MAX)];
+            let also =
+                if others.is_empty() { String::new() } else { format!(" (they also differ in {})", others.join(", ")) };
+            format!("If the column {first} tells their sensors apart, say --sensor-column {first:?}{also}")
+        }
+    };
+    let (time, values) = (rfc3339(wall(time_ms)), format!("{} and {}", value(a), value(b)));
+    Ok(format!(
+        "lines {} and {} have two readings for {channel} at {time}, {values}; nothing was written. {way_out}",
+        a.line, b.line
+    ))
+}
+
+/// A number that is the same for equal readings.
+fn fingerprint(row: &Row) -> u32 {
+    let reading = &row.reading;
+    // Adding zero makes -0 the same as 0.
+    let numbers = [reading.value, reading.sigma].map(|number| number.map(|number| (number + 0.0).to_bits()));
+    hash((numbers, &reading.unit, reading.quality, &reading.note)) as u32
+}
+
+fn hash(of: impl Hash) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    of.hash(&mut hasher);
+    hasher.finish()
+}

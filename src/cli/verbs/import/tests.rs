@@ -1,0 +1,134 @@
+use tempfile::NamedTempFile;
+
+use super::conflicts::Conflicts;
+use super::*;
+use crate::print::{fields, flat};
+use sensorctl_core::reading::{Quality, Reading};
+use sensorctl_shell::api::model::HistoryRow;
+use sensorctl_shell::formats::json::read_line;
+
+#[test]
+fn two_values_for_one_channel_and_time_name_the_column_that_tells_them_apart() {
+    let table = "No,Time,Probe,Temp\n1,2024-03-01T10:00Z,lounge,21.5\n2,2024-03-01T11:00Z,lounge,22\n\
+        3,2024-03-01T10:00Z,freezer,-18\n";
+    let why = checked(table, &[]).unwrap_err();
+    assert!(
+        why.starts_with("lines 2 and 4 have two readings for Temp at 2024-03-01T10:00:00.000Z, 21.5 and -18"),
+        "{why}"
+    );
+    assert!(why.ends_with("--sensor-column \"Probe\""), "{why}");
+    assert_eq!(checked(table, &["probe"]).unwrap(), ["lounge/Temp 21.5", "lounge/Temp 22", "freezer/Temp -18"]);
+    assert!(checked(table, &["prob"]).unwrap_err().contains("there are No, Time, Probe, Temp"));
+
+    let meter = "Time;Register;Energy\n2024-03-01T10:00Z;1;0,5\n2024-03-01T10:00Z;2;0,25\n";
+    assert!(checked(meter, &[]).unwrap_err().contains("--sensor-column \"Register\""));
+    let recording = "timestamp,node,sensor,value\n2024-03-01 10:00,a,t,1\n2024-03-01 10:00,a,t,2\n";
+    assert!(checked(recording, &[]).unwrap_err().contains("No column tells them apart"));
+    assert_eq!(checked(&recording.replace(",2\n", ",1.0\n"), &[]).unwrap(), ["a/t 1", "a/t 1"]);
+}
+
+#[test]
+fn topics_are_kept_apart_also_if_their_times_differ() {
+    let table = ",result,table,_time,_value,_field,topic\n,_result,0,2024-03-01T10:00:00Z,21,temp,lounge\n\
+        ,_result,1,2024-03-01T10:00:07Z,-18,temp,freezer\n";
+    assert!(checked(table, &[]).unwrap_err().contains("--sensor-column \"topic\""));
+    assert_eq!(checked(table, &["topic"]).unwrap(), ["lounge/temp 21", "freezer/temp -18"]);
+}
+
+#[test]
+fn a_conflict_among_unsorted_rows_is_found_in_whichever_share_it_falls() {
+    let rows: String = (0..20).map(|i| format!("{},{i}\n", 1_700_000_000 + i * 7 % 20)).collect();
+    for second in 0..=20 {
+        let (_file, source) = opened(&format!("time,a\n{rows}{},-1\n", 1_700_000_000 + second), &[]);
+        let (mut source, mut conflicts) = (source.unwrap(), Conflicts::default());
+        all(&mut source).iter().for_each(|row| conflicts.add(row));
+        let found = conflicts.among_unsorted(&mut source, 5).unwrap().map(|(_, time_ms)| time_ms / 1000);
+        assert_eq!(found, (second < 20).then_some(1_700_000_000 + second));
+    }
+}
+
+#[test]
+fn what_get_writes_as_csv_reaches_the_gateway_unchanged() {
+    let of = |value| Reading::new(value, Wall::from_millis(1_500_000_000_123));
+    let text = |text: &str| Some(text.to_owned());
+    let readings = [
+        ("unit/p", Reading { unit: text("hPa"), sigma: Some(0.125), ..of(0.1 + 0.2) }),
+        (
+            "-x/温度(2)",
+            Reading { unit: text("-"), quality: Quality::Uncertain, note: text("=1, \"a\"; b "), ..of(-1.234) },
+        ),
+        ("dead", Reading { value: None, quality: Quality::Bad, ..of(0.0) }),
+        ("42", Reading { quality: Quality::Bad, note: text("'quoted'"), unit: text("C"), ..of(1.5e300) }),
+    ];
+    let rows: String = readings.iter().map(|(channel, reading)| exported("gw-1", channel, reading, None)).collect();
+    let (_file, source) = opened(&format!("{}\n{rows}", fields::PAST.join(",")), &[]);
+    let mut source = source.unwrap();
+
+    let now = Wall::from_millis(1_700_000_000_000);
+    let taken: Vec<_> = all(&mut source).iter().map(|row| read_line(line(row).as_bytes(), now).unwrap()).collect();
+    assert_eq!(taken, readings.map(|(channel, reading)| (channel.parse().unwrap(), reading)));
+    assert_eq!(source.remarks(), [""; 0]);
+}
+
+#[test]
+fn an_export_of_two_gateways_or_of_summaries_is_not_taken_for_one_sensor() {
+    let of = |ms| Reading::new(1.0, Wall::from_millis(ms));
+    let header = fields::PAST.join(",");
+    let two =
+        format!("{header}\n{}{}", exported("gw-1", "a/t", &of(1000), None), exported("gw-2", "a/t", &of(2000), None));
+    assert!(checked(&two, &[]).unwrap_err().contains("--sensor-column \"node\""));
+    assert_eq!(checked(&two, &["node"]).unwrap(), ["gw-1/a/t 1", "gw-2/a/t 1"]);
+    let summary = format!("{header}\n{}", exported("gw-1", "a/t", &of(1000), Some(60)));
+    assert!(checked(&summary, &[]).unwrap_err().contains("without --every"));
+}
+
+#[test]
+fn a_recording_is_in_utc_and_keeps_its_missing_values() {
+    let (_file, source) = opened("timestamp,node,sensor,value\n2024-03-01 10:00,a,t,NaN\n", &[]);
+    let rows = all(&mut source.unwrap());
+    assert_eq!((rows[0].time_ms, rows[0].reading.quality), (1_709_287_200_000, Quality::Bad));
+    for (time, why) in [("45352.5", "neither a date"), ("2999-01-01", "has not come yet")] {
+        assert!(checked(&format!("timestamp,node,sensor,value\n{time},a,t,1\n"), &[]).unwrap_err().contains(why));
+    }
+}
+
+#[test]
+fn an_integer_that_is_rounded_is_named() {
+    let (_file, source) = opened("time,a,b\n2024-03-01T10:00Z,9007199254740993,9007199254740994\n", &[]);
+    let remark = "a: integers above 2^53 are rounded, as 9007199254740993 to 9007199254740992 (1 in all)";
+    assert_eq!(source.unwrap().remarks(), [remark]);
+}
+
+fn opened(table: &str, sensor_columns: &[&str]) -> (NamedTempFile, Result<Source, String>) {
+    let file = NamedTempFile::new().unwrap();
+    std::fs::write(file.path(), table).unwrap();
+    let sensor_columns = sensor_columns.iter().map(|name| (*name).to_owned()).collect();
+    let source = Source::open(file.path(), Options { sensor_columns, ..Options::default() });
+    (file, source)
+}
+
+fn all(source: &mut Source) -> Vec<Row> {
+    let mut rows = Vec::new();
+    let read = source.read(|row| {
+        rows.push(row.unwrap());
+        true
+    });
+    read.map(|()| rows).unwrap()
+}
+
+/// Channel and value of each reading, or the first reason for which nothing is written.
+fn checked(table: &str, sensor_columns: &[&str]) -> Result<Vec<String>, String> {
+    let (_file, source) = opened(table, sensor_columns);
+    let (mut source, mut refused) = (source?, None);
+    Plan::of(&mut source, |why| refused = refused.take().or(Some(why)))?;
+    let shown = |row: &Row| format!("{} {}", row.channel, row.reading.value.unwrap());
+    refused.map_or_else(|| Ok(all(&mut source).iter().map(shown).collect()), Err)
+}
+
+fn exported(node: &str, channel: &str, reading: &Reading, count: Option<u64>) -> String {
+    let row = json!({
+        "time": rfc3339(reading.time), "node": node, "region": "main", "channel": channel, "value": reading.value,
+        "unit": reading.unit, "sigma": reading.sigma, "quality": reading.quality, "note": reading.note, "count": count,
+    });
+    flat::csv_row(fields::PAST, &serde_json::from_value::<HistoryRow>(row).unwrap())
+}
