@@ -49,8 +49,16 @@ impl DecimalMarks {
 
 /// Reads a cell of a column that has these marks.
 pub fn read(text: &str, marks: DecimalMarks) -> Content {
-    let (sign, digits, rest) = split(text);
     let only_commas = marks.comma && !marks.point;
+    // Most cells are short plain numbers, and this is quick.
+    if !only_commas
+        && text.len() <= 15
+        && let Ok(value) = text.parse::<f64>()
+        && value.is_finite()
+    {
+        return Content::Number { value, unit: None, rounded: None };
+    }
+    let (sign, digits, rest) = split(text);
     let number = match (plain(digits, '.', ','), plain(digits, ',', '.')) {
         (Some(point), Some(comma)) if point != comma => match (digits.contains(','), only_commas) {
             (true, true) => comma,

@@ -49,7 +49,7 @@ impl Export {
             Content::Switch(_) => Err(format!("{:?} is not a number", cells.text(column))),
             Content::Ambiguous(why) | Content::Text { why, .. } => Err(why),
         };
-        let text = |column| Some(unescaped(&cells.verbatim(column)).to_owned()).filter(|text| !text.trim().is_empty());
+        let text = |cell: &str| Some(unescaped(cell).to_owned()).filter(|text| !text.trim().is_empty());
         let word = cells.text(self.quality);
         let mut qualities = [Quality::Good, Quality::Uncertain, Quality::Bad].into_iter();
         let quality = qualities.find(|quality| quality.as_str().eq_ignore_ascii_case(&word));
@@ -58,7 +58,7 @@ impl Export {
         if value.is_none() && quality != Quality::Bad {
             return Err("a reading without a value must be of quality bad".to_owned());
         }
-        let (unit, note) = (text(self.unit), text(self.note));
+        let (unit, note) = (text(cells.verbatim(self.unit).trim()), text(&cells.verbatim(self.note)));
         Ok(Reading { value, unit, sigma, quality, note, ..Reading::new(0.0, Wall::from_millis(0)) })
     }
 }

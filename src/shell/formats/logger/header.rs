@@ -3,8 +3,9 @@
 //! A header may take several rows, or be missing. What each name means is left to [`columns`].
 
 use crate::formats::columns::{self, Columns, Key, Value};
+use crate::formats::logger::Options;
+use crate::formats::logger::cell::{self, Content, DecimalMarks};
 use crate::formats::logger::export::Export;
-use crate::formats::logger::{Options, cell};
 use crate::formats::table::Located;
 use crate::formats::times::{self, Order};
 
@@ -151,12 +152,12 @@ impl Head<'_> {
         let mut sensors: Vec<usize> =
             self.options.sensor_columns.iter().filter_map(|name| columns::position(&names, name)).collect();
         if at.is_none() && sensors.is_empty() {
-            // Without a header, the words before the first value say whose it is.
+            // Without a header, the words before the first column of values say whose they are.
             let others = (0..sample.len()).filter(|i| !times.contains(i) && !times::is_date(&sample[*i]));
-            let words = others.take_while(|i| !cell::is_value(&sample[*i]));
-            sensors.extend(
-                words.filter(|i| matches!(cell::read(&sample[*i], Default::default()), cell::Content::Text { .. })),
-            );
+            let has_values =
+                |i: &usize| self.rows[first..].iter().filter_map(|row| row.get(*i)).any(|text| cell::is_value(text));
+            let is_word = |i: &usize| matches!(cell::read(&sample[*i], DecimalMarks::default()), Content::Text { .. });
+            sensors.extend(others.take_while(|i| !has_values(i)).filter(is_word));
         }
         let order = times.iter().find_map(|column| columns::order_of(&names[*column]));
         let (kind, mut columns) = match self.own(&names, &sensors, sample) {

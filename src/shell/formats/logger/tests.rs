@@ -159,6 +159,8 @@ fn columns_without_a_header_are_numbered() {
         ["column4 01 10:00 21.5", "column1 01 10:15 1", "column3 01 10:15 4", "column4 01 10:15 21.625"]
     );
     assert_eq!(all_of("1709287200,a,1\n1709287260,b,2\n"), ["a/column3 01 10:00 1", "b/column3 01 10:01 2"]);
+    let faulty = told("1709287200,#DIV/0!,1\n1709287260,2,2\n", utc()).unwrap();
+    assert_eq!((faulty.readings.len(), faulty.refused.len()), (3, 1));
     let torn = told("3-01 09:45,1\n2024-03-01 10:00,2\n", utc()).unwrap();
     assert!(torn.readings.len() == 1 && torn.refused[0].starts_with("line 1: "), "{:?}", torn.refused);
 }
