@@ -17,6 +17,7 @@ macro_rules! pages {
             "[guide]: crate::docs::guide\n",
             "[history]: crate::docs::history\n",
             "[http]: crate::docs::http\n",
+            "[import]: crate::docs::import\n",
             "[install]: crate::docs::install\n",
             "[measuring]: crate::docs::measuring\n",
             "[protocol]: crate::docs::protocol\n",
@@ -41,6 +42,6 @@ macro_rules! pages {
 }
 
 pages! {
-    tutorial guide install sensors history regions sites alarms backup troubleshooting connect http access glossary
+    tutorial guide install sensors history import regions sites alarms backup troubleshooting connect http access glossary
     architecture protocol wire decisions fusion scale measuring verification
 }

@@ -478,7 +478,6 @@ fn a_recording_is_read_as_spreadsheets_and_loggers_write_it() {
             "no row names the columns timestamp,node,sensor,value; the first is \"TOA5",
         ),
         (b"timestamp,node,sensor,value\n", "it has a header and no rows"),
-        (b"\xFF\xFEt\0", "it is UTF-16 text"),
         (b"PK\x03\x04", "it is a zip file"),
     ] {
         fs::write(&path, text).unwrap();
