@@ -3,6 +3,7 @@
 mod source;
 mod plan;
 mod conflicts;
+mod undo;
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -53,6 +54,9 @@ pub struct ImportArgs {
     /// Only show which columns become which channels, and from when to when
     #[arg(long)]
     dry_run: bool,
+    /// Strike out what an import of this file with these options has written
+    #[arg(long)]
+    undo: bool,
     /// Column of times, if its name does not tell; twice if date and time of day stand apart
     #[arg(long, value_name = "COLUMN")]
     time: Vec<String>,
@@ -91,6 +95,11 @@ pub async fn run(cx: &Context, args: ImportArgs) -> Result<(), CliError> {
     }
     let (path, options) = (args.file.clone(), args.options());
     let named = |why: String| CliError::usage(format!("{}: {why}", args.file.display()));
+    if args.undo {
+        let read = task::spawn_blocking(move || undo::Imported::of(&mut Source::open(&path, options)?));
+        let imported = read.await.map_err(|error| CliError::because("reading the file", &error))?.map_err(named)?;
+        return undo::run(cx, &imported, &args.file, args.dry_run).await;
+    }
     let checked = task::spawn_blocking(move || {
         let (mut source, mut refused) = (Source::open(&path, options)?, Refused::default());
         let plan = Plan::of(&mut source, |why| refused.add(&why))?;
