@@ -50,6 +50,11 @@ impl Cut {
     }
 }
 
+/// A difference of angles, the shorter way round. Without a `turn` they are no angles, and it stays as it is.
+pub(super) fn shortest(difference: f64, turn: Option<f64>) -> f64 {
+    turn.map_or(difference, |turn| wrap(difference + turn / 2.0, turn) - turn / 2.0)
+}
+
 /// The same angle, at least 0 and less than a turn.
 fn wrap(angle: f64, turn: f64) -> f64 {
     let wrapped = angle - turn * (angle / turn).floor();

@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::fusion::circle::Cut;
+use crate::fusion::derived::Operation;
 use crate::fusion::grid::{Cell, Grid};
 use crate::fusion::interval::{Interval, faults_tolerated};
 use crate::fusion::kind::Kind;
@@ -105,6 +106,17 @@ pub struct Estimate {
     /// The sensor whose value it is, if it is that of one: of alarms the highest.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub from: Option<Sensor>,
+    /// The part of `sigma` that the sensors have in common. Absent if it is not known for all of them: `sigma` then only
+    /// tells how well they agree.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub shared_sigma: Option<f64>,
+    /// Whether it is the value of reference instruments.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub reference: bool,
+    /// How it is computed from other estimates, if it is a derived value.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub derived: Option<Operation>,
 }
 
 fn is_zero(value: &u64) -> bool {
@@ -127,7 +139,8 @@ pub struct Contribution {
     pub weight: f64,
     /// How many of its own uncertainties it lies from the estimate.
     pub residual: Option<f64>,
-    /// Why it is no part of it: `stale`, `outlier`, or what is wrong with it.
+    /// Why it is no part of it: `stale`, `outlier`, or what is wrong with it. A sensor beside a reference has no weight, and
+    /// no reason.
     pub reason: Option<String>,
 }
 
@@ -138,10 +151,19 @@ pub(super) struct Part<'a> {
     pub member: &'a Member,
     /// Its standard uncertainty, if it was weighed.
     pub sigma: Option<f64>,
+    /// Its weight in the value, in any scale.
+    pub weight: f64,
     /// How far its value lies from the estimate.
     pub off: Option<f64>,
     /// Why it is no part of it.
     pub reason: Option<&'static str>,
+}
+
+impl<'a> Part<'a> {
+    /// Of one of so many voters that were not weighed. A single one has the whole weight.
+    fn plain(member: &'a Member, voters: usize) -> Self {
+        Self { member, sigma: None, weight: f64::from(voters == 1), off: None, reason: None }
+    }
 }
 
 /// The estimate of a partial at `at`.
@@ -182,9 +204,12 @@ fn exact<'a>(subject: Subject, sorted: &Sorted<'a>, terms: &Terms, at: Wall) -> 
     estimate.newest = sorted.fresh.iter().map(|(member, _)| member.time).max();
     let values = || sorted.fresh.iter().map(|(_, value)| *value);
     estimate.kind = terms.measure.kind.unwrap_or_else(|| Kind::by_values(values()));
-    let plain = |(member, _): &(&'a Member, f64)| Part { member, sigma: None, off: None, reason: None };
+    let plain = |(member, _): &(&'a Member, f64)| Part::plain(member, sorted.fresh.len());
     let parts = match estimate.kind {
-        Kind::Amount | Kind::Direction => average(&mut estimate, sorted, terms, at),
+        Kind::Amount | Kind::Direction if sorted.fresh.iter().any(|(member, _)| member.reference) => {
+            by_reference(&mut estimate, &sorted.fresh, terms, at)
+        }
+        Kind::Amount | Kind::Direction => average(&mut estimate, &sorted.fresh, terms, at),
         Kind::State => {
             estimate.count_on(values().filter(|value| *value != 0.0).count() as u64, voters);
             sorted.fresh.iter().map(plain).collect()
@@ -195,7 +220,8 @@ fn exact<'a>(subject: Subject, sorted: &Sorted<'a>, terms: &Terms, at: Wall) -> 
             if let Some((member, value)) = sorted.fresh.iter().max_by(louder) {
                 estimate.take(*value, member.sigma, &member.sensor, voters);
             }
-            sorted.fresh.iter().map(plain).collect()
+            let weight = |part: &Part<'_>| f64::from(estimate.from.as_ref() == Some(&part.member.sensor));
+            sorted.fresh.iter().map(plain).map(|part| Part { weight: weight(&part), ..part }).collect()
         }
         Kind::Counter => {
             // One counter is what it says; several have no mean.
@@ -209,12 +235,28 @@ fn exact<'a>(subject: Subject, sorted: &Sorted<'a>, terms: &Terms, at: Wall) -> 
     (estimate, parts)
 }
 
+/// Fills in the estimate of the reference instruments alone: sensors that share an error must not outvote them.
+fn by_reference<'a>(estimate: &mut Estimate, voters: &[(&'a Member, f64)], terms: &Terms, at: Wall) -> Vec<Part<'a>> {
+    let (references, others): (Vec<_>, Vec<_>) = voters.iter().partition(|(member, _)| member.reference);
+    // The interval depends on the references, however many others there are.
+    estimate.tolerates = estimate.n - voters.len() as u64 + budget(references.len() as u64, terms);
+    estimate.reference = true;
+    estimate.oldest = references.iter().map(|(member, _)| member.time).min();
+    estimate.newest = references.iter().map(|(member, _)| member.time).max();
+    let mut parts = average(estimate, &references, terms, at);
+    if let [(member, _)] = references[..] {
+        estimate.from = Some(member.sensor.clone());
+    }
+    parts.extend(others.iter().map(|(member, _)| Part::plain(member, 0)));
+    parts
+}
+
 /// Fills in the estimate of an amount or a direction.
-fn average<'a>(estimate: &mut Estimate, sorted: &Sorted<'a>, terms: &Terms, at: Wall) -> Vec<Part<'a>> {
+fn average<'a>(estimate: &mut Estimate, voters: &[(&'a Member, f64)], terms: &Terms, at: Wall) -> Vec<Part<'a>> {
     let turn = terms.measure.turn.filter(|_| estimate.kind == Kind::Direction);
-    let cut = turn.map(|turn| Cut::of(sorted.fresh.iter().map(|(_, value)| *value), turn));
+    let cut = turn.map(|turn| Cut::of(voters.iter().map(|(_, value)| *value), turn));
     let straight = |value: f64| cut.map_or(value, |cut| cut.straight(value));
-    let fresh: Vec<(&Member, f64)> = sorted.fresh.iter().map(|(member, value)| (*member, straight(*value))).collect();
+    let fresh: Vec<(&Member, f64)> = voters.iter().map(|(member, value)| (*member, straight(*value))).collect();
     let priors = said(&fresh, terms, at);
     let has_small_rules = terms.edition >= Edition::SMALL_GROUPS;
     let agreement = match has_small_rules {
@@ -223,11 +265,11 @@ fn average<'a>(estimate: &mut Estimate, sorted: &Sorted<'a>, terms: &Terms, at: 
     };
     let mut budget = budget(fresh.len() as u64, terms);
     let Some((weighed, location)) = weigh_and_locate(&priors, agreement, budget) else {
-        if let (true, [(member, value)]) = (has_small_rules, &sorted.fresh[..]) {
-            estimate.take(*value, None, &member.sensor, 1);
+        if let (true, [(member, value)]) = (has_small_rules, voters) {
+            estimate.take(*value, member.shared_sigma, &member.sensor, 1);
+            estimate.shared_sigma = member.shared_sigma;
         }
-        let alone = |(member, _): &(&'a Member, f64)| Part { member, sigma: None, off: None, reason: None };
-        return fresh.iter().map(alone).collect();
+        return fresh.iter().map(|(member, _)| Part::plain(member, fresh.len())).collect();
     };
     // Two of three are a majority: the median of their claims holds the truth if one is wrong.
     let is_two_of_three = fresh.len() == 3 && location.part.iter().filter(|part| **part).count() == 2;
@@ -241,18 +283,34 @@ fn average<'a>(estimate: &mut Estimate, sorted: &Sorted<'a>, terms: &Terms, at: 
         (Interval::around(d.value, terms.coverage * sigma), 1)
     };
     let intervals: Vec<(Interval, u64)> = weighed.data.iter().zip(&priors).map(claim).collect();
-    let part = |((member, _), (d, part)): (&(&'a Member, f64), (&Datum, &bool))| {
-        let reason = (!part).then_some(OUTLIER);
-        Part { member, sigma: Some(d.sigma), off: Some(d.value - location.value), reason }
+    let part = |(i, d): (usize, &Datum)| Part {
+        member: fresh[i].0,
+        sigma: Some(d.sigma),
+        weight: location.weights[i],
+        off: Some(d.value - location.value),
+        reason: (!location.part[i]).then_some(OUTLIER),
     };
-    let parts: Vec<Part<'a>> = fresh.iter().zip(weighed.data.iter().zip(&location.part)).map(part).collect();
+    let parts: Vec<Part<'a>> = weighed.data.iter().enumerate().map(part).collect();
     let out = parts.iter().filter(|part| part.reason.is_some());
     estimate.rejected.extend(out.map(|part| Rejected { off: part.off, ..rejected(part.member, OUTLIER.to_owned()) }));
     estimate.used = location.part.iter().filter(|part| **part).count() as u64;
     let agreed = terms.method.apply(&intervals, budget).filter(|_| agreement != Agreement::Contradiction);
     estimate.conclude(&location, &weighed, &intervals, agreed, budget);
+    if let Some(shared) = shared_sigma(&parts) {
+        estimate.widen(shared, terms);
+        let is_known = |part: &Part<'_>| part.reason.is_some() || part.member.shared_sigma.is_some();
+        estimate.shared_sigma = parts.iter().all(is_known).then_some(shared);
+    }
     estimate.bend(cut, &location, &weighed);
     parts
+}
+
+/// The uncertainty that the sensors have in common, if any of them knows one. Errors that are fully correlated add up by
+/// their weights, and not by the root of their number (JCGM 100:2008, 5.2.2).
+fn shared_sigma(parts: &[Part<'_>]) -> Option<f64> {
+    let known = || parts.iter().filter_map(|part| Some((part.weight, part.member.shared_sigma?)));
+    let total: f64 = known().map(|(weight, _)| weight).sum();
+    (total > 0.0).then(|| known().map(|(weight, shared)| weight / total * shared).sum())
 }
 
 /// Gives every value an uncertainty and finds their middle. An outlier of a small group has no part in either.
@@ -269,6 +327,7 @@ fn weigh_and_locate(priors: &[Prior], agreement: Agreement, budget: u64) -> Opti
     weighed.data.insert(outlier, Datum { value: far.value, sigma, count: 1 });
     weighed.part.insert(outlier, false);
     location.part.insert(outlier, false);
+    location.weights.insert(outlier, 0.0);
     Some((weighed, location))
 }
 
@@ -354,6 +413,10 @@ fn average_sketch(estimate: &mut Estimate, sketch: &Sketch, terms: &Terms) {
     estimate.rejected.extend(named);
     estimate.rejected.sort_by(|a, b| (&a.node, &a.channel).cmp(&(&b.node, &b.channel)));
     estimate.conclude(&location, &weighed, &intervals, agreed, budget);
+    if let Some(shared) = sketch.shared_sigma {
+        estimate.widen(shared, terms);
+        estimate.shared_sigma = Some(shared);
+    }
     estimate.bend(cut, &location, &weighed);
 }
 
@@ -386,6 +449,9 @@ pub(super) fn blank(subject: Subject, faulty: u64, voters: u64, stale: u64, term
         oldest: None,
         newest: None,
         from: None,
+        shared_sigma: None,
+        reference: false,
+        derived: None,
     }
 }
 
@@ -423,6 +489,13 @@ impl Estimate {
                 self.interval = Some(span);
             }
         }
+    }
+
+    /// Adds an uncertainty that all sensors have in common. It explains no disagreement, so the status stays.
+    fn widen(&mut self, shared: f64, terms: &Terms) {
+        let reach = terms.coverage.max(2.0) * shared;
+        self.sigma = self.sigma.map(|sigma| (sigma * sigma + shared * shared).sqrt());
+        self.interval = self.interval.map(|interval| Interval::new(interval.lo - reach, interval.hi + reach));
     }
 
     /// Writes an estimate on the line of a circle as an angle. Sensors of which some point the other way have no mean; and
@@ -466,19 +539,13 @@ impl Estimate {
 }
 
 fn contributions(sorted: &Sorted<'_>, parts: &[Part<'_>]) -> Vec<Contribution> {
-    // A single sensor without an uncertainty has the whole weight.
-    let unweighed = if parts.len() == 1 { 1.0 } else { 0.0 };
-    let weight = |part: &Part<'_>| match part.reason {
-        Some(_) => 0.0,
-        None => part.sigma.map_or(unweighed, |sigma| 1.0 / (sigma * sigma)),
-    };
-    let total: f64 = parts.iter().map(weight).sum();
+    let total: f64 = parts.iter().map(|part| part.weight).sum();
     let told = |part: &Part<'_>| Contribution {
         sensor: part.member.sensor.clone(),
         value: part.member.value,
         sigma: part.sigma.or(part.member.sigma),
         time: part.member.time,
-        weight: if total > 0.0 { weight(part) / total } else { 0.0 },
+        weight: if total > 0.0 { part.weight / total } else { 0.0 },
         residual: part.off.zip(part.sigma).map(|(off, sigma)| off / sigma),
         reason: part.reason.map(str::to_owned),
     };

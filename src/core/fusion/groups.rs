@@ -1,7 +1,8 @@
 //! Keeping groups up to date reading by reading: one changed reading touches its own groups, and no other.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use crate::fusion::derived::Derived;
 use crate::fusion::estimate::{Contribution, Estimate, estimate, explain};
 use crate::fusion::params::{Edition, Rules};
 use crate::fusion::partial::{EXACT_MAX, Member, Partial, Sensor, Share, Terms};
@@ -42,8 +43,15 @@ impl Groups {
         let (own, unit) = (member(&self.rules, region, sensor.clone(), reading), reading.unit.as_deref());
         let edition = self.rules.params().edition;
         let placed = places(&self.rules, region, node, channel, reading);
-        let members: Vec<(GroupKey, Held)> =
+        let mut members: Vec<(GroupKey, Held)> =
             placed.map(|(group, rule)| (group.to_key(), held(&own, unit, rule, edition))).collect();
+        let fused = members.len();
+        // A derived value has the sensors of its inputs, so that it comes and goes with them.
+        for derived in self.rules.derived() {
+            if members[..fused].iter().any(|(key, _)| derived.takes(key)) {
+                members.push((derived.key().clone(), held(&own, unit, None, edition)));
+            }
+        }
         let same = self.places.get(&sensor).is_some_and(|places| {
             places.iter().zip(&members).all(|((key, at), (new, _))| key == new && at == region)
                 && places.len() == members.len()
@@ -107,12 +115,17 @@ impl Groups {
         regions.filter(move |(of, _)| region.is_none_or(|region| region == *of))
     }
 
+    /// The unit that most of a group's sensors have.
+    pub(super) fn unit_of(&self, key: &GroupKey, region: Option<&RegionId>) -> Option<String> {
+        let held = self.regions(key, region).flat_map(|(_, sensors)| sensors.values());
+        units::common(held.filter_map(|held| Some((held.unit.as_deref()?, 1))))
+    }
+
     /// A group's partial, of one region or of all, in the unit that most of its sensors have; that unit; and how it is
     /// estimated.
     fn partial(&self, key: &GroupKey, region: Option<&RegionId>, at: Wall) -> (Partial, Option<String>, Terms) {
         let regions = self.regions(key, region);
-        let held = regions.clone().flat_map(|(_, sensors)| sensors.values());
-        let unit = units::common(held.filter_map(|held| Some((held.unit.as_deref()?, 1))));
+        let unit = self.unit_of(key, region);
         let terms = self.rules.terms(key.rule.as_deref()).of(key.kind, unit.as_deref());
         let mut partial = Partial::default();
         for (of, sensors) in regions {
@@ -124,14 +137,41 @@ impl Groups {
 
     /// A group's estimate: of one region, or of all.
     pub fn estimate(&self, key: &GroupKey, region: Option<&RegionId>, at: Wall) -> Estimate {
+        if let Some(derived) = self.derived(key) {
+            let inputs = self.inputs(derived, region).map(|key| (key, self.estimate(key, region, at)));
+            return derived.estimate(region, &inputs.collect::<Vec<_>>(), &self.rules.terms(None));
+        }
         let (partial, unit, terms) = self.partial(key, region, at);
         estimate(key.subject(region, unit), &partial, &terms, at)
     }
 
-    /// The same, and everybody's part in it.
+    /// The same, and everybody's part in it; of a derived value, everybody's part in each of its inputs.
     pub fn explain(&self, key: &GroupKey, region: Option<&RegionId>, at: Wall) -> (Estimate, Vec<Contribution>) {
+        if let Some(derived) = self.derived(key) {
+            let parts = self.inputs(derived, region).flat_map(|key| self.explain(key, region, at).1);
+            return (self.estimate(key, region, at), parts.collect());
+        }
         let (partial, unit, terms) = self.partial(key, region, at);
         explain(key.subject(region, unit), &partial, &terms, at)
+    }
+
+    fn derived(&self, key: &GroupKey) -> Option<&Derived> {
+        self.rules.derived().iter().find(|derived| derived.key() == key)
+    }
+
+    /// The groups that a derived value is computed from, in order.
+    fn inputs<'a>(&'a self, derived: &'a Derived, region: Option<&'a RegionId>) -> impl Iterator<Item = &'a GroupKey> {
+        let sensors = self.regions(derived.key(), region).flat_map(|(_, sensors)| sensors.keys());
+        let keys = sensors.flat_map(|sensor| self.of(sensor)).map(|(key, _)| key);
+        keys.filter(|key| derived.takes(key) && self.derived(key).is_none()).collect::<BTreeSet<_>>().into_iter()
+    }
+
+    /// The sensors of a group in one region, with their numbers in `unit`.
+    pub(super) fn members(&self, key: &GroupKey, region: &RegionId, unit: Option<&str>) -> Vec<Member> {
+        self.regions(key, Some(region))
+            .flat_map(|(_, sensors)| sensors.values())
+            .map(|held| held.in_unit(unit))
+            .collect()
     }
 
     /// Every region's groups, in order; where a rule's group has several regions, that of all of them first.
@@ -149,7 +189,7 @@ impl Groups {
 
 /// Whether a group is also estimated across regions: if a rule makes it. In edition 1 all were.
 pub(super) fn spans_regions(rules: &Rules, rule: Option<&str>) -> bool {
-    rule.is_some() || rules.params().edition == Edition::FIRST
+    rule.is_some_and(|name| !rules.is_derived(name)) || rules.params().edition == Edition::FIRST
 }
 
 #[cfg(test)]
@@ -329,6 +369,18 @@ mod tests {
         let reasons: Vec<String> =
             estimate_of(&groups, "eu").rejected.into_iter().map(|rejected| rejected.reason).collect();
         assert_eq!(reasons, ["range", "drift"]);
+    }
+
+    #[test]
+    fn a_reading_counts_for_the_ttl_of_its_group() {
+        let ttl = Some("2h".to_owned().try_into().unwrap());
+        let mut groups = by_rules(&[GroupRule { ttl, ..rule("radio", "*/temp") }]);
+        put(&mut groups, "eu", "a", "attic/temp", 20.0, "°C");
+        let (key, region) = groups.subjects().pop().unwrap();
+        let after = |minutes: u64| {
+            groups.estimate(&key, region.as_ref(), Wall::from_millis(NOW.as_millis() + minutes * 60_000))
+        };
+        assert_eq!([after(119).value, after(121).value], [Some(20.0), None]);
     }
 
     #[test]

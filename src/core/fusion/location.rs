@@ -15,6 +15,8 @@ pub(super) struct Location {
     pub inflation: f64,
     /// Who is part of it, a flag for each datum.
     pub part: Vec<bool>,
+    /// The weight of each datum in `value`, in any scale; 0 for those that are no part.
+    pub weights: Vec<f64>,
     gate: Gate,
 }
 
@@ -77,18 +79,24 @@ pub(super) fn locate(weighed: &Weighed, tolerated: u64) -> Option<Location> {
     }
     let weights: f64 = rest.iter().map(|d| d.count as f64 / (d.sigma * d.sigma)).sum();
     let scale = scale.max(SCALE_MIN);
-    let value = match used {
-        0..6 => {
+    let huber = match used {
+        0..6 => None,
+        6..MANY => Some((weighed.student.map_or(scale.max(1.0), |student| 1.0 / student), HUBER_C)),
+        _ => Some((scale, MANY_C)),
+    };
+    let value = match huber {
+        Some((scale, bend)) => robust::huber(&rest, gate.middle, scale, bend).0,
+        None => {
             let sum: f64 = rest.iter().map(|d| d.count as f64 * ((d.value - gate.middle) / (d.sigma * d.sigma))).sum();
             gate.middle + sum / weights
         }
-        6..MANY => {
-            let scale = weighed.student.map_or(scale.max(1.0), |student| 1.0 / student);
-            robust::huber(&rest, gate.middle, scale, HUBER_C).0
-        }
-        _ => robust::huber(&rest, gate.middle, scale, MANY_C).0,
     };
-    let found = Location { value, sigma: 0.0, inflation: 1.0, part, gate };
+    let mut each = rest.iter().map(|d| {
+        let bent = huber.map_or(1.0, |(scale, bend)| robust::huber_weight((d.value - value) / (scale * d.sigma), bend));
+        d.count as f64 / (d.sigma * d.sigma) * bent
+    });
+    let each = part.iter().map(|part| part.then(|| each.next()).flatten().unwrap_or(0.0)).collect();
+    let found = Location { value, sigma: 0.0, inflation: 1.0, part, weights: each, gate };
     if weighed.student.is_some() || used < 2 {
         return Some(Location { sigma: (1.0 / weights).sqrt(), ..found });
     }

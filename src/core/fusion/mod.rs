@@ -7,7 +7,8 @@
 //! Reading order: [`interval`] what holds the truth while at most F of n are wrong, [`robust`] where the middle is
 //! and how wide, [`sureness`] how sure each sensor is, [`location`] the middle of a group, [`small`] groups of two
 //! and three, [`circle`] angles, [`partial`] what can be merged, [`estimate`] the answer, [`units`] and [`kind`] what a reading is of, [`params`], [`template`] and
-//! [`places`] who belongs together, [`groups`] keeping that up to date reading by reading, [`document`] what checkpoints
+//! [`places`] who belongs together, [`calibration`] how a sensor is corrected, [`derived`] values that are computed from estimates,
+//! [`groups`] keeping that up to date reading by reading, [`document`] what checkpoints
 //! and summaries carry, [`diagnosis`] what is wrong with one sensor, [`smooth`] an estimate over time, [`first`] how all
 //! that was computed in the first ledgers.
 
@@ -17,11 +18,16 @@ mod sureness;
 mod location;
 mod small;
 mod circle;
+mod moments;
 pub mod grid;
 pub mod partial;
 pub mod estimate;
 pub mod units;
 pub mod kind;
+#[doc(hidden)]
+pub mod calibration;
+#[doc(hidden)]
+pub mod derived;
 pub mod params;
 mod template;
 mod places;

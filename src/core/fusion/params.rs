@@ -2,20 +2,29 @@
 //!
 //! Documents carry [`FusionParams`] whole: whoever checks an estimate needs nothing else but the readings.
 
+mod stored;
+mod ttl;
+
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use glob::Pattern as Glob;
 use serde::{Deserialize, Serialize};
 
+use crate::fusion::calibration::Record;
+use crate::fusion::derived::{Derived, DerivedRule};
 use crate::fusion::interval::Method;
 use crate::fusion::kind::{Kind, Measure};
-use crate::fusion::partial::Terms;
+use crate::fusion::params::stored::StoredParams;
+use crate::fusion::partial::{NUMBER_MAX, Terms};
 use crate::fusion::template::Template;
 use crate::fusion::units;
 use crate::id::{Channel, NodeId, RegionId};
 use crate::pattern::{OPTIONS, Pattern};
-use crate::spelling::check_label;
+use crate::spelling::{check_label, written};
+
+#[doc(hidden)]
+pub use crate::fusion::params::ttl::Ttl;
 
 /// Which way of computing: every ledger says it, so that its estimates can be computed again for ever.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -27,6 +36,8 @@ impl Edition {
     pub const FIRST: Self = Self(1);
     /// The first with rules for groups of up to three sensors.
     pub(super) const SMALL_GROUPS: Self = Self(3);
+    /// The first in which sensors that jump together are not left out as spikes.
+    pub(super) const SHARED_JUMPS: Self = Self(3);
     /// That of new ones.
     pub const NEWEST: Self = Self(3);
 }
@@ -50,80 +61,11 @@ pub struct FusionParams {
     pub groups: Vec<GroupRule>,
     /// What is known of sensors; the first that names a sensor counts.
     pub sensors: Vec<SensorRule>,
+    /// Values that are computed from estimates.
+    #[doc(hidden)]
+    pub derived: Vec<DerivedRule>,
     /// Channels that are no sensors, as globs: they take part in nothing, whatever a group names.
     pub exclude: Vec<String>,
-}
-
-/// [`FusionParams`] as documents have them. Kinds stand beside the rules: gateways of earlier versions refuse a document
-/// whose rules have a field that they do not know, and skip one beside them. Labels are not written: no estimate depends on
-/// what people call a group.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-#[serde(default)]
-struct StoredParams {
-    #[serde(skip_serializing_if = "is_first")]
-    edition: Edition,
-    #[serde(skip_serializing_if = "is_default_ttl")]
-    ttl_ms: u64,
-    #[serde(skip_serializing_if = "is_default_walk")]
-    walk: f64,
-    #[serde(skip_serializing_if = "is_default_coverage")]
-    coverage: f64,
-    #[serde(skip_serializing_if = "Method::is_default")]
-    method: Method,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    groups: Vec<GroupRule>,
-    /// Kinds of groups, by the place of their rule.
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    group_kinds: BTreeMap<usize, Kind>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    sensors: Vec<SensorRule>,
-    /// Kinds of sensors, by the place of their rule.
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    sensor_kinds: BTreeMap<usize, Kind>,
-    #[serde(skip_serializing_if = "is_default_exclude")]
-    exclude: Vec<String>,
-}
-
-impl Default for StoredParams {
-    fn default() -> Self {
-        Self::from(FusionParams { edition: Edition::FIRST, ..FusionParams::default() })
-    }
-}
-
-impl From<FusionParams> for StoredParams {
-    fn from(mut params: FusionParams) -> Self {
-        params.groups.iter_mut().for_each(|rule| rule.label = None);
-        let groups = params.groups.iter_mut().enumerate();
-        let group_kinds = groups.filter_map(|(at, rule)| Some((at, rule.kind.take()?))).collect();
-        let sensors = params.sensors.iter_mut().enumerate();
-        let sensor_kinds = sensors.filter_map(|(at, rule)| Some((at, rule.kind.take()?))).collect();
-        let FusionParams { edition, ttl_ms, walk, coverage, method, groups, sensors, exclude } = params;
-        Self { edition, ttl_ms, walk, coverage, method, groups, group_kinds, sensors, sensor_kinds, exclude }
-    }
-}
-
-impl From<StoredParams> for FusionParams {
-    fn from(written: StoredParams) -> Self {
-        let StoredParams {
-            edition,
-            ttl_ms,
-            walk,
-            coverage,
-            method,
-            mut groups,
-            group_kinds,
-            mut sensors,
-            sensor_kinds,
-            exclude,
-        } = written;
-        for (at, kind) in group_kinds {
-            groups.get_mut(at).into_iter().for_each(|rule| rule.kind = Some(kind));
-        }
-        for (at, kind) in sensor_kinds {
-            sensors.get_mut(at).into_iter().for_each(|rule| rule.kind = Some(kind));
-        }
-        Self { edition, ttl_ms, walk, coverage, method, groups, sensors, exclude }
-    }
 }
 
 impl Default for FusionParams {
@@ -136,29 +78,10 @@ impl Default for FusionParams {
             method: Method::default(),
             groups: Vec::new(),
             sensors: Vec::new(),
+            derived: Vec::new(),
             exclude: ["sensorctl-*/*", "cpu/load", "memory/used"].map(String::from).into(),
         }
     }
-}
-
-fn is_first(edition: &Edition) -> bool {
-    *edition == Edition::FIRST
-}
-
-fn is_default_ttl(value: &u64) -> bool {
-    *value == FusionParams::default().ttl_ms
-}
-
-fn is_default_walk(value: &f64) -> bool {
-    *value == FusionParams::default().walk
-}
-
-fn is_default_coverage(value: &f64) -> bool {
-    *value == FusionParams::default().coverage
-}
-
-fn is_default_exclude(value: &[String]) -> bool {
-    *value == FusionParams::default().exclude
 }
 
 /// A group of sensors that measure the same thing.
@@ -192,6 +115,13 @@ pub struct GroupRule {
     /// What makes the interval, if not the same as everywhere.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub method: Option<Method>,
+    /// How long readings of its sensors count, if not as long as everywhere.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ttl: Option<Ttl>,
+    /// The standard uncertainty that its sensors have in common, which averaging does not reduce. In `unit`, or without
+    /// that in each sensor's own.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub shared_sigma: Option<f64>,
 }
 
 /// What is known of sensors that do not say it themselves. Numbers are in the readings' own unit.
@@ -215,6 +145,52 @@ pub struct SensorRule {
     /// What kind of quantity they measure; told by unit and name if absent.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub kind: Option<Kind>,
+    /// How long their readings count, if not as long as their groups say.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ttl: Option<Ttl>,
+    /// Whether they are reference instruments: while one has a value, the other sensors of its group take no part.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub reference: Option<bool>,
+    /// Calibration: estimates use `gain * value + offset`. 0 if absent.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub offset: Option<f64>,
+    /// Calibration: the factor. 1 if absent.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub gain: Option<f64>,
+    /// Calibration: the standard uncertainty of a corrected value against its peers. It replaces any sigma.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub scatter: Option<f64>,
+    /// Calibration: the standard uncertainty that corrected values have in common. It replaces that of their group.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub shared_sigma: Option<f64>,
+    /// Calibration: the least and the greatest raw value that it was made with.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub range: Option<[f64; 2]>,
+    /// Calibration: when it was made.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub date: Option<String>,
+    /// Calibration: what it was made against.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub origin: Option<String>,
+}
+
+impl SensorRule {
+    /// Whether it has a calibration record.
+    #[doc(hidden)]
+    pub fn has_record(&self) -> bool {
+        self.offset.is_some() || self.gain.is_some()
+    }
+
+    /// Whether it has settings that are looked up one by one: a record, `ttl` or `reference`.
+    fn has_additions(&self) -> bool {
+        self.has_record() || self.ttl.is_some() || self.reference.is_some()
+    }
+
+    /// Whether it has no others, and so hides no later rule.
+    fn has_only_additions(&self) -> bool {
+        let numbers = [self.sigma, self.spread, self.min, self.max];
+        self.has_additions() && self.kind.is_none() && numbers.iter().all(Option::is_none)
+    }
 }
 
 /// Why rules are refused. The operator must correct them.
@@ -233,6 +209,12 @@ pub struct Rules {
     params: FusionParams,
     groups: Vec<Compiled>,
     sensors: Vec<Pattern>,
+    /// Places of the sensor rules that describe sensors: `sigma`, `spread`, `min`, `max` and `kind`.
+    describing: Vec<usize>,
+    /// Places of those with additions, by the one channel that they name; under the empty name those with a glob. There
+    /// may be a record for each of thousands of sensors.
+    adding: BTreeMap<String, Vec<usize>>,
+    derived: Vec<Derived>,
     exclude: Vec<Glob>,
     /// Places of the rules by their names.
     by_name: BTreeMap<String, usize>,
@@ -275,6 +257,9 @@ impl Rules {
                 return Err(error("every group needs a name of its own".into()));
             }
             rule.label.as_deref().map_or(Ok(()), check_label).map_err(|why| error(format!("its label {why}")))?;
+            if rule.shared_sigma.is_some_and(|sigma| !(0.0..=NUMBER_MAX).contains(&sigma)) {
+                return Err(error("shared_sigma must be a number that is not negative".into()));
+            }
             groups.push(Compiled::of(rule, params.edition).map_err(error)?);
         }
         let exclude = params.exclude.iter().map(|text| {
@@ -282,8 +267,8 @@ impl Rules {
             Glob::new(text).map_err(|e| RuleError { rule, why: format!("{text:?} is no glob: {}", e.msg) })
         });
         let exclude = exclude.collect::<Result<Vec<_>, _>>()?;
-        let mut sensors = Vec::new();
-        for rule in &params.sensors {
+        let (mut sensors, mut describing, mut adding) = (Vec::new(), Vec::new(), BTreeMap::<_, Vec<_>>::new());
+        for (at, rule) in params.sensors.iter().enumerate() {
             let error = |why: String| RuleError { rule: format!("sensors {:?}", rule.sensors), why };
             sensors.push(Pattern::parse(&rule.sensors).map_err(|e| error(e.to_string()))?);
             for (name, value) in [("sigma", rule.sigma), ("spread", rule.spread)] {
@@ -295,6 +280,25 @@ impl Rules {
             {
                 return Err(error("min must be below max".into()));
             }
+            Record::check(rule).map_err(error)?;
+            if !rule.has_only_additions() {
+                describing.push(at);
+            }
+            if rule.has_additions() {
+                let channel = rule.sensors.split_once(':').map_or(&*rule.sensors, |(_, channel)| channel);
+                let only = if channel.contains(['*', '?', '[']) { "".into() } else { written(channel) };
+                adding.entry(only.into_owned()).or_default().push(at);
+            }
+        }
+        let mut derived: Vec<Derived> = Vec::new();
+        for rule in &params.derived {
+            let error = |why: String| RuleError { rule: format!("derived {:?}", rule.name), why };
+            let is_made = groups.iter().any(|group| group.name.as_ref().is_some_and(|n| n.fit(&rule.name).is_some()));
+            let is_taken = by_name.contains_key(&rule.name) || derived.iter().any(|other| other.name() == rule.name);
+            if rule.name.is_empty() || is_made || is_taken {
+                return Err(error("it needs a name that no group and no other derived value has".into()));
+            }
+            derived.push(Derived::of(rule, &params.derived).map_err(error)?);
         }
         let finite = (0.0..=1e3).contains(&params.walk) && params.coverage > 0.0 && params.coverage <= 1e3;
         if !finite {
@@ -303,7 +307,7 @@ impl Rules {
                 why: "walk and coverage must be positive, and 1000 at most".into(),
             });
         }
-        Ok(Self { params, groups, sensors, exclude, by_name })
+        Ok(Self { params, groups, sensors, describing, adding, derived, exclude, by_name })
     }
 
     /// What is allowed and probably not meant: channels that no sensor can have, and units that nothing converts to.
@@ -364,8 +368,61 @@ impl Rules {
     /// What is known of a sensor.
     pub fn sensor(&self, region: &RegionId, node: &NodeId, channel: &Channel) -> Option<&SensorRule> {
         let name = self.name_of(channel);
-        let fits = |pattern: &Pattern| pattern.matches(region.as_str(), node.as_str(), &name);
-        self.params.sensors.iter().zip(&self.sensors).find(|(_, pattern)| fits(pattern)).map(|(rule, _)| rule)
+        let fits = |at: &&usize| self.sensors[**at].matches(region.as_str(), node.as_str(), &name);
+        self.describing.iter().find(fits).map(|at| &self.params.sensors[*at])
+    }
+
+    /// The first rule that names a sensor and has a certain addition.
+    fn addition(
+        &self,
+        (region, node, channel): (&RegionId, &NodeId, &Channel),
+        has: impl Fn(&SensorRule) -> bool,
+    ) -> Option<&SensorRule> {
+        if self.adding.is_empty() {
+            return None;
+        }
+        let name = self.name_of(channel);
+        let fits = |at: &&usize| {
+            has(&self.params.sensors[**at]) && self.sensors[**at].matches(region.as_str(), node.as_str(), &name)
+        };
+        let first = [&*name, ""].into_iter().filter_map(|key| self.adding.get(key)?.iter().find(fits)).min();
+        first.map(|at| &self.params.sensors[*at])
+    }
+
+    /// The rule with a sensor's calibration record.
+    #[doc(hidden)]
+    pub fn calibration(&self, region: &RegionId, node: &NodeId, channel: &Channel) -> Option<&SensorRule> {
+        self.addition((region, node, channel), SensorRule::has_record)
+    }
+
+    /// Whether a sensor is a reference instrument.
+    #[doc(hidden)]
+    pub fn is_reference(&self, region: &RegionId, node: &NodeId, channel: &Channel) -> bool {
+        let rule = self.addition((region, node, channel), |rule| rule.reference.is_some());
+        rule.is_some_and(|rule| rule.reference == Some(true))
+    }
+
+    /// How long a sensor's reading counts, in milliseconds: by its own rule, or else the longest `ttl` of its groups, or else
+    /// as everywhere.
+    #[doc(hidden)]
+    pub fn ttl_ms(&self, region: &RegionId, node: &NodeId, channel: &Channel) -> u64 {
+        let own = self.addition((region, node, channel), |rule| rule.ttl.is_some()).and_then(|rule| rule.ttl);
+        let of_groups = || {
+            self.params.groups.iter().find(|rule| rule.ttl.is_some())?;
+            self.groups_of(node, channel).filter_map(|(_, rule)| rule.ttl).max()
+        };
+        own.or_else(of_groups).map_or(self.params.ttl_ms, Ttl::as_millis)
+    }
+
+    /// The derived values.
+    pub(super) fn derived(&self) -> &[Derived] {
+        &self.derived
+    }
+
+    /// Whether this is the name of a derived value.
+    #[doc(hidden)]
+    pub fn is_derived(&self, name: &str) -> bool {
+        self.derived.iter().any(|derived| derived.name() == name)
     }
 
     /// What kind of quantity a sensor measures: as its rule says, or that of a group that it is in, or else as name and
@@ -535,6 +592,32 @@ mod tests {
         );
         assert!(!text.contains(r#""kind""#), "{text}");
         assert_eq!(serde_json::from_str::<FusionParams>(&text).unwrap(), params);
+    }
+
+    #[test]
+    fn newer_settings_are_written_beside_the_rules() {
+        let ttl = Some(Ttl::try_from("2h".to_owned()).unwrap());
+        let record =
+            Record { offset: -0.7, gain: 1.01, scatter: Some(0.1), shared_sigma: Some(0.2), range: Some([1.0, 9.0]) };
+        let sensor = SensorRule { ttl, reference: Some(true), ..record.to_rule("a/temp".into()) };
+        let groups = vec![GroupRule { ttl, shared_sigma: Some(0.5), ..hall() }];
+        let params = FusionParams { groups, sensors: vec![sensor], ..FusionParams::default() };
+        let json = serde_json::to_value(&params).unwrap();
+        assert_eq!(json["groups"], serde_json::json!([{"name": "hall", "channels": ["**/temp"]}]));
+        assert_eq!(json["sensors"], serde_json::json!([{"sensors": "a/temp"}]));
+        assert_eq!(serde_json::from_value::<FusionParams>(json).unwrap(), params);
+    }
+
+    #[test]
+    fn a_ttl_is_that_of_the_sensor_or_else_the_longest_of_its_groups() {
+        let ttl = |text: &str| Some(Ttl::try_from(text.to_owned()).unwrap());
+        let slow = GroupRule { name: "slow".into(), channels: vec!["radio/*".into()], ttl: ttl("2h"), ..hall() };
+        let sensors = vec![SensorRule { sensors: "wired/temp".into(), ttl: ttl("1s"), ..SensorRule::default() }];
+        let groups = vec![GroupRule { ttl: ttl("1m"), ..hall() }, slow];
+        let rules = Rules::new(FusionParams { groups, sensors, ..FusionParams::default() }).unwrap();
+        let (region, node) = (RegionId::new("eu").unwrap(), NodeId::new("gw-1").unwrap());
+        let of = |channel: &str| rules.ttl_ms(&region, &node, &Channel::new(channel).unwrap());
+        assert_eq!(["wired/temp", "radio/temp", "a/temp", "a/hum"].map(of), [1000, 7_200_000, 60_000, 300_000]);
     }
 
     fn hall() -> GroupRule {

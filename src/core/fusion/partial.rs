@@ -67,6 +67,15 @@ pub struct Member {
     /// What is wrong with it, in a word, if its gateway or the group's rule says so.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fault: Option<String>,
+    /// The standard uncertainty that it has in common with the others, if that is known.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub shared_sigma: Option<f64>,
+    /// Whether it is a reference instrument.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub reference: bool,
+    /// How long its reading counts, in milliseconds, if not as long as everywhere.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ttl_ms: Option<u64>,
 }
 
 fn is_zero(value: &f64) -> bool {
@@ -76,7 +85,25 @@ fn is_zero(value: &f64) -> bool {
 impl Member {
     /// A good value of a sensor, with its standard uncertainty if it states one.
     pub fn new(sensor: Sensor, value: f64, sigma: Option<f64>, time: Wall) -> Self {
-        Self { sensor, value: Some(value), sigma, spread: 0.0, step: None, device: None, time, fault: None }
+        Self {
+            sensor,
+            value: Some(value),
+            sigma,
+            spread: 0.0,
+            step: None,
+            device: None,
+            time,
+            fault: None,
+            shared_sigma: None,
+            reference: false,
+            ttl_ms: None,
+        }
+    }
+
+    /// Whether its numbers are small enough to compute with.
+    pub(super) fn is_sound(&self) -> bool {
+        let numbers = [self.value, self.sigma, Some(self.spread), self.shared_sigma];
+        numbers.into_iter().flatten().all(|number| number.abs() <= NUMBER_MAX)
     }
 
     /// The same in another unit.
@@ -89,6 +116,7 @@ impl Member {
             value: self.value.map(|value| conversion.value(value)).filter(|value| value.is_finite()),
             sigma: self.sigma.map(|sigma| conversion.sigma(sigma)),
             spread: conversion.sigma(self.spread),
+            shared_sigma: self.shared_sigma.map(|sigma| conversion.sigma(sigma)),
             step: self.step.map(|step| conversion.sigma(step)),
             ..self
         }
@@ -182,6 +210,9 @@ pub struct Sketch {
     /// Sensors with the lowest values, and then those with the highest, in order: whoever is an outlier is among them.
     #[serde(default, skip_serializing_if = "Extremes::is_empty")]
     pub extremes: Extremes,
+    /// The largest uncertainty that a sensor has in common with the others, if any is known.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub shared_sigma: Option<f64>,
 }
 
 /// A sensor by name with its value and standard uncertainty.
@@ -401,21 +432,21 @@ impl Share {
 pub(super) fn sort<'a>(members: impl IntoIterator<Item = &'a Member>, terms: &Terms, at: Wall) -> Sorted<'a> {
     let mut sorted = Sorted::default();
     for member in members {
-        if at.millis_after(member.time) > terms.ttl_ms as i64 {
+        if at.millis_after(member.time) > member.ttl_ms.unwrap_or(terms.ttl_ms) as i64 {
             sorted.stale.push(member);
             continue;
         }
-        let sound = |number: f64| number.abs() <= NUMBER_MAX;
         // A detector that its gateway doubts may still be the only one that smells the smoke.
         let heard = |fault: &&String| !(terms.measure.is_alarm() && member.value.is_some() && *fault != "range");
         match (member.fault.as_ref().filter(heard), member.value) {
             (Some(fault), _) => sorted.faulty.push((member, fault.clone())),
             (None, None) => sorted.faulty.push((member, "failed".to_owned())),
-            (None, Some(value)) if sound(value) && member.sigma.is_none_or(sound) && sound(member.spread) => {
-                sorted.fresh.push((member, value));
-            }
+            (None, Some(value)) if member.is_sound() => sorted.fresh.push((member, value)),
             (None, Some(_)) => sorted.faulty.push((member, "range".to_owned())),
         }
+    }
+    if terms.edition >= Edition::SHARED_JUMPS {
+        sorted.keep_shared_jump();
     }
     if terms.edition > Edition::FIRST && sorted.fresh.iter().any(|(member, _)| member.device.is_some()) {
         sorted.drop_copies();
@@ -424,6 +455,27 @@ pub(super) fn sort<'a>(members: impl IntoIterator<Item = &'a Member>, terms: &Te
 }
 
 impl Sorted<'_> {
+    /// Takes back the sensors that are marked as spikes, if most of the group has jumped the same way. Each gateway marks a
+    /// reading when it arrives, and cannot know then that the others will jump too.
+    fn keep_shared_jump(&mut self) {
+        let is_jump = |member: &Member, reason: &str| reason == "spike" && member.is_sound();
+        let jumped = self.faulty.iter().filter(|(member, reason)| is_jump(member, reason));
+        let jumped: Vec<(&Member, f64)> = jumped.filter_map(|(member, _)| Some((*member, member.value?))).collect();
+        // One device that several gateways hear jumps once.
+        let is_other = |(member, _): &(&Member, f64)| member.device.is_none() || member.device != jumped[0].0.device;
+        if jumped.len() <= self.fresh.len() || !jumped[1..].iter().any(is_other) {
+            return;
+        }
+        let values = || jumped.iter().map(|(_, value)| *value);
+        let (low, high) = (values().fold(f64::INFINITY, f64::min), values().fold(f64::NEG_INFINITY, f64::max));
+        // They are nearer to each other than to any that has stayed.
+        if self.fresh.iter().all(|(_, stayed)| (low - stayed).max(stayed - high) > high - low) {
+            self.faulty.retain(|(member, reason)| !is_jump(member, reason) || member.value.is_none());
+            self.fresh.extend(jumped);
+            self.fresh.sort_by(|a, b| a.0.sensor.cmp(&b.0.sensor));
+        }
+    }
+
     /// Leaves each device one vote: that of the gateway that heard it last.
     fn drop_copies(&mut self) {
         let mut newest: BTreeMap<Arc<str>, (Wall, Sensor)> = BTreeMap::new();
@@ -478,6 +530,7 @@ impl Sketch {
             oldest: voters.iter().map(|(member, _)| member.time).min(),
             newest: voters.iter().map(|(member, _)| member.time).max(),
             extremes: if terms.edition == Edition::FIRST { Extremes::default() } else { Extremes::of(&voters) },
+            shared_sigma: voters.iter().filter_map(|(member, _)| member.shared_sigma).reduce(f64::max),
         }
     }
 
@@ -502,6 +555,7 @@ impl Sketch {
             oldest: [self.oldest, other.oldest].into_iter().flatten().min(),
             newest: self.newest.max(other.newest),
             extremes: self.extremes.merge(&other.extremes),
+            shared_sigma: [self.shared_sigma, other.shared_sigma].into_iter().flatten().reduce(f64::max),
         }
     }
 
@@ -526,6 +580,7 @@ impl Sketch {
             lowers: ends(&self.lowers),
             uppers: ends(&self.uppers),
             extremes: Extremes { lowest: extremes(&self.extremes.lowest), highest: extremes(&self.extremes.highest) },
+            shared_sigma: self.shared_sigma.map(|sigma| conversion.sigma(sigma)),
             ..self.clone()
         }
     }

@@ -8,6 +8,7 @@ use std::borrow::Cow;
 
 use glob::Pattern as Glob;
 
+use crate::fusion::calibration::Record;
 use crate::fusion::estimate::Subject;
 use crate::fusion::kind::Kind;
 use crate::fusion::params::{Edition, GroupRule, Rules};
@@ -155,7 +156,11 @@ pub(super) fn member(rules: &Rules, region: &RegionId, sensor: Sensor, reading: 
     };
     // Edition 1 knows neither; its summaries are compared to the byte.
     let later = rules.params().edition > Edition::FIRST;
-    Member {
+    let Sensor { node, channel } = &sensor;
+    let record = rules.calibration(region, node, channel).map(Record::of);
+    let member = Member {
+        reference: rules.is_reference(region, node, channel),
+        ttl_ms: Some(rules.ttl_ms(region, node, channel)).filter(|ttl_ms| *ttl_ms != rules.params().ttl_ms),
         sensor,
         value: reading.value,
         sigma: reading.sigma.or_else(|| known.and_then(|rule| rule.sigma)),
@@ -164,13 +169,23 @@ pub(super) fn member(rules: &Rules, region: &RegionId, sensor: Sensor, reading: 
         device: reading.device.clone().filter(|_| later),
         time: reading.time,
         fault,
+        shared_sigma: None,
+    };
+    match record {
+        Some(record) => record.apply(member),
+        None => member,
     }
 }
 
 /// A member that measures in `unit`, as the group has it that a rule makes: in the rule's unit, if that says one.
 pub(super) fn held(member: &Member, unit: Option<&str>, rule: Option<&GroupRule>, edition: Edition) -> Held {
+    // A calibration has measured what the group only states, and a reference shares nothing.
+    let in_group = |member: Member| {
+        let of_group = rule.and_then(|rule| rule.shared_sigma).filter(|_| !member.reference);
+        Member { shared_sigma: member.shared_sigma.or(of_group), ..member }
+    };
     let Some(wanted) = rule.and_then(|rule| rule.unit.as_deref()) else {
-        return Held { member: member.clone(), unit: unit.map(str::to_owned) };
+        return Held { member: in_group(member.clone()), unit: unit.map(str::to_owned) };
     };
     let conversion = match edition {
         Edition::FIRST => first::units::between(unit, wanted),
@@ -187,7 +202,7 @@ pub(super) fn held(member: &Member, unit: Option<&str>, rule: Option<&GroupRule>
             Member { value: None, fault: Some(fault), ..member.clone() }
         }
     };
-    Held { member, unit: Some(wanted.to_owned()) }
+    Held { member: in_group(member), unit: Some(wanted.to_owned()) }
 }
 
 impl Held {

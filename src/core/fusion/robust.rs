@@ -90,8 +90,13 @@ pub fn huber(data: &[Datum], start: f64, scale: f64, bend: f64) -> (f64, f64) {
     (center, total)
 }
 
-fn huber_weight(residual: f64, bend: f64) -> f64 {
+pub(super) fn huber_weight(residual: f64, bend: f64) -> f64 {
     if residual.abs() <= bend { 1.0 } else { bend / residual.abs() }
+}
+
+/// The median of values that count once each.
+pub(super) fn median_of(values: impl Iterator<Item = f64>) -> Option<f64> {
+    median(&mut values.map(|value| (value, 1)).collect::<Vec<_>>())
 }
 
 /// How many sensors they are.

@@ -1,11 +1,17 @@
-//! Drift: the distance between a sensor and its peers grows for hours, or has changed and stays changed.
+//! Drift: a sensor has left its [`Baseline`] and stays away, or its distance from its peers grows for hours.
 //!
 //! Places differ: a cellar is always cooler, an attic is warmer by day. So a distance counts against what is usual for
-//! this sensor, and not against nothing. Sun on a sensor is a bump of some hours: it neither grows steadily nor stays.
+//! this sensor. That is learned in its first two days, in which only a lasting change is a fault.
+//!
+//! Invariant: a complete baseline never changes, so no drift becomes usual.
 
 use std::time::Duration;
 
+use serde::{Deserialize, Serialize};
+
 use crate::fusion::diagnosis::Peers;
+use crate::fusion::diagnosis::baseline::Baseline;
+use crate::fusion::moments::Moments;
 use crate::time::Wall;
 
 /// Averages in `drift_after`: one an hour by default.
@@ -22,51 +28,54 @@ const GROWS_MIN_AT_FIRST: usize = 10;
 const GROWS_MAX: usize = 12;
 /// A growth is steady if at least this part of it belongs to each third of the time.
 const THIRD: f64 = 0.15;
-/// A distance that is always changing must change by more than so many of its usual changes between two averages.
+/// A distance that is always changing must grow by more than so many of its usual changes between two averages.
 const RESTLESS: f64 = 8.0;
 /// Averages over which the usual change is learned.
-const CHANGE_MEMORY: f64 = 48.0;
-/// Averages over which the usual distances widen: two weeks by default.
-const WIDENS: f64 = 336.0;
-/// Averages over which they narrow.
-const NARROWS: f64 = 672.0;
-/// A distance that has stayed for so many times `drift_after` is that of a new place.
-const SETTLED: f64 = 14.0;
-/// Readings over which the peers' usual uncertainty is learned.
-const SIGMA_MEMORY: f64 = 256.0;
+const CHANGE_MEMORY: f32 = 48.0;
+/// A sensor that is away is back within this part of the limit.
+const BACK: f64 = 0.7;
+/// An average after a silence counts for at most so many.
+const SILENCE_MAX: f64 = 3.0;
+/// A distance has stepped if it changes at once by so many least limits, sigmas, and usual changes.
+const STEP_LIMITS: f64 = 1.5;
+const STEP_SIGMAS: f64 = 15.0;
+const STEP_CHANGES: f64 = 3.0;
+/// A distance is a step if it varies by less than this part of its size.
+const FLAT: f64 = 0.3;
 
 /// How far a sensor has been from its peers.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct Distance {
-    /// The average that is being made: sums of the distance and of the peers' estimates, their number, since when.
+    /// The average that is being made: sums of the distance, the peers' level and its sigma, their number, since when.
     sums: [f64; 2],
+    sigmas: f32,
     count: u32,
     since: Wall,
     /// The last averages of the distance, the latest last, and how many there have been.
     kept: [f32; KEPT],
-    known: u32,
-    /// The last averages of the peers' estimates.
+    known: u8,
+    /// The last averages of the peers' level.
     peers: [f32; GROWS_MAX + 1],
     /// By how much the distance usually changes from one average to the next.
-    change: f64,
-    /// The peers' usual uncertainty; negative before it is known.
-    peers_sigma: f64,
-    /// The usual distances, from the least to the greatest.
-    usual: [f64; 2],
-    /// Since when the distance is not a usual one.
-    away: Option<Wall>,
-    /// Since when it grows, once that is a drift.
-    grows: Option<Wall>,
+    change: f32,
+    baseline: Baseline,
+    /// While the baseline is incomplete: the averages since the sensor left it. They are learned if it comes back.
+    pending: Moments,
+    /// For how many averages it has been beyond its limit, less those within; negative below.
+    beyond: f32,
+    state: Apart,
+    /// Since when that is so.
+    state_since: Wall,
 }
 
 /// What is known of the distance.
-#[derive(Clone, Copy, Debug, PartialEq)]
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Apart {
-    /// As usual, or nobody knows yet what is usual.
+    /// As usual, or not away for long enough.
     Usual,
-    /// Away from the usual distance for this part of `drift_after`.
-    Away(f64),
-    /// It has grown for hours.
+    /// Away from the baseline.
+    Away,
+    /// Growing steadily.
     Grows,
 }
 
@@ -75,27 +84,46 @@ pub enum Apart {
 pub struct Gauge {
     /// The sensor's own uncertainty.
     pub sigma: f64,
+    /// Whether that is stated or known of the quantity, and not only taken from its noise.
+    pub is_claimed: bool,
     /// How far its place may differ, as a standard deviation.
     pub spread: f64,
-    /// A distance that has changed and stays so for this long is a drift, in milliseconds.
+    /// `drift_after`, in milliseconds.
     pub drift_after_ms: u64,
 }
 
+impl Gauge {
+    fn average_ms(&self) -> f64 {
+        (self.drift_after_ms as f64 / AVERAGES).max(1.0)
+    }
+
+    /// No smaller change of a distance is a fault.
+    pub fn least(&self) -> f64 {
+        3.0 * (self.sigma * self.sigma + self.spread * self.spread).sqrt()
+    }
+
+    fn before(&self, at: Wall, averages: f64) -> Wall {
+        at - Duration::from_millis(((averages * self.average_ms()) as u64).min(at.as_millis()))
+    }
+}
+
 impl Distance {
-    /// Of a sensor that speaks since `at`.
+    /// Of a sensor that is compared from `at` on.
     pub fn new(at: Wall) -> Self {
         Self {
             sums: [0.0; 2],
+            sigmas: 0.0,
             count: 0,
             since: at,
             kept: [0.0; KEPT],
             known: 0,
             peers: [0.0; GROWS_MAX + 1],
             change: 0.0,
-            peers_sigma: -1.0,
-            usual: [0.0; 2],
-            away: None,
-            grows: None,
+            baseline: Baseline::default(),
+            pending: Moments::default(),
+            beyond: 0.0,
+            state: Apart::Usual,
+            state_since: at,
         }
     }
 
@@ -104,97 +132,123 @@ impl Distance {
         f64::from(self.kept[KEPT - 1])
     }
 
-    /// The usual distances, from the least to the greatest.
+    /// The distances that are usual at the peers' latest level, from the least to the greatest.
     pub fn usual(&self) -> [f64; 2] {
-        self.usual
+        self.baseline.usual(f64::from(self.peers[GROWS_MAX]))
     }
 
-    /// Since when the distance is not a usual one.
-    pub fn away(&self) -> Option<Wall> {
-        self.away
+    pub fn baseline(&self) -> &Baseline {
+        &self.baseline
     }
 
-    /// Since when it grows, once that is a drift.
-    pub fn grows(&self) -> Option<Wall> {
-        self.grows
+    /// What is known of the distance, and since when it is not usual.
+    pub fn state(&self) -> (Apart, Wall) {
+        (self.state, self.state_since)
     }
 
-    /// Takes a value; what is known of the distance, each time an average is complete.
-    pub fn next(&mut self, at: Wall, value: f64, peers: Peers, gauge: &Gauge) -> Option<Apart> {
-        self.sums[0] += value - peers.value;
-        self.sums[1] += peers.value;
+    /// Takes a distance from the peers.
+    pub fn next(&mut self, at: Wall, distance: f64, peers: Peers, gauge: &Gauge) {
+        self.sums.iter_mut().zip([distance, peers.value]).for_each(|(sum, more)| *sum += more);
+        self.sigmas += peers.sigma as f32;
         self.count += 1;
-        // Sun makes the peers unsure for hours. That may not hide a drift.
-        let believed = peers.sigma.min(gauge.sigma.max(2.0 * self.peers_sigma));
-        self.peers_sigma += (believed - self.peers_sigma) / if self.peers_sigma < 0.0 { 1.0 } else { SIGMA_MEMORY };
-        if (at.millis_after(self.since) as f64) < gauge.drift_after_ms as f64 / AVERAGES {
-            return None;
+        // A clock that was set back must not stop the averages.
+        self.since = self.since.min(at);
+        let passed = (at.millis_after(self.since) as f64 / gauge.average_ms()).floor();
+        if passed < 1.0 {
+            return;
         }
-        let [distance, peers] = self.sums.map(|sum| sum / f64::from(self.count));
-        (self.sums, self.count, self.since) = ([0.0; 2], 0, at);
-        self.keep(distance, peers);
-        Some(self.judge(at, distance, gauge))
+        let [distance, value] = self.sums.map(|sum| sum / f64::from(self.count));
+        let sigma = f64::from(self.sigmas) / f64::from(self.count);
+        let since = self.since + Duration::from_millis((passed * gauge.average_ms()) as u64);
+        (self.sums, self.sigmas, self.count, self.since) = ([0.0; 2], 0.0, 0, since);
+        self.keep(distance, value);
+        self.judge(at, distance, Peers { value, sigma }, passed.min(SILENCE_MAX), gauge);
     }
 
     fn keep(&mut self, distance: f64, peers: f64) {
-        let change = (distance - self.last()).abs();
+        let change = (distance - self.last()).abs() as f32;
         self.kept.rotate_left(1);
         self.kept[KEPT - 1] = distance as f32;
         self.peers.rotate_left(1);
         self.peers[GROWS_MAX] = peers as f32;
         self.known = self.known.saturating_add(1);
         if self.known > 1 {
-            self.change += (change - self.change) / CHANGE_MEMORY.min(f64::from(self.known));
+            self.change += (change - self.change) / CHANGE_MEMORY.min(f32::from(self.known));
         }
     }
 
-    fn judge(&mut self, at: Wall, distance: f64, gauge: &Gauge) -> Apart {
-        if self.known < DAY as u32 {
-            return Apart::Usual;
+    fn judge(&mut self, at: Wall, distance: f64, peers: Peers, passed: f64, gauge: &Gauge) {
+        // Where places differ, the sun may shine on one of them for longer.
+        let enough = if gauge.spread > 0.0 { AVERAGES } else { AVERAGES / 2.0 };
+        let (off, before) = (self.baseline.off(distance, peers.value, gauge), f64::from(self.beyond));
+        let off = self.off_by_step(distance, gauge).unwrap_or(off);
+        let is_away = off.abs() > if off * before > 0.0 { BACK } else { 1.0 };
+        let is_learning = self.state == Apart::Usual && !self.baseline.is_complete();
+        let beyond = match is_away {
+            true if self.state == Apart::Usual => before + passed * off.signum(),
+            true => enough * off.signum(),
+            false if is_learning => 0.0,
+            false => (before.abs() - passed).max(0.0) * before.signum(),
+        };
+        self.beyond = beyond as f32;
+        if is_learning && is_away {
+            self.pending.add(peers.value, distance);
+        } else if is_learning {
+            self.baseline.learn(distance, peers, &std::mem::take(&mut self.pending));
         }
-        if self.known == DAY as u32 {
-            self.usual = range(&self.kept[KEPT - DAY..]);
-        }
-        let squares = [gauge.sigma, gauge.spread, self.peers_sigma].map(|sigma| sigma * sigma);
-        let limit = (3.0 * squares.iter().sum::<f64>().sqrt()).max(RESTLESS * self.change);
-        if self.grows.is_none()
-            && let Some(over) = self.has_grown(limit)
-        {
-            let length_ms = gauge.drift_after_ms as f64 / AVERAGES;
-            self.grows = Some(at - Duration::from_millis((over as f64 * length_ms) as u64));
-            self.usual = self.usual_before(over);
-        }
-        // What has been called a drift is one until the sensor is well back.
-        let back = if self.grows.is_some() { 0.5 } else { 1.0 };
-        if beyond(distance, self.usual) <= back * allowed(limit, self.usual) {
-            (self.away, self.grows) = (None, None);
-            let [least, greatest] = &mut self.usual;
-            *least += (distance - *least) / if distance < *least { WIDENS } else { NARROWS };
-            *greatest += (distance - *greatest) / if distance > *greatest { WIDENS } else { NARROWS };
-            return Apart::Usual;
-        }
-        let since = *self.away.get_or_insert(at);
-        let stayed = at.millis_after(since) as f64 / gauge.drift_after_ms.max(1) as f64;
-        match () {
-            () if stayed > SETTLED => {
-                *self = Self { peers_sigma: self.peers_sigma, ..Self::new(at) };
-                Apart::Usual
+        if self.state != Apart::Usual {
+            if beyond == 0.0 {
+                (self.state, self.pending) = (Apart::Usual, Moments::default());
             }
-            () if self.grows.is_some() => Apart::Grows,
-            () => Apart::Away(stayed),
+            return;
         }
+        let has_stayed = if is_learning { self.has_stayed(beyond.abs()) } else { beyond.abs() >= enough };
+        if let Some(over) = self.has_grown(gauge) {
+            (self.state, self.state_since) = (Apart::Grows, gauge.before(at, over as f64));
+            self.beyond = (enough * (distance - f64::from(self.kept[KEPT - 1 - over])).signum()) as f32;
+        } else if has_stayed {
+            (self.state, self.state_since) = (Apart::Away, gauge.before(at, beyond.abs()));
+            self.beyond = (enough * beyond.signum()) as f32;
+        }
+    }
+
+    /// Beyond any limit, if the distance has just stepped away from an incomplete baseline, or is still nearer to the pending
+    /// averages than to that. Its limit is wide, and widens as the day goes on.
+    fn off_by_step(&self, distance: f64, gauge: &Gauge) -> Option<f64> {
+        let (usual, pending) = (self.baseline.mean(), self.pending.means().1);
+        let is_step = if self.pending.count() > 0 {
+            (distance - pending).abs() < (distance - usual).abs()
+        } else {
+            // A step within an average is complete in the next one.
+            let jump = (distance - f64::from(self.kept[KEPT - 3])).abs().min((distance - usual).abs());
+            let least =
+                (STEP_LIMITS * gauge.least()).max(STEP_SIGMAS * gauge.sigma).max(STEP_CHANGES * f64::from(self.change));
+            gauge.is_claimed && !self.baseline.is_complete() && self.known > 2 && jump > least
+        };
+        is_step.then(|| f64::INFINITY.copysign(distance - usual))
+    }
+
+    /// Whether so many averages away from an incomplete baseline are no part of the sensor's day: they are a step, or have
+    /// lasted for all of it.
+    fn has_stayed(&self, averages: f64) -> bool {
+        let ((level, distance), (_, varies)) = (self.pending.means(), self.pending.deviations());
+        let is_step = varies < FLAT * (distance - self.baseline.expected(level)).abs();
+        averages >= if is_step { AVERAGES } else { DAY as f64 }
     }
 
     /// Over how many averages the distance has grown steadily, by the sensor's own movement, to more than it was before.
-    fn has_grown(&self, limit: f64) -> Option<usize> {
+    fn has_grown(&self, gauge: &Gauge) -> Option<usize> {
+        let limit = gauge.least().max(RESTLESS * f64::from(self.change)).max(self.baseline.least_growth());
         let at = |i: usize| f64::from(self.kept[i]);
         let last = self.last();
-        let least = if self.known < (DAY + GROWS_MAX) as u32 { GROWS_MIN_AT_FIRST } else { GROWS_MIN };
-        (least..=GROWS_MAX).find(|over| {
+        let least = if self.known < (DAY + GROWS_MAX) as u8 { GROWS_MIN_AT_FIRST } else { GROWS_MIN };
+        let is_away = self.beyond != 0.0 || !self.baseline.is_complete();
+        (least..=GROWS_MAX).filter(|_| is_away && self.known >= DAY as u8).find(|over| {
             let start = KEPT - 1 - over;
             let grown = last - at(start);
-            let usual = self.usual_before(*over);
-            if grown.abs() <= limit || beyond(last, usual) <= allowed(limit, usual) {
+            let [least, greatest] = range(&self.kept[KEPT.saturating_sub(usize::from(self.known))..=start]);
+            // A sensor whose distance varies may go farther.
+            if grown.abs() <= limit || (last - greatest).max(least - last) <= limit.max((greatest - least) / 2.0) {
                 return false;
             }
             // A step grows at once, and a sunny hour is over soon: neither has grown in each third of the time.
@@ -205,26 +259,6 @@ impl Distance {
             steadily && (grown + peers) / grown > 0.5
         })
     }
-
-    /// The usual distances, without the last `over`.
-    fn usual_before(&self, over: usize) -> [f64; 2] {
-        let kept = range(&self.kept[KEPT.saturating_sub(self.known as usize)..KEPT - over]);
-        // The first day may have ended with the growth in question.
-        match self.known < (DAY + GROWS_MAX) as u32 {
-            true => kept,
-            false => [kept[0].min(self.usual[0]), kept[1].max(self.usual[1])],
-        }
-    }
-}
-
-/// By how much a distance is less than the least or more than the greatest; negative for one between them.
-fn beyond(distance: f64, [least, greatest]: [f64; 2]) -> f64 {
-    (distance - greatest).max(least - distance)
-}
-
-/// By how much it may be: a sensor whose distance varies may go farther.
-fn allowed(limit: f64, [least, greatest]: [f64; 2]) -> f64 {
-    limit.max((greatest - least) / 2.0)
 }
 
 /// The least and the greatest.

@@ -51,10 +51,13 @@ pub const ABSOLVED: f64 = 0.1;
 const MEMORY: f64 = 8.0;
 
 /// The score of each kind of fault, between 0 and 1, and since when it stands.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub struct Scores {
     scores: [f32; Fault::ALL.len()],
-    since: [Option<Wall>; Fault::ALL.len()],
+    /// Means nothing for a fault that does not stand.
+    since: [Wall; Fault::ALL.len()],
+    /// A bit for each fault that stands.
+    standing: u8,
 }
 
 impl Scores {
@@ -63,11 +66,17 @@ impl Scores {
         f64::from(self.scores[fault as usize])
     }
 
-    /// The fault that stands, with its score and since when; the one with the highest score if there are several.
+    /// The fault that stands, with its score and since when; the one with the highest score if there are several. A
+    /// stuck sensor is away from its peers too, which is no second fault.
     pub fn standing(&self) -> Option<(Fault, f64, Wall)> {
-        let stands =
-            Fault::ALL.into_iter().filter_map(|fault| Some((fault, self.of(fault), self.since[fault as usize]?)));
-        stands.max_by(|a, b| a.1.total_cmp(&b.1))
+        let is_told = |fault: &Fault| self.stands(*fault) && !(*fault == Fault::Drift && self.stands(Fault::Stuck));
+        let stands = Fault::ALL.into_iter().filter(is_told);
+        stands.map(|fault| (fault, self.of(fault), self.since[fault as usize])).max_by(|a, b| a.1.total_cmp(&b.1))
+    }
+
+    /// Whether a fault stands.
+    pub fn stands(&self, fault: Fault) -> bool {
+        self.standing & (1 << fault as u8) != 0
     }
 
     /// Moves a score towards 1 or 0.
@@ -78,12 +87,12 @@ impl Scores {
 
     /// Sets a score.
     pub fn set(&mut self, fault: Fault, score: f64, at: Wall) {
-        let since = &mut self.since[fault as usize];
         self.scores[fault as usize] = score as f32;
-        if score >= CONDEMNED {
-            since.get_or_insert(at);
+        if score >= CONDEMNED && !self.stands(fault) {
+            self.since[fault as usize] = at;
+            self.standing |= 1 << fault as u8;
         } else if score < ABSOLVED {
-            *since = None;
+            self.standing &= !(1 << fault as u8);
         }
     }
 }

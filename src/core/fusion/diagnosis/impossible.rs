@@ -50,10 +50,11 @@ fn nothing_measured(value: f64, nature: Nature, leapt: bool) -> Option<&'static 
         Nature::Temperature(to_celsius) => thermometer(to_celsius.value(value))
             .or(register(value))
             .or(missing(value).filter(|_| outside(value, -99.0))),
-        Nature::Humidity => register(value).or(missing(value)),
+        // 99.9 is the end of the scale of a DHT22, and 99 that of many displays.
+        Nature::Humidity => register(value).or(missing(value).filter(|_| !HUMIDITY.contains(&value))),
         // 999 hPa and 65535 lx are true values; a sudden 65535 ppm is none.
         Nature::Steady => register(value).filter(|_| leapt).or(missing(value).filter(|_| value <= -888.0)),
-        Nature::Leaps { signed: false } => register(value).or(missing(value)).filter(|_| value < 0.0),
+        Nature::Ambient | Nature::Leaps { signed: false } => register(value).or(missing(value)).filter(|_| value < 0.0),
         Nature::Leaps { signed: true } => register(value).filter(|_| value.abs() > 1e9),
         Nature::Direction { .. } => None,
     }

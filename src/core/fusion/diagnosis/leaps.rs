@@ -58,6 +58,18 @@ impl Leaps {
         self.doubts > 0 && value == self.doubted
     }
 
+    /// By how much the last value leapt, if it is doubted.
+    pub fn doubted_by(&self) -> Option<f64> {
+        (self.doubts > 0).then_some(self.doubted - self.level)
+    }
+
+    /// Takes the value that is doubted for a new level.
+    pub fn believe(&mut self) {
+        if self.doubts > 0 {
+            *self = Self { level: self.doubted, other: self.level, slope: 0.0, doubts: 0, stayed: STAYS, ..*self };
+        }
+    }
+
     /// Judges a value; `usual` is how far it may be from what is foretold. Also how many readings were spikes, which
     /// is known once the sensor has come back.
     pub fn next(&mut self, value: f64, usual: f64, passed: &Passed) -> (Step, u8) {

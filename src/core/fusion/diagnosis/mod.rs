@@ -2,23 +2,28 @@
 //!
 //! Reading order: [`faults`] the kinds of faults and how sure they are; [`nature`] what a quantity can do, [`impossible`]
 //! which values it cannot have; then one file for each thing that is learned of a sensor: [`pace`] how often it speaks,
-//! [`leaps`], [`scatter`], [`runs`] and [`distance`]; [`words`] why.
+//! [`leaps`], [`scatter`], [`runs`], [`baseline`] and [`distance`]; [`peers`] what it is compared with; [`words`] why.
 //!
 //! Invariant: being far from the peers is no fault, and neither is anything that a healthy sensor does every day. What
 //! is judged is how a sensor differs from what it was.
 
+mod baseline;
 mod distance;
 mod faults;
 mod impossible;
 mod leaps;
 mod nature;
 mod pace;
+mod peers;
 mod runs;
 mod scatter;
 #[cfg(test)]
 mod tests;
 mod words;
 
+use serde::{Deserialize, Serialize};
+
+use crate::fusion::circle::shortest;
 use crate::fusion::diagnosis::distance::{AVERAGES, Apart, Distance, Gauge};
 use crate::fusion::diagnosis::faults::Scores;
 use crate::fusion::diagnosis::leaps::{Leaps, Step};
@@ -33,6 +38,8 @@ use crate::fusion::units::Conversion;
 use crate::time::Wall;
 
 pub use crate::fusion::diagnosis::faults::{ABSOLVED, CONDEMNED, Fault};
+#[doc(hidden)]
+pub use crate::fusion::diagnosis::peers::{Comparison, Levels};
 
 /// What is known of a sensor beforehand, in its own unit.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -45,7 +52,7 @@ pub struct Limits {
     pub min: Option<f64>,
     /// The largest.
     pub max: Option<f64>,
-    /// A distance from its peers that has changed is a drift after this long, in milliseconds. A day is twice that.
+    /// The time that drift is judged by, in milliseconds. A day is twice that.
     pub drift_after_ms: u64,
     /// It is silent after this long, in milliseconds.
     pub silent_after_ms: u64,
@@ -119,6 +126,8 @@ const SPIKE_COUNTS: f64 = 0.25;
 const SPIKE_FORGOTTEN: f64 = 1.0 / 24.0;
 /// Leaps that follow each other within so many readings are noise too.
 const LEAPS_APART: u8 = 1;
+/// A sensor that follows its peers is stuck if it holds a value at so many times its usual scatter from them.
+const STUCK_SCATTERS: f64 = 3.0;
 
 /// What one sensor has been like, in 640 bytes at most.
 #[derive(Clone, Debug)]
@@ -141,8 +150,24 @@ pub struct Diagnosis {
     leaps: Leaps,
     scatter: Scatter,
     runs: Runs,
-    moved: f64,
     distance: Distance,
+    /// What the distance was learned on: see [`Comparison::basis`].
+    basis: u64,
+    scores: Scores,
+}
+
+/// What a diagnosis has learned over days, for keeping it across a restart.
+#[doc(hidden)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Learned {
+    unit: Option<Box<str>>,
+    last: f64,
+    ends: [f32; 2],
+    steps: Steps,
+    scatter: Scatter,
+    runs: Runs,
+    distance: Distance,
+    basis: u64,
     scores: Scores,
 }
 
@@ -165,10 +190,81 @@ impl Diagnosis {
             leaps: Leaps::new(value),
             scatter: Scatter::new(value),
             runs: Runs::new(arrived),
-            moved: 0.0,
             distance: Distance::new(arrived),
+            basis: 0,
             scores: Scores::default(),
         }
+    }
+
+    /// Of a sensor that is about to say its first word after a restart. In another unit it begins anew.
+    #[doc(hidden)]
+    pub fn resume(heard: &Observation<'_>, learned: Learned) -> Self {
+        let Learned { unit, last, ends: [least, greatest], steps, scatter, runs, distance, basis, mut scores } =
+            learned;
+        if heard.unit != unit.as_deref() && !is_same_unit(heard.unit, unit.as_deref()) {
+            return Self::new(heard);
+        }
+        scores.set(Fault::Silent, 0.0, heard.arrived);
+        Self { last, least, greatest, steps, scatter, runs, distance, basis, scores, ..Self::new(heard) }
+    }
+
+    /// What it has learned; nothing if a few readings would teach that again.
+    #[doc(hidden)]
+    pub fn learned(&self) -> Option<Learned> {
+        let Self { last, least, greatest, steps, scatter, runs, distance, basis, scores, .. } = *self;
+        let (unit, ends) = (self.unit.clone(), [least, greatest]);
+        (basis != 0 || self.lasting_fault().is_some()).then_some(Learned {
+            unit,
+            last,
+            ends,
+            steps,
+            scatter,
+            runs,
+            distance,
+            basis,
+            scores,
+        })
+    }
+
+    /// The fault that stands and could not be found again without what was learned.
+    #[doc(hidden)]
+    pub fn lasting_fault(&self) -> Option<Fault> {
+        [Fault::Stuck, Fault::Drift, Fault::Noise].into_iter().find(|fault| self.scores.stands(*fault))
+    }
+
+    /// Judges the sensor by its peers, in place of the `peers` of [`Diagnosis::observe`]. Those are from before the reading,
+    /// which for a slow sensor is a whole interval earlier.
+    #[doc(hidden)]
+    pub fn compare(&mut self, comparison: &Comparison, limits: &Limits) {
+        if std::mem::replace(&mut self.basis, comparison.basis) != comparison.basis {
+            self.distance = Distance::new(self.heard);
+            self.runs.forget_peers();
+            self.scores.set(Fault::Drift, 0.0, self.heard);
+        }
+        self.learn_beside(comparison.value, comparison.peers, limits);
+        if comparison.is_reference {
+            self.scores.set(Fault::Drift, 0.0, self.heard);
+        }
+    }
+
+    /// By how much the last reading leapt, if it is doubted as a spike.
+    #[doc(hidden)]
+    pub fn doubted_leap(&self) -> Option<f64> {
+        self.leaps.doubted_by()
+    }
+
+    /// Whether this value is that of the last reading, and doubted.
+    #[doc(hidden)]
+    pub fn is_doubted(&self, value: Option<f64>) -> bool {
+        value.is_some_and(|value| self.leaps.doubts(value))
+    }
+
+    /// Takes the last reading for true, since the peers have leapt too; the fault that stands nevertheless.
+    #[doc(hidden)]
+    pub fn share_leap(&mut self) -> Option<Verdict> {
+        self.leaps.believe();
+        self.scatter.leap(self.leaps.level());
+        self.standing().filter(|verdict| verdict.fault != Fault::Silent)
     }
 
     /// Judges a reading: its own fault if it has one, or else the fault of the sensor that stands. A sensor that speaks
@@ -240,8 +336,7 @@ impl Diagnosis {
     /// the last, or sent once more.
     fn learn(&mut self, heard: &Observation<'_>, limits: &Limits, peers: Option<Peers>) -> Option<Reason> {
         if self.seen == 0 {
-            // What came before were no values.
-            *self = Self { seen: 1, scores: self.scores, unit: self.unit.take(), ..Self::new(heard) };
+            self.begin(heard);
             return None;
         }
         let Some(passed) = self.pace.next(heard.time, heard.arrived, heard.value == self.last) else {
@@ -251,41 +346,87 @@ impl Diagnosis {
         self.seen = self.seen.saturating_add(1);
         let (at, value) = (heard.arrived, heard.value);
         let last = std::mem::replace(&mut self.last, value);
-        if matches!(self.nature, Nature::Leaps { .. } | Nature::Direction { .. }) {
-            self.steps.next(last, value);
-            return None;
-        }
-        let step = self.steps.likely(value);
-        let claimed = limits.sigma.or(self.nature.ordinary_sigma()).unwrap_or(0.0);
         let from = self.leaps.level();
-        let doubted = self.learn_leap(at, value, claimed, step, &passed);
-        if value == last {
-            self.runs.go_on();
-        } else {
-            self.steps.next(last, value);
-            self.runs.end(at);
-        }
+        let doubted = self.nature.is_smooth() && self.learn_leap(at, value, self.claimed(limits), &passed);
+        self.learn_repeat(at, last, value);
         if doubted {
             return Some(Reason::Leapt { from, to: value });
         }
         (self.least, self.greatest) = (self.least.min(value as f32), self.greatest.max(value as f32));
         // What was kept back does not compare with what the peers say now.
         if let Some(peers) = peers.filter(|_| passed.live) {
-            self.learn_run(at, value, claimed, step, peers, limits);
-            let sigma = claimed.max(self.scatter.usual().unwrap_or(0.0)).max(step / 2.0);
-            let gauge = Gauge { sigma, spread: limits.spread, drift_after_ms: limits.drift_after_ms };
-            match self.distance.next(at, value, peers, &gauge) {
-                None => {}
-                Some(Apart::Usual) => self.scores.set(Fault::Drift, 0.0, at),
-                Some(Apart::Away(part)) => self.scores.set(Fault::Drift, (part * CONDEMNED).min(1.0), at),
-                Some(Apart::Grows) => self.scores.set(Fault::Drift, 1.0, at),
-            }
+            self.learn_beside(value, peers, limits);
         }
         None
     }
 
+    /// Takes the first reading that is a value.
+    fn begin(&mut self, heard: &Observation<'_>) {
+        let Observation { value, time, arrived, .. } = *heard;
+        (self.seen, self.pace, self.leaps) = (1, Pace::new(time, arrived), Leaps::new(value));
+        self.scatter.leap(value);
+        if std::mem::replace(&mut self.last, value) != value {
+            self.runs.end(arrived);
+        }
+        if self.basis == 0 {
+            (self.least, self.greatest) = (value as f32, value as f32);
+        }
+    }
+
+    /// The uncertainty that the sensor claims, or that an ordinary one has; 0 if nothing is known.
+    fn claimed(&self, limits: &Limits) -> f64 {
+        limits.sigma.or(self.nature.ordinary_sigma()).unwrap_or(0.0)
+    }
+
+    /// Steps and runs.
+    fn learn_repeat(&mut self, at: Wall, last: f64, value: f64) {
+        if value == last {
+            self.runs.go_on();
+        } else {
+            self.steps.next(last, value);
+            self.runs.end(at);
+        }
+        if !self.runs.is_stuck {
+            self.scores.set(Fault::Stuck, self.scores.of(Fault::Stuck) / 2.0, at);
+        }
+    }
+
+    /// What the peers tell: stuck and drift.
+    fn learn_beside(&mut self, value: f64, peers: Peers, limits: &Limits) {
+        if matches!(self.nature, Nature::Leaps { .. }) {
+            return;
+        }
+        let (at, turn, step) = (self.heard, self.nature.turn(), self.steps.likely(self.last));
+        let distance = shortest(value - peers.value, turn);
+        self.runs.beside(peers.value, turn);
+        // The distance of an angle does not depend on where it points.
+        let level = Peers { value: if turn.is_some() { 0.0 } else { peers.value }, ..peers };
+        if let Some(scatter) = self.distance.baseline().following(level.value, turn) {
+            let off = (distance - self.distance.baseline().expected(level.value)).abs();
+            let stated = limits.sigma.unwrap_or(0.0) + limits.spread;
+            let enough = (STUCK_SCATTERS * scatter).max(2.0 * stated) + 1.5 * step;
+            self.runs.was_away |= off > enough && self.runs.moved().abs() > enough / 2.0;
+        }
+        self.runs.is_stuck |= self.is_stuck(peers, step, limits);
+        if self.runs.is_stuck {
+            return self.scores.set(Fault::Stuck, 1.0, at);
+        }
+        let sigma = self.claimed(limits).max(self.scatter.usual().unwrap_or(0.0)).max(step / 2.0);
+        let gauge = Gauge {
+            sigma,
+            is_claimed: self.claimed(limits) > 0.0,
+            spread: limits.spread,
+            drift_after_ms: limits.drift_after_ms,
+        };
+        self.distance.next(at, distance, level, &gauge);
+        // Wind and light differ with the direction that they come from, for days.
+        let drifts = self.nature.is_smooth() && self.distance.state().0 != Apart::Usual;
+        self.scores.set(Fault::Drift, f64::from(drifts), at);
+    }
+
     /// Leaps and noise. Whether the value is doubted.
-    fn learn_leap(&mut self, at: Wall, value: f64, claimed: f64, step: f64, passed: &Passed) -> bool {
+    fn learn_leap(&mut self, at: Wall, value: f64, claimed: f64, passed: &Passed) -> bool {
+        let step = self.steps.likely(value);
         let smallest = self.nature.smallest_leap(value).max(LEAP_CLAIMED * claimed);
         let usual = match (self.scatter.usual(), smallest > 0.0) {
             _ if self.seen <= WARM => f64::INFINITY,
@@ -314,41 +455,42 @@ impl Diagnosis {
         leap == Step::Doubted
     }
 
-    /// A held value is a fault if the peers have moved by more than the sensor's uncertainty and its steps explain.
-    fn learn_run(&mut self, at: Wall, value: f64, claimed: f64, step: f64, peers: Peers, limits: &Limits) {
-        let mut enough = 3.0 * claimed.min(4.0 * peers.sigma).max(peers.sigma) + 1.5 * step;
-        if self.nature == Nature::Steady {
+    /// Whether the held value is a fault: soon if the sensor follows its peers and has left them, else once they have moved
+    /// by more than its uncertainty and its steps explain.
+    fn is_stuck(&self, peers: Peers, step: f64, limits: &Limits) -> bool {
+        let at_end = [limits.min.zip(limits.max), self.nature.scale()].into_iter().flatten().any(|(min, max)| {
+            let is_at =
+                |end: f64| (self.last - end).abs() * 100.0 <= max - min && (peers.value - end).abs() * 5.0 <= max - min;
+            is_at(min) || is_at(max)
+        });
+        let averages = self.heard.millis_after(self.runs.since()) as f64 * AVERAGES / limits.drift_after_ms as f64;
+        let has_left = self.runs.was_away && averages >= 2.0 && self.runs.is_longer(2.0, 1.5);
+        let sigma = self.claimed(limits).min(4.0 * peers.sigma).max(peers.sigma);
+        let mut enough = (3.0 * sigma).max(limits.spread) + 1.5 * step;
+        if self.nature.ordinary_sigma().is_none() {
             // Nothing is known of the quantity, so a small part of its range is no movement.
             enough = enough.max(f64::from(self.greatest - self.least) / 10.0);
         }
-        let at_end = [limits.min.zip(limits.max), self.nature.scale()].into_iter().flatten().any(|(min, max)| {
-            let is_at =
-                |end: f64| (value - end).abs() * 100.0 <= max - min && (peers.value - end).abs() * 5.0 <= max - min;
-            is_at(min) || is_at(max)
-        });
-        let long = at.millis_after(self.runs.since()) as f64 >= limits.drift_after_ms as f64 / AVERAGES;
-        let stuck = self.runs.is_stuck(peers, enough) && long && !at_end;
-        if stuck {
-            self.moved = self.runs.moved(peers);
-        }
-        // A held value is evidence for as long as it is held: the peers may come back to it.
-        let held = self.scores.of(Fault::Stuck) >= CONDEMNED && self.runs.since() < at;
-        self.scores.weigh(Fault::Stuck, stuck || held, at);
+        // A sheltered place may be calm or dark for all of a day.
+        let is_long = averages >= if self.nature.is_smooth() { 1.0 } else { 2.0 * AVERAGES };
+        let is_left_behind = is_long && self.runs.is_longer(12.0, 3.0) && self.runs.moved().abs() > enough;
+        (has_left || is_left_behind) && !at_end
     }
 
     fn reason(&self, fault: Fault) -> Reason {
         let since = |from: Wall| self.heard.millis_after(from).max(0) as f64;
         match fault {
             Fault::Range => Reason::OftenOutOfRange,
-            Fault::Stuck => Reason::Held { value: self.last, for_ms: since(self.runs.since()), moved: self.moved },
+            Fault::Stuck => {
+                Reason::Held { value: self.last, for_ms: since(self.runs.since()), moved: self.runs.moved() }
+            }
             Fault::Spike => Reason::OftenLeaps,
             Fault::Noise => Reason::Scatters { now: self.scatter.now(), usual: self.scatter.usual().unwrap_or(0.0) },
-            Fault::Drift => Reason::Apart {
-                distance: self.distance.last(),
-                usual: self.distance.usual(),
-                for_ms: since(self.distance.grows().or(self.distance.away()).unwrap_or(self.heard)),
-                grows: self.distance.grows().is_some(),
-            },
+            Fault::Drift => {
+                let (state, from) = self.distance.state();
+                let (distance, usual) = (self.distance.last(), self.distance.usual());
+                Reason::Apart { distance, usual, for_ms: since(from), grows: state == Apart::Grows }
+            }
             Fault::Silent => Reason::Silent { for_ms: self.looked.millis_after(self.heard).max(0) as f64 },
             Fault::Battery => Reason::BatteryLow,
         }

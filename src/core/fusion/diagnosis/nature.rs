@@ -16,7 +16,9 @@ pub enum Nature {
         /// A full turn.
         turn: f64,
     },
-    /// Anything may follow anything without a fault: power, light, wind, states, counters, alarms.
+    /// Wind and light: anything may follow anything, but sensors in one place measure the same.
+    Ambient,
+    /// Anything may follow anything without a fault, also the same value for days: power, states, counters, alarms.
     Leaps {
         /// Whether it may be far below 0, as a power that is fed in.
         signed: bool,
@@ -28,12 +30,15 @@ pub enum Nature {
 /// What is measured that leaps and may be negative, as [`units`] has it.
 const SIGNED: [&str; 5] = ["power", "apparent power", "reactive power", "current", "flow"];
 /// What is measured that leaps and is never negative.
-const UNSIGNED: [&str; 6] = ["illuminance", "irradiance", "speed", "sound", "weighted sound", "data rate"];
+const UNSIGNED: [&str; 3] = ["sound", "weighted sound", "data rate"];
+/// What is measured of wind and light.
+const AMBIENT: [&str; 3] = ["illuminance", "irradiance", "speed"];
 /// How fast something turns leaps as well. The frequency of the mains does not.
 const TURNS: &str = "1/min";
 /// Parts of names of quantities that leap, for readings without a unit.
 const SIGNED_NAMES: [&str; 4] = ["power", "current", "flow", "load"];
-const UNSIGNED_NAMES: [&str; 8] = ["light", "lux", "illumin", "wind", "gust", "speed", "usage", "sound"];
+const AMBIENT_NAMES: [&str; 4] = ["lux", "illumin", "wind", "gust"];
+const UNSIGNED_NAMES: [&str; 5] = ["light", "window", "speed", "usage", "sound"];
 
 impl Nature {
     /// Tells the nature of a quantity. `channel` is the name of its channel, of which the last part counts.
@@ -49,6 +54,7 @@ impl Nature {
                 () if name.contains("temp") => Self::Temperature(Conversion::IDENTITY),
                 () if is_humidity(&name) => Self::Humidity,
                 () if SIGNED_NAMES.iter().any(|part| name.contains(part)) => Self::Leaps { signed: true },
+                () if AMBIENT_NAMES.iter().any(|part| name.replace("window", "").contains(part)) => Self::Ambient,
                 () if UNSIGNED_NAMES.iter().any(|part| name.contains(part)) => Self::Leaps { signed: false },
                 () => Self::Steady,
             };
@@ -60,6 +66,7 @@ impl Nature {
         match known.measures {
             units::SHARE if unit.to_lowercase().contains("rh") || is_humidity(&name) => Self::Humidity,
             measures if SIGNED.contains(&measures) => Self::Leaps { signed: true },
+            measures if AMBIENT.contains(&measures) => Self::Ambient,
             measures if UNSIGNED.contains(&measures) || known.name == TURNS => Self::Leaps { signed: false },
             _ => Self::Steady,
         }
@@ -71,7 +78,7 @@ impl Nature {
             // Ovens are faster than rooms.
             Self::Temperature(to_celsius) => (2.5 + 0.01 * to_celsius.value(value).abs()) / to_celsius.sigma(1.0),
             Self::Humidity => 5.0,
-            Self::Direction { .. } | Self::Leaps { .. } | Self::Steady => 0.0,
+            Self::Direction { .. } | Self::Ambient | Self::Leaps { .. } | Self::Steady => 0.0,
         }
     }
 
@@ -81,8 +88,18 @@ impl Nature {
             // Accurate to half a degree, and to three or four percent, as data sheets have it.
             Self::Temperature(to_celsius) => Some(0.3 / to_celsius.sigma(1.0)),
             Self::Humidity => Some(2.0),
-            Self::Direction { .. } | Self::Leaps { .. } | Self::Steady => None,
+            Self::Direction { .. } | Self::Ambient | Self::Leaps { .. } | Self::Steady => None,
         }
+    }
+
+    /// Whether it changes little from one reading to the next, so that spikes, noise and drift can be told.
+    pub fn is_smooth(self) -> bool {
+        matches!(self, Self::Temperature(_) | Self::Humidity | Self::Steady)
+    }
+
+    /// A full turn, if it is an angle.
+    pub fn turn(self) -> Option<f64> {
+        if let Self::Direction { turn } = self { Some(turn) } else { None }
     }
 
     /// The ends of its scale, if it has any.

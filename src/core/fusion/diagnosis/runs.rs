@@ -1,21 +1,19 @@
 //! Runs of equal values, and the step: the smallest difference that a sensor shows.
 
-use crate::fusion::diagnosis::Peers;
+use serde::{Deserialize, Serialize};
+
+use crate::fusion::circle::shortest;
 use crate::time::Wall;
 
 /// A difference must have been seen so often before it is taken for the sensor's step.
 const STEP_SEEN: u8 = 3;
 /// After so many changes, a sensor without a step has shown that it has none.
 const CHANGES: u8 = 8;
-/// A shorter run is never suspicious.
-const RUN_MIN: f32 = 12.0;
-/// Nor is one that is less than this many times as long as the longest lately.
-const RUN_LONGER: f32 = 3.0;
 /// Runs over which it is forgotten how long they can get.
 const MEMORY: f32 = 64.0;
 
 /// The smallest difference between values that follow each other.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub struct Steps {
     smallest: f64,
     /// How often about this difference was seen.
@@ -58,20 +56,26 @@ impl Steps {
 }
 
 /// Equal values in a row, and what the peers did meanwhile.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct Runs {
     length: u32,
     since: Wall,
     /// As long as runs of this sensor get.
     longest: f32,
     /// What the peers said when the run began.
-    peers: Option<f64>,
+    peers: Option<f32>,
+    /// The farthest that they have moved since.
+    moved: f32,
+    /// Whether the sensor has been away from its baseline during the run.
+    pub was_away: bool,
+    /// Whether the run is a fault. It stays one for as long as it lasts: the peers may come back to the value.
+    pub is_stuck: bool,
 }
 
 impl Runs {
     /// Of a sensor that has just spoken for the first time.
     pub fn new(at: Wall) -> Self {
-        Self { length: 1, since: at, longest: 1.0, peers: None }
+        Self { length: 1, since: at, longest: 1.0, peers: None, moved: 0.0, was_away: false, is_stuck: false }
     }
 
     /// Since when the sensor says the same.
@@ -79,9 +83,9 @@ impl Runs {
         self.since
     }
 
-    /// By how much the peers have moved since.
-    pub fn moved(&self, peers: Peers) -> f64 {
-        self.peers.map_or(0.0, |start| peers.value - start)
+    /// The farthest that the peers have moved since.
+    pub fn moved(&self) -> f64 {
+        f64::from(self.moved)
     }
 
     /// The same value again.
@@ -89,17 +93,26 @@ impl Runs {
         self.length = self.length.saturating_add(1);
     }
 
-    /// Another value. What the sensor has left by itself teaches how long runs can get.
+    /// Another value. What the sensor has left by itself teaches how long runs can get; a fault only doubles that.
     pub fn end(&mut self, at: Wall) {
-        let length = self.length as f32;
-        self.longest = length.max(self.longest + (length - self.longest) / MEMORY);
-        (self.length, self.since, self.peers) = (1, at, None);
+        let length = if self.is_stuck { (self.length as f32).min(2.0 * self.longest) } else { self.length as f32 };
+        *self = Self { longest: length.max(self.longest + (length - self.longest) / MEMORY), ..Self::new(at) };
     }
 
-    /// Whether the run is far longer than usual while the peers have moved by more than `enough`.
-    pub fn is_stuck(&mut self, peers: Peers, enough: f64) -> bool {
-        self.peers.get_or_insert(peers.value);
-        self.length as f32 > RUN_MIN + RUN_LONGER * self.longest && self.moved(peers).abs() > enough
+    /// Takes what the peers say. Of angles, `turn` is a full turn.
+    pub fn beside(&mut self, peers: f64, turn: Option<f64>) {
+        let moved = shortest(f64::from(peers as f32 - *self.peers.get_or_insert(peers as f32)), turn) as f32;
+        self.moved = if moved.abs() > self.moved.abs() { moved } else { self.moved };
+    }
+
+    /// Forgets what the peers said: their level is another one from now on.
+    pub fn forget_peers(&mut self) {
+        self.peers = None;
+    }
+
+    /// Whether the run has more than `readings` and `times` the longest one lately.
+    pub fn is_longer(&self, readings: f32, times: f32) -> bool {
+        self.length as f32 > readings + times * self.longest
     }
 }
 

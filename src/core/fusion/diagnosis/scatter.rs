@@ -1,5 +1,7 @@
 //! Noise: how much a sensor scatters from one reading to the next, now and usually.
 
+use serde::{Deserialize, Serialize};
+
 /// Mean of |x''| of white noise of standard deviation 1: the root of 6 times the root of 2 over pi.
 pub const SECOND_DIFFERENCE: f64 = 1.954_410_047_6;
 /// Readings over which the noise of now is averaged.
@@ -16,7 +18,7 @@ const NOISY_CLAIMED: f64 = 3.0;
 const CAP: f64 = 2.0;
 
 /// Noise is what second differences show: a ramp, however steep, has none.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct Scatter {
     recent: [f64; 2],
     now: f64,

@@ -3,6 +3,7 @@ use crate::fusion::diagnosis::impossible::Impossible;
 use crate::rng::Rng;
 
 mod days;
+mod weeks;
 
 const BEGAN_MS: u64 = 1_700_000_000_000;
 const HOUR: u64 = 3_600_000;
@@ -66,7 +67,7 @@ fn what_no_sensor_measures_is_refused_with_the_first_reading_and_with_a_later_on
         ("°F", "x", &[-460.0, -196.6, -196.600_006, 185.0, -999.0]),
         ("K", "x", &[-0.1, 146.15, 358.15, -999.0]),
         ("", "freezer/temperature", &[-127.0, -999.0]),
-        ("%", "bath/humidity", &[110.1, -5.1, 255.0, 655.35, 65535.0, -999.0]),
+        ("%", "bath/humidity", &[110.1, -5.1, 999.9, -99.9, 255.0, 655.35, 65535.0, -999.0]),
         ("%RH", "x", &[120.0]),
         ("lx", "x", &[-999.0, -32768.0]),
         ("hPa", "x", &[-9999.0, -999.0]),
@@ -90,7 +91,7 @@ fn the_same_numbers_are_values_where_they_can_be() {
     for (unit, channel, values) in [
         ("°C", "x", &[-80.0, 84.9, 125.0, 1200.0, 99.9, -89.2][..]),
         ("°F", "x", &[85.0, 98.6, 212.0]),
-        ("%", "bath/humidity", &[0.0, 85.0, 100.0, 103.0]),
+        ("%", "bath/humidity", &[0.0, 85.0, 99.0, 99.9, 99.99, 100.0, 103.0]),
         ("%", "x/usage", &[250.0, -127.0]),
         ("lx", "x", &[65535.0, 32767.0, 85.0]),
         ("W", "x", &[-999.0, -9999.0, 32767.0, 65535.0]),

@@ -517,3 +517,68 @@ fn a_sketchs_interval_is_that_of_its_sensors_and_a_cell() {
     let share = Share::new(members, EXACT_MAX, &terms, NOW);
     assert_eq!(estimate(subject(), &Partial::of(region(0), share), &terms, NOW).status, Status::Ok);
 }
+
+fn explained(members: Vec<Member>) -> (Estimate, Vec<Contribution>) {
+    explain(subject(), &of(members), &terms(), NOW)
+}
+
+fn stating(values: &[(f64, f64)]) -> Vec<Member> {
+    values.iter().enumerate().map(|(i, (value, sigma))| Member { sigma: Some(*sigma), ..member(i, *value) }).collect()
+}
+
+proptest! {
+    #[test]
+    fn the_weights_that_are_shown_give_the_estimate(
+        values in prop::collection::vec((19.0..21.0, prop::option::of(0.01..0.5)), 1..16),
+    ) {
+        let members = values.iter().enumerate().map(|(i, (value, sigma))| Member { sigma: *sigma, ..member(i, *value) });
+        let (found, parts) = explained(members.collect());
+        let weighed: f64 = parts.iter().map(|part| part.weight * part.value.unwrap()).sum();
+        prop_assert!(found.value.is_none_or(|value| (value - weighed).abs() < 1e-3), "{weighed}: {found:?}");
+    }
+}
+
+#[test]
+fn a_shared_error_is_not_averaged_away_and_explains_no_disagreement() {
+    for count in [1, 4, 100, 2 * EXACT_MAX] {
+        let (found, _) = explained((0..count).map(|i| Member { shared_sigma: Some(0.5), ..member(i, 20.0) }).collect());
+        assert!((0.5..0.52).contains(&found.sigma.unwrap()), "{found:?}");
+        assert!((found.shared_sigma.unwrap() - 0.5).abs() < 1e-9 && found.interval.unwrap().holds(21.9), "{found:?}");
+    }
+    let apart = [20.0, 21.5].iter().enumerate().map(|(i, v)| Member { shared_sigma: Some(0.5), ..member(i, *v) });
+    assert_eq!(explained(apart.collect()).0.status, Status::Inconsistent);
+    let (partly, _) = explained(vec![Member { shared_sigma: Some(0.5), ..member(0, 20.0) }, member(1, 20.0)]);
+    assert!(partly.sigma > Some(0.5) && partly.shared_sigma.is_none(), "{partly:?}");
+}
+
+#[test]
+fn a_reference_is_not_outvoted_and_the_others_take_over_when_it_fails() {
+    let mut members = stating(&[(20.0, 0.02), (22.6, 0.3), (22.5, 0.3), (22.7, 0.3), (22.6, 0.3)]);
+    members[0].reference = true;
+    let (found, parts) = explained(members.clone());
+    assert_eq!((found.value, found.n, found.used, found.tolerates), (Some(20.0), 5, 1, 0));
+    assert!(found.reference && found.rejected.is_empty() && found.sigma < Some(0.021), "{found:?}");
+    assert_eq!(parts.iter().map(|part| part.weight).collect::<Vec<_>>(), [1.0, 0.0, 0.0, 0.0, 0.0]);
+    members[0].fault = Some("stuck".into());
+    let (found, _) = explained(members);
+    assert!(!found.reference && (found.value.unwrap() - 22.6).abs() < 0.01, "{found:?}");
+}
+
+#[test]
+fn a_jump_that_most_sensors_share_is_no_spike() {
+    let members = |jumped: &[f64], stayed: &[f64]| -> Vec<Member> {
+        let marked = |(i, value): (usize, &f64)| Member {
+            fault: (i < jumped.len()).then(|| "spike".into()),
+            ..member(i, *value)
+        };
+        jumped.iter().chain(stayed).enumerate().map(marked).collect()
+    };
+    let value = |jumped: &[f64], stayed: &[f64]| explained(members(jumped, stayed)).0.value.map(f64::round);
+    assert_eq!((value(&[40.0, 40.1, 39.9], &[]), value(&[40.0, 40.1], &[20.0])), (Some(40.0), Some(40.0)));
+    assert_eq!((value(&[40.0], &[]), value(&[40.0, 40.1], &[20.0, 20.1])), (None, Some(20.0)));
+    assert_eq!(value(&[40.0, 0.0], &[20.0]), Some(20.0), "not the same way");
+    let heard_twice = members(&[40.0, 40.0], &[]).into_iter().map(|m| Member { device: Some("radio".into()), ..m });
+    assert_eq!(explained(heard_twice.collect()).0.value, None);
+    let second = Terms { edition: serde_json::from_str("2").unwrap(), ..terms() };
+    assert_eq!(estimate(subject(), &of(members(&[40.0, 40.1, 39.9], &[])), &second, NOW).value, None);
+}

@@ -49,6 +49,7 @@ pub(in crate::fusion) fn exact<'a>(
     let part = |((member, d), part): (&(&'a Member, Datum), &bool)| Part {
         member,
         sigma: Some(d.sigma),
+        weight: if *part { 1.0 / (d.sigma * d.sigma) } else { 0.0 },
         off: Some(d.value - location.value),
         reason: (!part).then_some(OUTLIER),
     };

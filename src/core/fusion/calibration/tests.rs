@@ -1,0 +1,121 @@
+use super::fit::{Fit, Table, Unfit, fit};
+use super::*;
+use crate::fusion::estimate::Estimate;
+use crate::fusion::groups::Groups;
+use crate::fusion::params::{FusionParams, GroupRule, Rules};
+use crate::id::{Channel, NodeId, RegionId};
+use crate::reading::Reading;
+use crate::rng::Rng;
+use crate::time::Wall;
+
+const PLAIN: Record = Record { offset: 0.0, gain: 1.0, scatter: None, shared_sigma: None, range: None };
+
+fn rules(sensors: Vec<SensorRule>) -> Result<Rules, String> {
+    let all =
+        GroupRule { name: "all".into(), channels: vec!["**".into()], shared_sigma: Some(3.0), ..GroupRule::default() };
+    Rules::new(FusionParams { groups: vec![all], sensors, ..FusionParams::default() }).map_err(|error| error.why)
+}
+
+/// The estimate of a group that has only the sensor `a/temp`.
+fn alone(sensors: Vec<SensorRule>, value: f64) -> Estimate {
+    let (mut groups, now) = (Groups::new(rules(sensors).unwrap()), Wall::from_millis(1));
+    let (region, node) = (RegionId::new("eu").unwrap(), NodeId::new("gw").unwrap());
+    groups.put(&region, &node, &Channel::new("a/temp").unwrap(), &Reading::new(value, now));
+    groups.estimate(&groups.subjects().pop().unwrap().0, Some(&region), now)
+}
+
+#[test]
+fn a_record_corrects_the_value_and_hides_no_other_rule() {
+    let record = Record { offset: -1.0, gain: 2.0, ..PLAIN }.to_rule("gw:a/temp".into());
+    let general = SensorRule {
+        sensors: "**".into(),
+        sigma: Some(2.0),
+        max: Some(15.0),
+        offset: Some(9.0),
+        ..SensorRule::default()
+    };
+    let found = alone(vec![record.clone(), general.clone()], 10.0);
+    assert_eq!((found.value, found.sigma), (Some(19.0), Some(5.0)), "twice its sigma, and that of the group");
+    assert_eq!(alone(vec![record.clone(), general.clone()], 16.0).rejected[0].reason, "range");
+    assert_eq!(alone(vec![general, record], 10.0).value, Some(19.0), "the first record counts");
+}
+
+#[test]
+fn the_errors_of_a_record_replace_the_stated_ones_and_grow_outside_its_range() {
+    let record = Record { scatter: Some(0.3), shared_sigma: Some(0.4), range: Some([10.0, 20.0]), ..PLAIN };
+    let sigma = |value: f64| alone(vec![record.to_rule("a/temp".into())], value).sigma.unwrap();
+    assert!((sigma(15.0) - 0.5).abs() < 1e-9 && (sigma(23.0) - 0.5 * 2f64.sqrt()).abs() < 1e-9);
+    assert_eq!([22.0, 24.0].map(|value| record.is_extrapolated(value)), [false, true]);
+}
+
+#[test]
+fn a_record_that_cannot_be_is_refused() {
+    let why = |record: Record| rules(vec![record.to_rule("a".into())]).unwrap_err();
+    assert!(why(Record { gain: 0.0, ..PLAIN }).starts_with("gain must be"));
+    assert!(why(Record { offset: f64::NAN, ..PLAIN }).starts_with("offset must be"));
+    assert!(why(Record { scatter: Some(-1.0), ..PLAIN }).starts_with("scatter must be"));
+    assert!(why(Record { range: Some([2.0, 1.0]), ..PLAIN }).starts_with("range must be"));
+    let dated = SensorRule { sensors: "a".into(), date: Some("2026".into()), ..SensorRule::default() };
+    assert!(rules(vec![dated]).unwrap_err().ends_with("add offset or gain"));
+}
+
+/// Two days of a value that rises and falls, as `of` shows it, with some noise.
+fn column(seed: u64, of: impl Fn(f64) -> f64) -> Vec<Option<f64>> {
+    let mut rng = Rng::new(seed);
+    (0..96).map(|row| Some(of(20.0 + 4.0 * (f64::from(row) / 7.6).sin()) + 0.02 * (rng.unit() - 0.5))).collect()
+}
+
+fn against(sensors: &[Vec<Option<f64>>], reference: Option<&[Option<f64>]>) -> Fit {
+    fit(&Table { sensors, records: &[], reference, turn: None })
+}
+
+fn corrects(found: &Fit, sensor: usize, raw: f64, to: f64) -> bool {
+    (found.sensors[sensor].unwrap().record.correct(raw) - to).abs() < 0.02
+}
+
+#[test]
+fn a_reference_gives_offset_and_gain_and_sensors_that_cannot_be_fitted_are_named() {
+    let mut rare = column(3, |x| x);
+    rare[5..].fill(None);
+    let sensors = [column(1, |x| x + 2.0), column(2, |x| 1.2 * x), rare, vec![Some(7.0); 96], column(4, |x| -x)];
+    let found = against(&sensors, Some(&column(9, |x| x)));
+    assert!(corrects(&found, 0, 27.0, 25.0) && corrects(&found, 1, 30.0, 25.0), "{found:?}");
+    assert_eq!(found.sensors[2..], [Err(Unfit::TooFew(5)), Err(Unfit::Unrelated), Err(Unfit::Unrelated)]);
+    assert!(found.mean.is_some_and(|mean| mean.raw > 2.9 && mean.corrected < 0.02), "{found:?}");
+}
+
+#[test]
+fn the_error_is_that_of_each_half_with_the_fit_of_the_other() {
+    let mut moved = column(1, |x| x);
+    moved[48..].iter_mut().flatten().for_each(|value| *value += 1.0);
+    let record = against(&[moved], Some(&column(9, |x| x))).sensors[0].unwrap().record;
+    assert!((record.shared_sigma.unwrap() - 1.0).abs() < 0.02, "the fit of all is only 0.5 off: {record:?}");
+}
+
+#[test]
+fn against_the_peers_the_level_stays_also_when_one_is_missing_for_a_time() {
+    let mut sensors = [column(1, |x| x - 1.0), column(2, |x| x + 0.2), column(3, |x| x + 0.8)];
+    sensors[0][10..30].fill(None);
+    let found = against(&sensors, None);
+    assert!(corrects(&found, 0, 19.0, 20.0) && corrects(&found, 2, 20.8, 20.0), "{found:?}");
+    assert_eq!((found.mean, found.sensors[0].unwrap().record.shared_sigma), (None, None));
+    assert_eq!(against(&sensors[..1], None).sensors, [Err(Unfit::TooFew(0))]);
+}
+
+#[test]
+fn renewing_against_the_peers_keeps_the_level_of_their_records() {
+    let record = Some(Record { offset: -2.0, shared_sigma: Some(0.3), ..PLAIN });
+    let sensors = [column(1, |x| x + 5.0), column(2, |x| x + 2.0), column(3, |x| x + 2.0)];
+    let found = fit(&Table { sensors: &sensors, records: &[record; 3], reference: None, turn: None });
+    assert!(corrects(&found, 0, 25.0, 20.0) && corrects(&found, 1, 22.0, 20.0), "{found:?}");
+    assert_eq!(found.sensors[0].unwrap().record.shared_sigma, Some(0.3));
+}
+
+#[test]
+fn a_vane_gets_an_offset_across_north() {
+    let vane = |seed: u64, offset: f64| column(seed, |x| (10.0 * (x - 20.0) + offset).rem_euclid(360.0));
+    let (sensors, reference) = ([vane(1, -15.0), vane(2, 180.0)], vane(9, 0.0));
+    let found = fit(&Table { sensors: &sensors, records: &[], reference: Some(&reference), turn: Some(360.0) });
+    assert!(corrects(&found, 0, 100.0, 115.0), "{found:?}");
+    assert!((found.sensors[1].unwrap().record.offset.abs() - 180.0).abs() < 0.02, "{found:?}");
+}
