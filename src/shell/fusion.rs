@@ -162,7 +162,8 @@ impl Fuser {
         let peers = sensors.iter().map(|(channel, unit)| {
             let places = groups.of(&Sensor { node: node.clone(), channel: channel.clone() });
             // What a rule puts together belongs together more surely than what has the same name.
-            places.iter().rev().find_map(|(key, region)| {
+            let is_derived = |key: &GroupKey| key.rule.as_deref().is_some_and(|name| groups.rules().is_derived(name));
+            places.iter().rev().filter(|(key, _)| !is_derived(key)).find_map(|(key, region)| {
                 let estimate = estimated.entry(key).or_insert_with(|| groups.estimate(key, Some(region), now));
                 // The faulty one of three is compared with the two that agree.
                 let is_enough = estimate.status == Status::Ok && estimate.n >= PEERS_MIN && estimate.used >= 2;
@@ -170,6 +171,13 @@ impl Fuser {
             })
         });
         Ok(peers.collect())
+    }
+
+    /// What `look` makes of the groups, and of the wall clock that the node believes.
+    pub(crate) async fn with_groups<T>(&self, look: impl FnOnce(&Groups, Wall) -> T) -> Result<T, AskError> {
+        let mut state = self.state.lock().await;
+        let now = self.catch_up(&mut state).await?;
+        Ok(look(&state.as_ref().expect("it has just caught up").groups, now))
     }
 
     /// Files what has changed, or everything at first; the wall clock that the node believes.

@@ -1,32 +1,41 @@
 //! Diagnosis of this gateway's own sensors: their readings are judged on their way in, and those of a faulty one marked.
 //!
-//! A sensor is judged by its own past and by its peers, the sensors that measure the same. What the peers say is estimated
-//! beside the readings, every two seconds and once for each group of sensors, so that no reading waits for it.
+//! A sensor is judged by its own past when a reading arrives. It is compared with its peers, the sensors that measure the
+//! same, beside the readings: every two seconds and once for each group, so that no reading waits for it. [`store`] keeps
+//! what was learned across restarts.
 
-use std::collections::BTreeMap;
+mod store;
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
+use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::Duration;
 
-use tokio::time::MissedTickBehavior;
+use tokio::sync::Mutex as AsyncMutex;
 
 use crate::config::fusion::FusionConfig;
 use crate::fusion::Fuser;
+use crate::intake::diagnosis::store::{Saved, Store};
 use crate::offload::offload;
-use sensorctl_core::fusion::diagnosis::{Diagnosis, Limits, Observation, Peers, Verdict};
+use sensorctl_core::fusion::diagnosis::{Comparison, Diagnosis, Fault, Learned, Levels, Limits, Observation, Verdict};
 use sensorctl_core::fusion::groups::quantity;
 use sensorctl_core::fusion::kind::Kind;
+use sensorctl_core::fusion::partial;
 use sensorctl_core::id::Channel;
 use sensorctl_core::node::Node;
 use sensorctl_core::reading::{NOTE_BYTES_MAX, Quality, Reading};
 use sensorctl_core::state::entry::Key;
-use sensorctl_core::time::{Mono, Now};
+use sensorctl_core::time::{Mono, Now, Wall};
 use sensorctl_runtime::runner::{AskError, NodeHandle};
 use sensorctl_runtime::task;
 use sensorctl_runtime::telemetry::fusion::StandingFault;
 
-/// Time between two estimates of what the peers say.
-const PEERS_INTERVAL: Duration = Duration::from_secs(2);
+/// Time between two comparisons with the peers. It is shorter where `drift_after` would otherwise hold too few.
+const COMPARE_INTERVAL: Duration = Duration::from_secs(2);
+const COMPARISONS_MIN: u32 = 24;
+/// After a start, the node may lack the channel of a stored sensor for this long: a crash has lost its last readings.
+const RETURNS_WITHIN: Duration = Duration::from_secs(6 * 3600);
 
 /// Judges readings of own sensors. Cheap to clone.
 #[derive(Clone)]
@@ -37,13 +46,22 @@ struct Shared {
     fuser: Fuser,
     config: FusionConfig,
     sensors: Mutex<Sensors>,
+    levels: Mutex<Levels>,
+    /// Absent without a data directory.
+    store: Option<AsyncMutex<Store>>,
 }
 
 #[derive(Default)]
 struct Sensors {
     by_channel: BTreeMap<Channel, Sensor>,
-    /// Whether a task estimates what the peers say.
-    peers_are_asked: bool,
+    /// What was learned before the start, of sensors that have not spoken since.
+    stored: BTreeMap<Channel, Learned>,
+    /// Stored sensors whose channels have not been seen in the node yet, and until when they are waited for.
+    awaited: BTreeMap<Channel, Mono>,
+    /// Whether a lasting fault has begun or ended, or a sensor has gone, since all that was saved.
+    has_news: bool,
+    /// Whether a task compares them with their peers.
+    are_compared: bool,
 }
 
 struct Sensor {
@@ -53,8 +71,12 @@ struct Sensor {
     setup: Setup,
     /// When its last reading came.
     read_at: Mono,
-    /// What its peers say, if there are enough of them.
-    peers: Option<Peers>,
+    /// The time of the last reading that was compared with its peers.
+    compared: Option<Wall>,
+    /// Its group, and how many sensors had a value there at that time.
+    group: Option<(u64, usize)>,
+    /// Its lasting fault at that time.
+    fault: Option<Fault>,
 }
 
 /// Kind and limits of a sensor. They are kept between readings, since they change only with its unit.
@@ -67,9 +89,19 @@ struct Setup {
 }
 
 impl Diagnoser {
-    /// Judges the sensors of `node`.
+    /// Judges the sensors of `node`, and forgets what it has learned when it ends.
     pub fn new(node: NodeHandle, fuser: Fuser, config: FusionConfig) -> Self {
-        Self(Arc::new(Shared { node, fuser, config, sensors: Mutex::default() }))
+        Self::open(node, fuser, config, None)
+    }
+
+    /// The same, but what it learns is kept in the data directory, if there is one.
+    pub(crate) fn open(node: NodeHandle, fuser: Fuser, config: FusionConfig, dir: Option<&Path>) -> Self {
+        let now = node.clock().now().mono;
+        let (store, saved) = dir.filter(|_| config.diagnose).map(|dir| Store::open(dir, now)).unzip();
+        let Saved { sensors: stored, levels } = saved.unwrap_or_default();
+        let awaited = stored.keys().map(|channel| (channel.clone(), now + RETURNS_WITHIN)).collect();
+        let (sensors, levels) = (Mutex::new(Sensors { stored, awaited, ..Sensors::default() }), Mutex::new(levels));
+        Self(Arc::new(Shared { node, fuser, config, sensors, levels, store: store.map(AsyncMutex::new) }))
     }
 
     /// Takes the good quality from readings of faulty sensors, whose notes say why; and says in which steps sensors
@@ -81,19 +113,38 @@ impl Diagnoser {
         let excludes = |channel: &Channel| channel.is_system() || self.0.node.params().fusion.excludes(channel);
         let now = self.0.node.clock().now();
         let mut sensors = self.0.sensors();
-        for (channel, reading) in readings {
+        let mut leapt = Vec::new();
+        for (at, (channel, reading)) in readings.iter_mut().enumerate() {
             let Some(value) = reading.value.filter(|_| reading.quality.is_good() && !excludes(channel)) else {
                 continue;
             };
-            if let Some(verdict) = self.0.judge(&mut sensors.by_channel, channel, reading, value, now) {
-                reading.quality = Quality::Uncertain;
-                reading.note = Some(note(&verdict));
+            match self.0.judge(&mut sensors, channel, reading, value, now) {
+                Some(verdict) if verdict.fault == Fault::Spike => leapt.push((at, verdict)),
+                Some(verdict) => mark_faulty(reading, &verdict),
+                None => {}
             }
-            if !sensors.peers_are_asked {
-                sensors.peers_are_asked = true;
-                task::spawn(ask_peers(Arc::downgrade(&self.0)));
+            if !sensors.are_compared {
+                sensors.are_compared = true;
+                task::spawn(keep_comparing(Arc::downgrade(&self.0), self.0.config.drift_after));
             }
         }
+        let may_share = leapt.iter().any(|(at, _)| sensors.by_channel[&readings[*at].0].leap().is_some());
+        let shared = if may_share { sensors.shared_leaps(now.mono) } else { Vec::new() };
+        for (at, verdict) in leapt {
+            let (channel, reading) = &mut readings[at];
+            let sensor = sensors.by_channel.get_mut(channel).expect("it was just judged");
+            // A sensor may have several readings here, and only its last one is known to be shared.
+            let is_shared =
+                sensor.diagnosis.is_doubted(reading.value) && sensor.leap().is_some_and(|l| shared.contains(&l));
+            if let Some(verdict) = if is_shared { sensor.diagnosis.share_leap() } else { Some(verdict) } {
+                mark_faulty(reading, &verdict);
+            }
+        }
+    }
+
+    /// Writes down what was learned.
+    pub(crate) async fn save(&self) {
+        self.0.save(|_, _| true).await;
     }
 
     /// Drops the sensors whose channels the node has dropped.
@@ -114,10 +165,11 @@ impl Diagnoser {
     }
 }
 
-/// Estimates what the peers say until every sensor has fallen silent; the next reading starts it again.
-async fn ask_peers(shared: Weak<Shared>) {
-    let mut ticks = tokio::time::interval(PEERS_INTERVAL);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+/// Compares sensors with their peers until every one has fallen silent; the next reading starts it again.
+async fn keep_comparing(shared: Weak<Shared>, drift_after: Duration) {
+    let mut ticks =
+        tokio::time::interval((drift_after / COMPARISONS_MIN).clamp(Duration::from_millis(1), COMPARE_INTERVAL));
+    ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
         let Some(shared) = shared.upgrade() else { return };
@@ -126,14 +178,52 @@ async fn ask_peers(shared: Weak<Shared>) {
             return;
         }
         let Some(heard) = shared.heard() else { return };
-        let fuser = shared.fuser.clone();
-        let (Ok(peers), heard) = offload(async move { (fuser.peers_of(&heard).await, heard) }).await else { return };
-        let mut sensors = shared.sensors();
-        for ((channel, _), peers) in heard.iter().zip(peers) {
-            if let Some(sensor) = sensors.by_channel.get_mut(channel) {
-                sensor.peers = peers;
-            }
+        let comparing = shared.clone();
+        if offload(async move { comparing.compare(&heard).await }).await.is_err() {
+            return;
         }
+        let now = shared.node.clock().now().mono;
+        shared.save(|store, has_news| store.is_due(now, has_news, drift_after)).await;
+    }
+}
+
+impl Sensors {
+    /// The groups and directions in which most sensors have just leapt.
+    fn shared_leaps(&self, now: Mono) -> Vec<Leap> {
+        let mut counts: BTreeMap<Leap, usize> = BTreeMap::new();
+        for leap in self.by_channel.values().filter(|sensor| sensor.is_heard(now)).filter_map(Sensor::leap) {
+            *counts.entry(leap).or_default() += 1;
+        }
+        counts.into_iter().filter(|(leap, count)| 2 * count > leap.size).map(|(leap, _)| leap).collect()
+    }
+}
+
+/// A doubted leap within a group.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Leap {
+    group: u64,
+    /// The number of the group's sensors.
+    size: usize,
+    is_up: bool,
+}
+
+impl Sensor {
+    fn is_heard(&self, now: Mono) -> bool {
+        now.since(self.read_at).as_millis() <= u128::from(self.limits.silent_after_ms)
+    }
+
+    fn leap(&self) -> Option<Leap> {
+        let (by, (group, size)) = self.diagnosis.doubted_leap().zip(self.group)?;
+        Some(Leap { group, size, is_up: by > 0.0 })
+    }
+
+    /// Takes a comparison, once for each reading. Whether its lasting fault is another one than the last time.
+    fn compare(&mut self, comparison: Option<Comparison>) -> bool {
+        if let Some(comparison) = comparison.filter(|comparison| self.compared != Some(comparison.time)) {
+            (self.compared, self.group) = (Some(comparison.time), Some(comparison.group));
+            self.diagnosis.compare(&comparison, &self.limits);
+        }
+        std::mem::replace(&mut self.fault, self.diagnosis.lasting_fault()) != self.fault
     }
 }
 
@@ -142,35 +232,76 @@ impl Shared {
         self.sensors.lock().expect("no holder panics")
     }
 
+    fn levels(&self) -> MutexGuard<'_, Levels> {
+        self.levels.lock().expect("no holder panics")
+    }
+
     /// Drops the sensors whose channels the node has dropped, since they were forgotten or not written for long.
     async fn drop_gone(&self) -> Result<(), AskError> {
-        let channels: Vec<Channel> = self.sensors().by_channel.keys().cloned().collect();
+        let channels: Vec<Channel> = {
+            let sensors = self.sensors();
+            sensors.by_channel.keys().chain(sensors.stored.keys()).cloned().collect()
+        };
         let is_gone = |node: &Node, channel: &Channel| {
             node.replica().get(&Key::new(node.params().node.clone(), channel.clone())).is_none()
         };
-        let gone = move |node: &Node, _| channels.into_iter().filter(|c| is_gone(node, c)).collect::<Vec<_>>();
+        let gone = move |node: &Node, _| channels.into_iter().filter(|c| is_gone(node, c)).collect::<BTreeSet<_>>();
         let gone = self.node.inspect(gone).await?;
-        let mut sensors = self.sensors();
-        gone.iter().for_each(|channel| drop(sensors.by_channel.remove(channel)));
+        let now = self.node.clock().now().mono;
+        let sensors = &mut *self.sensors();
+        sensors.awaited.retain(|channel, until| gone.contains(channel) && now < *until);
+        for channel in gone.iter().filter(|channel| !sensors.awaited.contains_key(*channel)) {
+            let had_learned = sensors.by_channel.remove(channel).is_some_and(|sensor| sensor.compared.is_some());
+            sensors.has_news |= sensors.stored.remove(channel).is_some() || had_learned;
+        }
         Ok(())
     }
 
-    /// The sensors that have not fallen silent, with their units. Without any, the task that asks ends.
-    fn heard(&self) -> Option<Vec<(Channel, Option<String>)>> {
-        let now = self.node.clock().now().mono;
+    /// The sensors that have not fallen silent, with their units. Without any, the task that compares ends.
+    fn heard(&self) -> Option<Vec<(partial::Sensor, Option<String>)>> {
+        let (now, node) = (self.node.clock().now().mono, &self.node.params().node);
         let mut sensors = self.sensors();
-        let is_heard =
-            |sensor: &Sensor| now.since(sensor.read_at).as_millis() <= u128::from(sensor.limits.silent_after_ms);
-        let heard = sensors.by_channel.iter().filter(|(_, sensor)| is_heard(sensor));
-        let unit = |sensor: &Sensor| sensor.diagnosis.unit().map(str::to_owned);
-        let heard: Vec<_> = heard.map(|(channel, sensor)| (channel.clone(), unit(sensor))).collect();
-        sensors.peers_are_asked = !heard.is_empty();
-        sensors.peers_are_asked.then_some(heard)
+        let heard = sensors.by_channel.iter().filter(|(_, sensor)| sensor.is_heard(now)).map(|(channel, sensor)| {
+            let unit = sensor.diagnosis.unit().map(str::to_owned);
+            (partial::Sensor { node: node.clone(), channel: channel.clone() }, unit)
+        });
+        let heard: Vec<_> = heard.collect();
+        sensors.are_compared = !heard.is_empty();
+        sensors.are_compared.then_some(heard)
+    }
+
+    async fn compare(&self, heard: &[(partial::Sensor, Option<String>)]) -> Result<(), AskError> {
+        let drift_after_ms = self.config.drift_after.as_millis() as u64;
+        let compared = self.fuser.with_groups(|groups, now| self.levels().compare(groups, heard, drift_after_ms, now));
+        let compared = compared.await?;
+        let sensors = &mut *self.sensors();
+        for ((own, _), comparison) in heard.iter().zip(compared) {
+            sensors.has_news |=
+                sensors.by_channel.get_mut(&own.channel).is_some_and(|sensor| sensor.compare(comparison));
+        }
+        Ok(())
+    }
+
+    /// Writes down what was learned, if that `is_due` by the store and by whether there are news.
+    async fn save(&self, is_due: impl FnOnce(&Store, bool) -> bool) {
+        let Some(store) = &self.store else { return };
+        let mut store = store.lock().await;
+        let sensors = {
+            let mut sensors = self.sensors();
+            if !is_due(&store, sensors.has_news) {
+                return;
+            }
+            sensors.has_news = false;
+            let learned = |(channel, sensor): (&Channel, &Sensor)| Some((channel.clone(), sensor.diagnosis.learned()?));
+            sensors.by_channel.iter().filter_map(learned).chain(sensors.stored.clone()).collect()
+        };
+        let levels = self.levels().clone();
+        store.write(Saved { sensors, levels }, self.node.clock().now().mono).await;
     }
 
     fn judge(
         &self,
-        sensors: &mut BTreeMap<Channel, Sensor>,
+        Sensors { by_channel: sensors, stored, .. }: &mut Sensors,
         channel: &Channel,
         reading: &mut Reading,
         value: f64,
@@ -192,11 +323,13 @@ impl Shared {
             arrived: now.wall,
         };
         let sensor = sensors.entry(channel.clone()).or_insert_with(|| {
-            let diagnosis = Diagnosis::new(&heard);
-            Sensor { diagnosis, limits, setup, read_at: now.mono, peers: None }
+            let resume = |learned| Diagnosis::resume(&heard, learned);
+            let diagnosis = stored.remove(channel).map_or_else(|| Diagnosis::new(&heard), resume);
+            let fault = diagnosis.lasting_fault();
+            Sensor { diagnosis, limits, setup, read_at: now.mono, compared: None, group: None, fault }
         });
         (sensor.limits, sensor.setup, sensor.read_at) = (limits, setup, now.mono);
-        let verdict = sensor.diagnosis.observe(&heard, &limits, sensor.peers);
+        let verdict = sensor.diagnosis.observe(&heard, &limits, None);
         if reading.sigma.is_none() {
             reading.step = reading.step.or_else(|| sensor.diagnosis.step());
         }
@@ -213,7 +346,7 @@ impl Shared {
             min: known.and_then(|rule| rule.min),
             max: known.and_then(|rule| rule.max),
             drift_after_ms: self.config.drift_after.as_millis() as u64,
-            silent_after_ms: params.fusion.params().ttl_ms.saturating_mul(3),
+            silent_after_ms: params.fusion.ttl_ms(&params.region, &params.node, channel).saturating_mul(3),
         };
         let is_battery = self.config.battery_min > 0.0 && quantity(channel) == self.config.battery_quantity;
         Setup { kind: params.fusion.kind(&params.region, &params.node, channel, unit), limits, is_battery }
@@ -231,13 +364,13 @@ fn note_battery(sensors: &mut BTreeMap<Channel, Sensor>, voltage: &Channel, read
     }
 }
 
-/// The fault's word first: estimates give it as the reason why they do not use a reading.
-fn note(verdict: &Verdict) -> String {
+/// The note has the fault's word first: estimates give it as the reason why they do not use a reading.
+fn mark_faulty(reading: &mut Reading, verdict: &Verdict) {
     let mut note = format!("{}: {}", verdict.fault.as_str(), verdict.why);
     while note.len() > NOTE_BYTES_MAX {
         note.pop();
     }
-    note
+    (reading.quality, reading.note) = (Quality::Uncertain, Some(note));
 }
 
 #[cfg(test)]
@@ -328,6 +461,26 @@ mod tests {
         assert!(diagnoser.0.sensors().by_channel.contains_key(&readings[0].0));
         let note = readings[1].1.note.as_deref().unwrap();
         assert_eq!(note, "range: -127 °C means that nothing was measured: a DS18B20 that does not answer");
+    }
+
+    #[tokio::test]
+    async fn a_leap_that_most_of_a_group_share_is_not_marked() {
+        let bath = GroupRule { name: "bath".into(), channels: vec!["*/humidity".into()], ..GroupRule::default() };
+        let node = node(&[bath]).await;
+        let diagnoser = Diagnoser::new(node.clone(), Fuser::new(node.clone(), 0.0), FusionConfig::default());
+        let (names, began) = (["a/humidity", "b/humidity", "c/humidity"], node.clock().now().wall);
+        put(&node, &names.map(|name| (name, 50.0, "%"))).await;
+        let marked = |ms: u32, values: [f64; 3]| {
+            let at = began + Duration::from_millis(ms.into());
+            let mut readings = [0, 1, 2].map(|i| reading(names[i], values[i], "%", at));
+            diagnoser.mark(&mut readings);
+            readings.map(|(_, reading)| !reading.quality.is_good())
+        };
+        (0..40).for_each(|i| assert_eq!(marked(i, [50.0 + 0.1 * f64::from(i % 2); 3]), [false; 3]));
+        diagnoser.0.compare(&diagnoser.0.heard().unwrap()).await.unwrap();
+        assert_eq!(marked(40, [70.0, 71.0, 69.5]), [false; 3]);
+        assert_eq!(marked(41, [70.1, 71.1, 95.0]), [false, false, true]);
+        node.stop().await;
     }
 
     #[tokio::test]
