@@ -1,6 +1,6 @@
 //! Estimates of real processes, in checkpoints and out of them.
 
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::harness::Cluster;
 
@@ -133,4 +133,128 @@ fn estimates_have_a_past_of_what_came_late_too() {
     let refused = c.run(&["fuse", "lobby/temp", "--since", "2020-01-01", "--every", "1s"]);
     let said = String::from_utf8_lossy(&refused.stderr);
     assert!(!refused.status.success() && said.contains("make it longer"), "{said}");
+}
+
+/// Posts readings to the first gateway.
+fn post(c: &Cluster, readings: &[Value]) {
+    let answer =
+        crate::alone::ask(&c.apis[0], "POST", "/v1/readings", &[("Host", "localhost")], &json!(readings).to_string());
+    assert_eq!(answer.unwrap().0, 200);
+}
+
+/// Stops the cluster, and starts it with these rules added.
+fn restart(c: &Cluster, rules: &str) {
+    c.ok(&["cluster", "stop"]);
+    let text = std::fs::read_to_string(c.file()).unwrap();
+    std::fs::write(c.file(), text.replacen("[[nodes]]", &format!("{rules}\n[[nodes]]"), 1)).unwrap();
+    c.ok(&["cluster", "start", "--detach", "--config", &c.file()]);
+}
+
+const HALL: &str = "[[defaults.fusion.group]]\nname = \"hall\"\nchannels = [\"hall/*/heat\"]\n";
+
+#[test]
+fn records_that_are_fitted_against_a_reference_correct_the_estimate_and_checkpoints_verify() {
+    let c = with(HALL);
+    let all = |truth: f64| {
+        let reading = |channel: &str, value: f64, unit: &str| json!({"channel": channel, "value": value, "unit": unit});
+        vec![
+            reading("hall/a/heat", truth + 2.0, "°C"),
+            reading("hall/b/heat", 1.1 * truth, "°C"),
+            reading("hall/c/heat", 1.8 * (truth + 2.5) + 32.0, "°F"),
+            reading("lab/heat", truth, "°C"),
+        ]
+    };
+    let mut past = Vec::new();
+    for minute in 0..40 {
+        let mut readings = all(18.0 + 0.1 * f64::from(minute));
+        readings.iter_mut().for_each(|reading| reading["time"] = format!("2026-01-01T10:{minute:02}:30Z").into());
+        past.extend(readings);
+    }
+    post(&c, &past);
+    let period = ["--node", "gw-1", "--since", "2026-01-01T10:00:00Z", "--until", "2026-01-01T11:00:00Z"];
+    let args = |more: &[&'static str]| [&["calibrate"], more, &period].concat();
+    let against = args(&["hall", "--against", "lab/heat"]);
+    let fit = c.until("all readings are fitted", || {
+        let fit: Value = serde_json::from_slice(&c.run(&[&against[..], &["-o", "json"]].concat()).stdout).ok()?;
+        (0..3).all(|i| fit["sensors"][i]["spans"] == 40).then_some(fit)
+    });
+    let number = |value: &Value| value.as_f64().unwrap();
+    assert!(number(&fit["mean"]["raw"]) > 2.0 && number(&fit["mean"]["cross_validated"]) < 0.01, "{fit}");
+    assert!((number(&fit["sensors"][2]["record"]["offset"]) + 4.5).abs() < 0.01, "in its own unit: {fit}");
+    assert!(c.fails(1, &args(&["hall", "--against", "lab/none"])).contains("has no good reading in that time"));
+    assert!(c.fails(2, &args(&["hall", "--against", "hall/*/heat"])).contains("matches both"));
+    assert!(c.fails(1, &args(&["attic"])).contains("no group or channel attic"));
+    assert!(!c.ok(&args(&["hall", "--dry-run"])).contains("[[fusion.sensor]]"));
+
+    let said = c.ok(&against);
+    let tables = &said[said.find("[[fusion.sensor]]").unwrap()..];
+    restart(&c, &tables.replace("[[fusion.", "[[defaults.fusion."));
+    post(&c, &all(20.0));
+    c.ok(&["--node", "gw-1", "put", "lab/heat", "20.0", "--unit", "°C", "--ack", "checkpoint"]);
+    let index = c.json(&["--node", "gw-1", "checkpoint", "latest"])["checkpoint"]["index"].to_string();
+    let agreed = c.json(&["--node", "gw-1", "fuse", "--at", &index]);
+    let hall = of(&agreed, "heat", "hall").unwrap();
+    assert!((number(&hall["value"]) - 20.0).abs() < 0.01 && hall["shared_sigma"].is_number(), "{hall}");
+    assert_eq!(c.json(&["checkpoint", "verify"])["ok"], true);
+    assert_eq!(c.json(&["--node", "gw-1", "get", "hall/a/heat"])["readings"][0]["value"], 22.0, "it stays raw");
+    let said = c.ok(&["--node", "gw-1", "sensors"]);
+    assert!(said.contains("gw-1:hall/a/heat is calibrated: gain 1, offset -2 °C ("), "{said}");
+    assert!(said.contains("reference gw-1:lab/heat)") && !said.contains("NO LONGER"), "{said}");
+}
+
+#[test]
+fn a_record_that_a_reference_contradicts_no_longer_holds() {
+    let sensor = |keys: &str| format!("[[defaults.fusion.sensor]]\n{keys}\n");
+    let rules =
+        [sensor("sensors = \"hall/lab/heat\"\nreference = true"), sensor("sensors = \"hall/a/heat\"\noffset = -2.0")];
+    let c = with(&format!("{HALL}{}", rules.concat()));
+    let holds = |raw: f64| {
+        let reading =
+            |channel: &str, value: f64| json!({"channel": channel, "value": value, "unit": "°C", "sigma": 0.05});
+        post(&c, &[reading("hall/lab/heat", 20.0), reading("hall/a/heat", raw)]);
+        c.json(&["--node", "gw-1", "sensors"])["calibrations"][0]["holds"].as_bool()
+    };
+    assert_eq!([holds(22.0), holds(25.0)], [Some(true), Some(false)]);
+    assert!(c.ok(&["--node", "gw-1", "fuse", "--group", "hall"]).contains("reference: gw-1:hall/lab/heat"));
+}
+
+#[test]
+fn a_stuck_sensor_is_still_marked_after_a_restart() {
+    let c = with(&format!("[defaults.fusion]\ndrift_after = \"1s\"\n{HALL}"));
+    let mut others = 20.0;
+    let mut note = || {
+        others += 0.05;
+        let values = [("a", 20.0), ("b", others), ("c", others + 0.1)];
+        post(
+            &c,
+            &values.map(|(name, value)| json!({"channel": format!("hall/{name}/heat"), "value": value, "unit": "°C"})),
+        );
+        c.json(&["--node", "gw-1", "get", "hall/a/heat"])["readings"][0]["note"].as_str().map(str::to_owned)
+    };
+    c.until("it is marked", || note().filter(|note| note.starts_with("stuck")));
+    restart(&c, "");
+    assert!(note().is_some_and(|note| note.starts_with("stuck: has said 20 °C")));
+}
+
+#[test]
+fn a_derived_value_is_shown_has_a_past_and_rings() {
+    let c = with(
+        "[[defaults.fusion.derived]]\nname = \"house\"\noperation = \"sum\"\nof = [\"loads/*/power\"]\n\
+         [[defaults.alarm]]\nname = \"overload\"\ngroup = \"house\"\nabove = 1600.0\n",
+    );
+    let loads = [("a", 3.0, "W"), ("b", 120.0, "W"), ("c", 1.5, "kW")];
+    post(
+        &c,
+        &loads
+            .map(|(name, value, unit)| json!({"channel": format!("loads/{name}/power"), "value": value, "unit": unit})),
+    );
+    for more in [&[][..], &["--since", "1h"]] {
+        c.until("the sum is there", || {
+            let report = c.json(&[&["fuse", "--group", "house"], more].concat());
+            of(&report, "power", "house").filter(|sum| sum["value"] == 1623.0 && sum["derived"] == "sum").map(drop)
+        });
+    }
+    c.until("it rings", || {
+        Some(c.run(&["alarms"]).stdout).filter(|said| String::from_utf8_lossy(said).contains("1623"))
+    });
 }

@@ -36,6 +36,7 @@ pub(super) fn check(raw: &RawNode, mut add: impl FnMut(&[&str], String)) -> (Rul
         method: r.method,
         groups: r.group.clone(),
         sensors: r.sensor.clone(),
+        derived: r.derived.clone(),
         exclude: r.exclude.clone(),
     };
     let rules = match Rules::new(params) {
@@ -85,6 +86,14 @@ pub(super) fn doubts(raw: &RawNode, rules: &Rules) -> Vec<(Vec<String>, String)>
             found.push((at(&["sensor", &place.to_string(), "sensors"]), why));
         }
     }
+    for (place, rule) in r.derived.iter().enumerate() {
+        let groups = rule.of.iter().filter_map(|input| Some(input.rsplit_once(':')?.0));
+        for group in groups.filter(|group| !group.contains(['*', '?', '[']) && rules.rule_of(group).is_none()) {
+            let why =
+                format!("derived {:?}: no [[fusion.group]] is called {group:?}, so it has no such input", rule.name);
+            found.push((at(&["derived", &place.to_string(), "of"]), why));
+        }
+    }
     for (place, text) in r.exclude.iter().enumerate() {
         if let Some(letter) = impossible(text, is_channel) {
             let why = format!("exclude: no channel has {letter:?}, so {text:?} excludes none");
@@ -104,6 +113,9 @@ fn place_of(rule: &str, fusion: &RawFusion) -> (&'static str, usize) {
     // Of two groups with one name the second is refused.
     let group = fusion.group.iter().rposition(|group| rule == format!("group {:?}", group.name));
     let sensor = || fusion.sensor.iter().position(|sensor| rule == format!("sensors {:?}", sensor.sensors));
+    if let Some(place) = fusion.derived.iter().rposition(|derived| rule == format!("derived {:?}", derived.name)) {
+        return ("derived", place);
+    }
     match group {
         Some(place) => ("group", place),
         None if rule == "exclude" => ("exclude", 0),
@@ -135,7 +147,7 @@ fn incompatible(raw: &RawNode, rules: &Rules) -> Vec<String> {
 pub struct FusionConfig {
     /// Whether own sensors are watched, and readings of faulty ones marked.
     pub diagnose: bool,
-    /// A sensor this long away from its peers drifts.
+    /// The time that drift and stuck values are judged by: half a day.
     pub drift_after: Duration,
     /// A sensor beside one of this quantity runs on the battery that it measures.
     pub battery_quantity: String,

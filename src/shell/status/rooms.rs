@@ -22,7 +22,8 @@ pub async fn all(fuser: &Fuser) -> Result<Vec<EstimateView>, AskError> {
 
 /// Takes out the sensors that stand alone and would not be shown anyway: among thousands most do.
 pub(crate) fn leave_out(groups: &Groups, subjects: &mut Vec<(GroupKey, Option<RegionId>)>) {
-    let by_rule = subjects.iter().filter(|(key, _)| key.rule.is_some());
+    let by_rule =
+        subjects.iter().filter(|(key, _)| key.rule.as_deref().is_some_and(|name| !groups.rules().is_derived(name)));
     let ruled: BTreeSet<RegionId> = by_rule.filter_map(|(_, region)| region.clone()).collect();
     subjects.retain(|(key, region)| {
         let lone = region.as_ref().filter(|_| key.rule.is_none()).zip(groups.lone(key, region.as_ref()));
@@ -34,6 +35,9 @@ pub(crate) fn leave_out(groups: &Groups, subjects: &mut Vec<(GroupKey, Option<Re
 /// The estimates that say something which no other does. Those of a single sensor are among them if `single` is true, or if
 /// they say more than its reading.
 pub fn worthy(shown: Vec<EstimateView>, single: bool) -> Vec<EstimateView> {
+    // A derived value does not stand for its inputs, and their values do not belong beside its own.
+    let (derived, shown): (Vec<_>, Vec<_>) = shown.into_iter().partition(|shown| shown.estimate.derived.is_some());
+    let derived = derived.into_iter().map(|shown| EstimateView { contributions: Vec::new(), ..shown });
     let (automatic, by_rule): (Vec<EstimateView>, Vec<EstimateView>) = shown.into_iter().partition(is_automatic);
     let told: BTreeSet<&Sensor> = by_rule.iter().flat_map(|shown| &shown.contributions).map(|c| &c.sensor).collect();
     let ruled: BTreeSet<Option<&RegionId>> = by_rule.iter().map(|s| s.estimate.subject.region.as_ref()).collect();
@@ -46,7 +50,7 @@ pub fn worthy(shown: Vec<EstimateView>, single: bool) -> Vec<EstimateView> {
         _ => !is_told(shown),
     };
     let automatic: Vec<EstimateView> = automatic.into_iter().filter(is_worth).collect();
-    by_place(by_rule).into_iter().chain(automatic).collect()
+    by_place(by_rule).into_iter().chain(derived).chain(automatic).collect()
 }
 
 fn is_automatic(shown: &EstimateView) -> bool {

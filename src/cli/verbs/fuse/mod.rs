@@ -123,7 +123,18 @@ fn hint(estimates: &[EstimateRow]) {
             "each of these is one sensor: only gateways that have the same channel are fused unasked. To fuse others, write \
              a [[fusion.group]] with their channels"
         );
+    } else if estimates.iter().any(is_uncalibrated) {
+        eprintln!(
+            "without calibration, ± only describes how well the sensors agree: an error that they share is not in it. See \
+             `sensorctl calibrate --help`"
+        );
     }
+}
+
+/// Whether it is a mean whose uncertainty lacks the error that its sensors share.
+fn is_uncalibrated(row: &EstimateRow) -> bool {
+    let is_mean = matches!(row.kind.as_str(), "amount" | "direction") && row.used > 1 && row.sigma.is_some();
+    is_mean && row.shared_sigma.is_none() && !row.reference
 }
 
 const INCONSISTENT: &str = "inconsistent";
@@ -236,8 +247,14 @@ pub fn notes(row: &EstimateRow) -> String {
         "insufficient" => notes.push(nothing(row).to_owned()),
         _ => {}
     }
-    if let Some(from) = row.from.as_ref().filter(|_| row.used > 1) {
-        notes.push(format!("the highest of {}: {}:{}", row.used, from.node, from.channel));
+    notes.extend(row.derived.clone().filter(|_| row.value.is_some()));
+    match &row.from {
+        Some(from) if row.reference => notes.push(format!("reference: {}:{}", from.node, from.channel)),
+        Some(from) if row.used > 1 => {
+            notes.push(format!("the highest of {}: {}:{}", row.used, from.node, from.channel))
+        }
+        None if row.reference => notes.push("references only".to_owned()),
+        _ => {}
     }
     if !row.rejected.is_empty() || row.unnamed > 0 {
         let named = row.rejected.iter().take(NAMED_MAX);
@@ -261,6 +278,7 @@ const NAMED_MAX: usize = 4;
 fn nothing(row: &EstimateRow) -> &'static str {
     match (row.kind.as_str(), row.n) {
         (_, 0) => "no fresh reading",
+        _ if row.derived.is_some() => "an input is missing or ambiguous, has no value, or has a unit that does not fit",
         ("counter", _) => "each counts its own, so there is no mean",
         (_, n) if n > row.rejected.len() as u64 => "one sensor of unknown accuracy",
         _ => "every sensor is rejected",
@@ -333,8 +351,12 @@ fn parts<'a>() -> [Column<Part<'a>>; 8] {
         number("off by", |(part, _)| or_dash(part.residual.map(off_text))),
         number("age", |(part, _)| duration_ms(part.age_ms)),
         text("reason", |(part, of)| {
-            let off = part.value.zip(of.value).map(|(value, of)| value - of);
-            part.reason.as_deref().map(|why| reason(why, off, of)).unwrap_or_default()
+            let off = part.value.zip(of.value).map(|(value, of)| value - of).filter(|_| of.derived.is_none());
+            match part.reason.as_deref() {
+                Some(why) => reason(why, off, of),
+                None if of.reference && part.weight == 0.0 => "not needed beside the reference".to_owned(),
+                None => String::new(),
+            }
         }),
     ]
 }
@@ -401,6 +423,14 @@ mod tests {
         };
         assert!(none("counter", 3).contains("no mean") && none("amount", 1).contains("unknown accuracy"));
         assert_eq!(none("amount", 0), "no fresh reading");
+    }
+
+    #[test]
+    fn a_mean_is_uncalibrated_without_a_shared_sigma_or_a_reference() {
+        assert!(is_uncalibrated(&temp()) && !is_uncalibrated(&EstimateRow { shared_sigma: Some(0.2), ..temp() }));
+        let from = Some(FromRow { node: "gw-2".into(), channel: "lab/temp".into() });
+        let by_reference = EstimateRow { reference: true, from, used: 1, ..temp() };
+        assert_eq!((is_uncalibrated(&by_reference), &*notes(&by_reference)), (false, "reference: gw-2:lab/temp"));
     }
 
     #[test]

@@ -189,6 +189,9 @@ pub(super) fn row(shown: EstimateView, now: Wall) -> EstimateRow {
         from: estimate
             .from
             .map(|sensor| FromRow { node: sensor.node.to_string(), channel: sensor.channel.to_string() }),
+        shared_sigma: estimate.shared_sigma,
+        reference: estimate.reference,
+        derived: estimate.derived.map(|operation| operation.as_str().to_owned()),
         contributions: contributions.into_iter().map(part).collect(),
     }
 }

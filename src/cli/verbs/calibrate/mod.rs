@@ -1,0 +1,293 @@
+//! `sensorctl calibrate`: fits a calibration record for each sensor of a group, from a period of the history.
+
+mod report;
+mod series;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::Write as _;
+use std::time::Duration;
+
+use clap::Args;
+use clap_complete::engine::ArgValueCompleter;
+use jiff::Timestamp;
+
+use crate::client::Client;
+use crate::complete;
+use crate::context::Context;
+use crate::error::CliError;
+use crate::print::output::say;
+use crate::print::time;
+use crate::verbs::calibrate::report::{Errors, Report, SensorRow};
+use crate::verbs::calibrate::series::{Period, Series, between};
+use sensorctl_core::fusion::calibration::Record;
+use sensorctl_core::fusion::calibration::fit::{Fitted, Table, fit};
+use sensorctl_core::fusion::kind::{Kind, Measure};
+use sensorctl_core::fusion::params::SensorRule;
+use sensorctl_core::spelling::encode;
+use sensorctl_shell::api::calibrations::{CalibrationRow, Calibrations};
+use sensorctl_shell::api::model::{EstimateRow, Estimates};
+use sensorctl_shell::config::Span;
+
+pub use crate::verbs::calibrate::report::describe;
+
+const TIMEOUT: Duration = Duration::from_secs(30);
+/// Spans are the longest of these, in seconds, of which the period has at least so many.
+const SPANS_S: [i64; 5] = [3600, 600, 60, 10, 1];
+const SPANS_MIN: i64 = 200;
+/// Characters of an origin.
+const ORIGIN_MAX: usize = 100;
+
+#[derive(Args)]
+pub struct CalibrateArgs {
+    /// The name of a [[fusion.group]], or a channel that several gateways have. Its sensors must have been in one place
+    group: String,
+    /// The reference instrument: [NODE:]CHANNEL [default: the mean of the group, which leaves a shared error in it]
+    #[arg(long, value_name = "CHANNEL", add = ArgValueCompleter::new(complete::channels))]
+    against: Option<String>,
+    /// Use what was measured since then: 2d, yesterday, 14:30, or a date
+    #[arg(long, value_name = "TIME", value_parser = time::moment, default_value = "2d")]
+    since: Timestamp,
+    /// End there [default: now]
+    #[arg(long, value_name = "TIME", value_parser = time::moment)]
+    until: Option<Timestamp>,
+    /// Compare the means of each 1m, 10m or 1h [default: 10m for two days]
+    #[arg(long, value_name = "DURATION")]
+    every: Option<Span>,
+    /// Calibrate only this quantity of the group
+    #[arg(long)]
+    quantity: Option<String>,
+    /// Calibrate only the sensors of this region
+    #[arg(long)]
+    region: Option<String>,
+    /// Only show the fit
+    #[arg(long)]
+    dry_run: bool,
+}
+
+/// A reference instrument with its values.
+struct Reference {
+    name: String,
+    series: Series,
+}
+
+pub async fn run(cx: &Context, args: CalibrateArgs) -> Result<(), CliError> {
+    let (client, period) = (cx.client()?, period(&args)?);
+    let mut groups = groups(&client, &args).await?;
+    let mut reference = None;
+    if let Some(pattern) = &args.against {
+        let is_angle = groups.iter().all(|group| group.kind == "direction");
+        let mut found = read_reference(&client, &period, pattern, is_angle).await?;
+        groups = vec![beside(groups, &found)?];
+        if groups[0].kind == "direction" && !is_angle {
+            found = read_reference(&client, &period, pattern, true).await?;
+        }
+        reference = Some(found);
+    } else if let Some(group) = groups.iter().find(|group| group.reference) {
+        let name = group.from.as_ref().map_or("CHANNEL".to_owned(), |from| format!("{}:{}", from.node, from.channel));
+        let why = format!("{} has a reference instrument", args.group);
+        return Err(CliError::usage(why).hint(format!("add --against {name}")));
+    }
+    let before: Calibrations = client.get("/v1/calibrations", TIMEOUT).await?;
+    let mut report = Report {
+        schema: "sensorctl/calibrate/v1",
+        since: period.since.to_string(),
+        until: period.until.to_string(),
+        every_ms: period.every_ms,
+        against: reference.as_ref().map(|reference| reference.name.clone()),
+        sensors: Vec::new(),
+        mean: None,
+    };
+    for group in &groups {
+        let mut sensors = BTreeMap::new();
+        let names = group.contributions.iter().map(|part| format!("{}:{}", part.node, part.channel));
+        for name in names.filter(|name| Some(name) != report.against.as_ref()) {
+            let series = period.read(&client, &name, group.kind == "direction").await?.remove(&name);
+            sensors.insert(name, series.unwrap_or_else(|| Series { unit: group.unit.clone(), ..Series::default() }));
+        }
+        fit_group(&mut report, group, &sensors, reference.as_ref(), &before.calibrations);
+    }
+    report.print(cx.format)?;
+    let tables: Vec<SensorRule> = report.sensors.into_iter().filter_map(|row| row.record).collect();
+    if tables.is_empty() {
+        let hint = "choose a time in which all of them measured; if they report rarely, add --every 1h";
+        return Err(CliError::failed("no sensor could be calibrated").hint(hint));
+    }
+    if args.dry_run { Ok(()) } else { apply(cx, &tables) }
+}
+
+/// Hands on the new `[[fusion.sensor]]` tables. Each holds only a record, and takes the place of an earlier one with the
+/// same `sensors`; the first table with a record that names a sensor counts.
+fn apply(cx: &Context, tables: &[SensorRule]) -> Result<(), CliError> {
+    if cx.format.is_for_people() {
+        let file = BTreeMap::from([("fusion", BTreeMap::from([("sensor", tables)]))]);
+        writeln!(std::io::stdout().lock(), "\n{}", toml::to_string(&file).expect("rules are TOML"))?;
+        say("put these tables into the file of every gateway, before or in place of earlier records");
+    }
+    Ok(())
+}
+
+fn period(args: &CalibrateArgs) -> Result<Period, CliError> {
+    let (since, until) = (args.since, args.until.unwrap_or_else(Timestamp::now));
+    let length_s = until.as_second() - since.as_second();
+    let usual_s = SPANS_S.into_iter().find(|span| span * SPANS_MIN <= length_s).unwrap_or(1);
+    let every_ms = args.every.map_or(usual_s * 1000, |every| i64::try_from(every.0.as_millis()).unwrap_or(i64::MAX));
+    match () {
+        () if until <= since => Err(CliError::usage("the period ends before it begins").hint("write --since 2d")),
+        () if every_ms == 0 => Err(CliError::usage("--every is shorter than a millisecond").hint("write --every 10m")),
+        () => Ok(Period { since, until, every_ms }),
+    }
+}
+
+/// The estimates that are meant, each of one quantity and one region, with their sensors.
+async fn groups(client: &Client, args: &CalibrateArgs) -> Result<Vec<EstimateRow>, CliError> {
+    let only = |name: &str, value: &Option<String>| value.as_ref().map(|value| format!("&{name}={}", encode(value)));
+    let [quantity, region] =
+        [only("quantity", &args.quantity), only("region", &args.region)].map(Option::unwrap_or_default);
+    let name = encode(&args.group);
+    let ask =
+        async |which: String| client.get::<Estimates>(&format!("/v1/fuse?explain=true&{which}{region}"), TIMEOUT).await;
+    let is_of_channel = |row: &EstimateRow| row.region.as_ref() == Some(&row.group);
+    let mut found = ask(format!("group={name}{quantity}")).await?.estimates;
+    found.retain(|row| !is_of_channel(row));
+    if found.is_empty() {
+        found = ask(format!("quantity={name}")).await?.estimates;
+        found.retain(is_of_channel);
+    }
+    if found.is_empty() {
+        let why = format!("no group or channel {} has such sensors", args.group);
+        return Err(CliError::failed(why).hint("`sensorctl fuse` lists the groups with their quantities and regions"));
+    }
+    found.retain(|row| row.region.is_some() && row.derived.is_none() && matches!(&*row.kind, "amount" | "direction"));
+    if found.is_empty() {
+        let why = format!("{} is a derived value, or has only states, counters and alarms", args.group);
+        return Err(CliError::failed(why).hint("calibrate a group of amounts or directions"));
+    }
+    if found.iter().any(|row| row.contributions.is_empty()) {
+        let why = format!("{} has too many sensors to list", args.group);
+        return Err(CliError::failed(why).hint("calibrate them in smaller groups"));
+    }
+    Ok(found)
+}
+
+async fn read_reference(
+    client: &Client,
+    period: &Period,
+    pattern: &str,
+    is_angle: bool,
+) -> Result<Reference, CliError> {
+    let mut found = period.read(client, pattern, is_angle).await?;
+    let Some((name, series)) = found.pop_first() else {
+        let why = format!("the reference {pattern} has no good reading in that time");
+        return Err(
+            CliError::failed(why).hint(format!("`sensorctl get {pattern} --since 30d --every 1d` shows when it has"))
+        );
+    };
+    match found.keys().next() {
+        Some(other) => Err(CliError::usage(format!("{pattern} matches both {name} and {other}"))
+            .hint(format!("write --against {name}"))),
+        None => Ok(Reference { name, series }),
+    }
+}
+
+/// The one of some groups that measures what a reference does.
+fn beside(mut groups: Vec<EstimateRow>, reference: &Reference) -> Result<EstimateRow, CliError> {
+    let unit = reference.series.unit.as_deref();
+    groups.retain(|group| between(group.unit.as_deref(), unit).is_some());
+    let last = |name: &str| name.rsplit([':', '/']).next().map(str::to_owned);
+    let has_its_name = |group: &EstimateRow| last(&group.quantity) == last(&reference.name);
+    if groups.iter().any(has_its_name) {
+        groups.retain(has_its_name);
+    }
+    match groups.len() {
+        1 => Ok(groups.remove(0)),
+        0 => {
+            let why = format!(
+                "{} measures in {}, and no sensor of the group does",
+                reference.name,
+                unit.unwrap_or("no unit")
+            );
+            Err(CliError::failed(why).hint("choose a reference of the same quantity, with a unit that converts"))
+        }
+        _ => {
+            Err(CliError::usage("the reference fits several quantities or regions").hint("add --quantity or --region"))
+        }
+    }
+}
+
+/// Fits the sensors of one group in its unit, and adds them to the report in their own.
+fn fit_group(
+    report: &mut Report,
+    group: &EstimateRow,
+    sensors: &BTreeMap<String, Series>,
+    reference: Option<&Reference>,
+    before: &[CalibrationRow],
+) {
+    let unit = group.unit.as_deref();
+    let spans: BTreeSet<i64> = sensors.values().flat_map(|series| series.values.keys().copied()).collect();
+    let conversions =
+        |series: &Series| between(series.unit.as_deref(), unit).zip(between(unit, series.unit.as_deref()));
+    let column =
+        |series: &Series| conversions(series).map_or(vec![None; spans.len()], |(to, _)| series.column(&spans, to));
+    let record_of = |name: &str, series: &Series| {
+        let row = before.iter().find(|row| format!("{}:{}", row.node, row.channel) == name)?;
+        let CalibrationRow { offset, gain, scatter, shared_sigma, range, .. } = *row;
+        let (there, back) = conversions(series)?;
+        Some(Record { offset, gain, scatter, shared_sigma, range }.converted(there, back))
+    };
+    // A reference may have a correction of its own, from its certificate.
+    let truth = reference.map(|Reference { name, series }| {
+        let record = record_of(name, series);
+        column(series)
+            .into_iter()
+            .map(|value| value.map(|x| record.map_or(x, |record| record.correct(x))))
+            .collect::<Vec<_>>()
+    });
+    // Corrected values share the error of the reference too.
+    let of_reference = reference.and_then(|Reference { series, .. }| Some(conversions(series)?.0.sigma(series.sigma?)));
+    let fitted = fit(&Table {
+        sensors: &sensors.values().map(column).collect::<Vec<_>>(),
+        records: &sensors.iter().map(|(name, series)| record_of(name, series)).collect::<Vec<_>>(),
+        reference: truth.as_deref(),
+        turn: Measure::of(Some(Kind::Direction), unit).turn.filter(|_| group.kind == "direction"),
+    });
+    report.mean =
+        fitted.mean.map(|mean| Errors { raw: mean.raw, cross_validated: mean.corrected, unit: group.unit.clone() });
+    let origin = reference
+        .map_or_else(|| format!("peers in {}", group.group), |reference| format!("reference {}", reference.name));
+    let (date, origin) =
+        (Timestamp::now().strftime("%Y-%m-%dT%H:%M:%SZ"), origin.chars().take(ORIGIN_MAX).collect::<String>());
+    for ((name, series), fitted) in sensors.iter().zip(fitted.sensors) {
+        let unit = series.unit.clone();
+        let mut row =
+            SensorRow { sensor: name.clone(), unit: unit.clone(), spans: None, record: None, errors: None, note: None };
+        match (conversions(series), fitted) {
+            (None, _) => row.note = Some("its unit does not convert to that of the group".to_owned()),
+            (_, Err(why)) => row.note = Some(why.to_string()),
+            (Some((to_group, to_own)), Ok(Fitted { record, rows, errors })) => {
+                let shared_sigma = record.shared_sigma.map(|sigma| sigma.hypot(of_reference.unwrap_or(0.0)));
+                let rule = rounded(Record { shared_sigma, ..record }.converted(to_own, to_group)).to_rule(name.clone());
+                row.record = Some(SensorRule { date: Some(date.to_string()), origin: Some(origin.clone()), ..rule });
+                row.errors = Some(Errors {
+                    raw: to_own.sigma(errors.raw),
+                    cross_validated: to_own.sigma(errors.corrected),
+                    unit,
+                });
+                row.spans = Some(rows);
+            }
+        }
+        report.sensors.push(row);
+    }
+}
+
+/// Without the digits that mean nothing. The offset makes up for what the gain loses.
+fn rounded(record: Record) -> Record {
+    let digits = |value: f64, digits: usize| format!("{value:.*e}", digits - 1).parse().unwrap_or(value);
+    let (gain, middle) = (digits(record.gain, 5), record.range.map_or(0.0, |[low, high]| (low + high) / 2.0));
+    Record {
+        offset: digits(record.offset + (record.gain - gain) * middle, 5),
+        gain,
+        scatter: record.scatter.map(|sigma| digits(sigma, 2)),
+        shared_sigma: record.shared_sigma.map(|sigma| digits(sigma, 2)),
+        range: record.range.map(|range| range.map(|end| digits(end, 6))),
+    }
+}

@@ -1,0 +1,44 @@
+//! The JSON of `GET /v1/calibrations`.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// `GET /v1/calibrations`.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct Calibrations {
+    /// `sensorctl/calibrations/v1`.
+    pub schema: String,
+    /// One for each sensor that has a record and a reading.
+    pub calibrations: Vec<CalibrationRow>,
+}
+
+/// The calibration record of a sensor. Estimates use `gain * value + offset`.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct CalibrationRow {
+    /// The sensor's gateway.
+    pub node: String,
+    /// Its channel.
+    pub channel: String,
+    /// Its unit, which is that of all numbers.
+    pub unit: Option<String>,
+    /// Added after the gain.
+    pub offset: f64,
+    /// The factor.
+    pub gain: f64,
+    /// The standard uncertainty of a corrected value against its peers.
+    pub scatter: Option<f64>,
+    /// The standard uncertainty that corrected values have in common.
+    pub shared_sigma: Option<f64>,
+    /// The least and the greatest raw value that the record was made with.
+    pub range: Option<[f64; 2]>,
+    /// When it was made.
+    pub date: Option<String>,
+    /// What it was made against.
+    pub origin: Option<String>,
+    /// The latest value, corrected.
+    pub corrected: Option<f64>,
+    /// False if the sensor is marked as drifting, or contradicts a reference in its group.
+    pub holds: bool,
+    /// Why it does not hold, or that the value is far outside `range`.
+    pub note: Option<String>,
+}
