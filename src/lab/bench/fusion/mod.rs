@@ -10,6 +10,8 @@ mod recorded;
 mod report;
 mod rivals;
 mod rooms;
+#[cfg(test)]
+mod side_by_side;
 mod synthetic;
 
 use std::path::PathBuf;

@@ -1,0 +1,279 @@
+//! Fusion, calibration and diagnosis on public recordings of sensors beside reference instruments. The figures of
+//! `fusion.md` are printed by `cargo test -p sensorctl-lab side_by_side -- --ignored --nocapture`.
+//!
+//! Each table goes row by row through the functions that a gateway calls. Only what follows its first two days is scored.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use sensorctl_core::fusion::calibration::fit::{Table, fit};
+use sensorctl_core::fusion::diagnosis::{Diagnosis, Levels, Limits, Observation};
+use sensorctl_core::fusion::estimate::{Estimate, OUTLIER, Status};
+use sensorctl_core::fusion::groups::Groups;
+use sensorctl_core::fusion::params::{FusionParams, GroupRule, Rules, SensorRule};
+use sensorctl_core::fusion::partial::Sensor;
+use sensorctl_core::id::{Channel, NodeId, RegionId};
+use sensorctl_core::reading::{Quality, Reading};
+use sensorctl_core::time::Wall;
+
+/// Name, rows in an hour, sigma by the data sheet, and the size of a fault that is put in.
+const TABLES: [(&str, usize, f64, f64); 11] = [
+    ("ispra-temp", 6, 0.3, 2.0),
+    ("ispra-humidity", 6, 2.0, 8.0),
+    ("ispra-pressure", 6, 0.6, 1.0),
+    ("ispra-pm10", 6, 6.0, 20.0),
+    ("ispra-co2", 1, 30.0, 100.0),
+    ("epa-temp", 1, 0.3, 2.0),
+    ("epa-humidity", 1, 2.0, 8.0),
+    ("epa-pm25", 1, 6.0, 4.0),
+    ("epa-o3", 1, 5.0, 15.0),
+    ("mast-wind", 6, 0.3, 0.0),
+    ("mast-direction", 6, 3.0, 0.0),
+];
+
+type Column = Vec<Option<f64>>;
+
+struct Recording {
+    name: &'static str,
+    unit: String,
+    hour: usize,
+    sheet: f64,
+    fault_size: f64,
+    reference: Column,
+    sensors: Vec<Column>,
+    /// The row from which a sensor is known to be broken, and that sensor.
+    broken: Option<(usize, usize)>,
+}
+
+#[test]
+#[ignore = "reads ../shared/data/side-by-side"]
+fn two_days_beside_a_reference_halve_the_error_and_make_sigma_hold() {
+    let (mut ratios, mut shares) = (Vec::new(), Vec::new());
+    for table in recordings().iter().filter(|table| table.broken.is_none()) {
+        let estimates = table.play(&table.sensors, table.records(&table.sensors, true), None);
+        let scored = (table.first()..estimates.len()).filter_map(|row| {
+            let (truth, estimate) = (table.reference[row]?, &estimates[row]);
+            Some((estimate.value? - truth, mean_at(&table.sensors, row)? - truth, estimate))
+        });
+        let scored: Vec<_> = scored.collect();
+        let (fused, mean) = (rms(scored.iter().map(|row| row.0)), rms(scored.iter().map(|row| row.1)));
+        let within = percent(scored.iter().map(|(off, _, estimate)| estimate.sigma >= Some(off.abs() / 2.0)));
+        let inconsistent = percent(scored.iter().map(|row| row.2.status != Status::Ok));
+        println!(
+            "{:15} error {fused:.2}, mean {mean:.2}; {within:.0}% within two sigma, {inconsistent:.1}% inconsistent",
+            table.name
+        );
+        ratios.push(fused / mean);
+        shares.push(within);
+    }
+    println!("on average {:.2} of the mean's error, {:.0}% within two sigma", average(&ratios), average(&shares));
+    assert!(average(&ratios) <= 0.5 && average(&shares) >= 88.0 && shares.iter().all(|share| *share >= 70.0));
+}
+
+#[test]
+#[ignore = "reads ../shared/data/side-by-side"]
+fn records_against_the_peers_keep_the_value_when_one_of_three_leaves() {
+    for table in recordings().iter().filter(|table| table.broken.is_none()) {
+        let (mut fused, mut mean) = (Vec::new(), Vec::new());
+        for whole in table.sensors.as_chunks::<3>().0 {
+            // Each is away in turn, for two hours of six.
+            let away =
+                |row: usize| (row >= table.first() && row / table.hour % 6 < 2).then_some(row / table.hour / 6 % 3);
+            let gaps =
+                |i: usize| whole[i].iter().enumerate().map(|(row, v)| v.filter(|_| away(row) != Some(i))).collect();
+            let gaps: [Column; 3] = [0, 1, 2].map(gaps);
+            let [a, b] = [whole, &gaps].map(|sensors| table.play(sensors, table.records(whole, false), None));
+            for row in (1..a.len()).filter(|row| away(*row).is_some() && away(row - 1).is_some()) {
+                fused.extend(a[row].value.zip(b[row].value).map(|(a, b)| a - b));
+                mean.extend(mean_at(whole, row).zip(mean_at(&gaps, row)).map(|(a, b)| a - b));
+            }
+        }
+        let (fused, mean) = (rms(fused.into_iter()), rms(mean.into_iter()));
+        println!("{:15} jump {fused:.2}, of the mean {mean:.2}", table.name);
+        assert!(fused <= mean / 2.0 || !["ispra-co2", "ispra-pressure", "epa-o3"].contains(&table.name));
+    }
+}
+
+#[test]
+#[ignore = "reads ../shared/data/side-by-side"]
+fn faults_are_named_and_healthy_sensors_are_not() {
+    let (mut hours, mut healthy) = (BTreeMap::<&str, Vec<Option<f64>>>::new(), Vec::new());
+    for table in recordings() {
+        if let Some(broken) = table.broken {
+            hours.entry("real").or_default().push(table.hours_until_named(&table.sensors, broken));
+            continue;
+        }
+        let all = &table.sensors[..];
+        let fives = all.as_chunks::<5>().0.iter().map(|five| &five[..]);
+        let threes = all.as_chunks::<3>().0.iter().map(|three| &three[..]);
+        let before = healthy.len();
+        healthy.extend(table.marked(all, Some(table.sheet)));
+        [all].into_iter().chain(threes).chain(fives.clone()).for_each(|part| healthy.extend(table.marked(part, None)));
+        print!("{:15} {:.2}% marked;", table.name, average(&healthy[before..]));
+        let begin = table.first() + 12 * table.hour;
+        for (part, sign) in [&all[..3]].into_iter().chain(fives).zip([1.0, -1.0, 1.0]) {
+            let (size, held) = (sign * table.fault_size, *part[0][..=begin].iter().flatten().next_back().unwrap());
+            for kind in ["step", "drift", "stuck"] {
+                let mut part = part.to_vec();
+                for (row, value) in part[0][begin..].iter_mut().enumerate() {
+                    *value = value.map(|value| match kind {
+                        "step" => value + size,
+                        "drift" => value + size * row as f64 / (24 * table.hour) as f64,
+                        _ => held,
+                    });
+                }
+                let named = table.hours_until_named(&part, (begin, 0));
+                print!(" {kind} {}", named.map_or("never".to_owned(), |hours| format!("{hours:.0}")));
+                hours.entry(kind).or_default().push(named);
+            }
+        }
+        println!();
+    }
+    let mut is_met = average(&healthy) <= 0.4;
+    println!("healthy: {:.2}% of readings marked", average(&healthy));
+    for (kind, least, within) in [("step", 17, 8.0), ("drift", 18, 26.0), ("stuck", 17, 6.0), ("real", 2, 3.0)] {
+        let mut named: Vec<f64> = hours[kind].iter().flatten().copied().collect();
+        named.sort_by(f64::total_cmp);
+        let median = named.get(named.len() / 2).copied().unwrap_or(f64::INFINITY);
+        println!("{kind}: {} of {} named, median {median:.1} h", named.len(), hours[kind].len());
+        is_met &= named.len() >= least && median <= within;
+    }
+    assert!(is_met);
+}
+
+impl Recording {
+    fn first(&self) -> usize {
+        48 * self.hour
+    }
+
+    fn channel(&self, sensor: usize) -> String {
+        format!("s{sensor}/{}", self.name.split('-').next_back().unwrap())
+    }
+
+    /// The records that the first two days give.
+    fn records(&self, sensors: &[Column], has_reference: bool) -> Vec<SensorRule> {
+        let sensors: Vec<Column> = sensors.iter().map(|column| column[..self.first()].to_vec()).collect();
+        let reference = has_reference.then(|| &self.reference[..self.first()]);
+        let fitted =
+            fit(&Table { sensors: &sensors, records: &[], reference, turn: None }).sensors.into_iter().enumerate();
+        fitted.filter_map(|(i, fitted)| Some(fitted.ok()?.record.to_rule(self.channel(i)))).collect()
+    }
+
+    /// The estimate after each row.
+    fn play(&self, columns: &[Column], mut rules: Vec<SensorRule>, sigma: Option<f64>) -> Vec<Estimate> {
+        let (region, node) = (RegionId::new("main").unwrap(), NodeId::new("gw").unwrap());
+        let row_ms = 3_600_000 / self.hour as u64;
+        rules.push(SensorRule { sensors: "**".into(), sigma, ..SensorRule::default() });
+        let group = GroupRule { name: "all".into(), channels: vec!["**".into()], ..GroupRule::default() };
+        let params = FusionParams {
+            ttl_ms: row_ms * 17 / 10,
+            walk: 0.0,
+            groups: vec![group],
+            sensors: rules,
+            ..FusionParams::default()
+        };
+        let (mut groups, mut levels) = (Groups::new(Rules::new(params).unwrap()), Levels::default());
+        let limits = Limits {
+            sigma,
+            spread: 0.0,
+            min: None,
+            max: None,
+            drift_after_ms: 43_200_000,
+            silent_after_ms: 3 * row_ms,
+        };
+        let sensor = |i: usize| Sensor { node: node.clone(), channel: Channel::new(&self.channel(i)).unwrap() };
+        let sensors: Vec<_> = (0..columns.len()).map(|i| (sensor(i), Some(self.unit.clone()))).collect();
+        let kind = groups.rules().kind(&region, &node, &sensors[0].0.channel, Some(&self.unit));
+        let mut diagnoses: Vec<Option<Diagnosis>> = vec![None; columns.len()];
+        let step = |row: usize| {
+            let at = Wall::from_millis(1_600_000_000_000 + row as u64 * row_ms);
+            for ((column, (sensor, unit)), diagnosis) in columns.iter().zip(&sensors).zip(&mut diagnoses) {
+                let Some(value) = column[row] else { continue };
+                let heard = Observation {
+                    kind,
+                    unit: unit.as_deref(),
+                    ..Observation::live(sensor.channel.as_str(), value, at)
+                };
+                let diagnosis = diagnosis.get_or_insert_with(|| Diagnosis::new(&heard));
+                let note = diagnosis.observe(&heard, &limits, None).map(|verdict| verdict.fault.as_str().to_owned());
+                let quality = if note.is_some() { Quality::Uncertain } else { Quality::Good };
+                let reading =
+                    Reading { unit: unit.clone(), step: diagnosis.step(), quality, note, ..Reading::new(value, at) };
+                groups.put(&region, &node, &sensor.channel, &reading);
+            }
+            for (comparison, diagnosis) in
+                levels.compare(&groups, &sensors, limits.drift_after_ms, at).iter().zip(&mut diagnoses)
+            {
+                if let Some((comparison, diagnosis)) = comparison.filter(|c| c.time == at).zip(diagnosis.as_mut()) {
+                    diagnosis.compare(&comparison, &limits);
+                }
+            }
+            let key = sensors.iter().find_map(|(sensor, _)| groups.of(sensor).last()).map(|(key, _)| key);
+            groups.estimate(key.expect("the first row has a value"), Some(&region), at)
+        };
+        (0..columns[0].len()).map(step).collect()
+    }
+
+    fn is_named(&self, estimate: &Estimate, sensor: usize) -> bool {
+        let channel = self.channel(sensor);
+        estimate.rejected.iter().any(|rejected| rejected.channel.as_str() == channel && rejected.reason != OUTLIER)
+    }
+
+    /// For each sensor, in what percentage of the rows it is called faulty.
+    fn marked(&self, columns: &[Column], sigma: Option<f64>) -> Vec<f64> {
+        let estimates = self.play(columns, Vec::new(), sigma);
+        (0..columns.len()).map(|i| percent(estimates[self.first()..].iter().map(|e| self.is_named(e, i)))).collect()
+    }
+
+    /// Hours from the beginning of a fault until it is named in four rows on end.
+    fn hours_until_named(&self, columns: &[Column], (begin, sensor): (usize, usize)) -> Option<f64> {
+        let estimates = self.play(columns, Vec::new(), None);
+        let rows = estimates[begin..].windows(4).position(|four| four.iter().all(|e| self.is_named(e, sensor)))?;
+        Some(rows as f64 / self.hour as f64)
+    }
+}
+
+fn recordings() -> Vec<Recording> {
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../shared/data/side-by-side");
+    let read = |(name, hour, sheet, fault_size): (&'static str, usize, f64, f64)| {
+        let path = folder.join(format!("{name}.csv"));
+        let text = std::fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
+        let rows: Vec<Vec<&str>> = text.lines().map(|line| line.split(',').collect()).collect();
+        let (head, rows) = rows.split_first().unwrap();
+        let column = |at: usize| rows.iter().map(|row| row[at].parse().ok()).collect::<Column>();
+        let end = head.iter().position(|name| *name == "faulty").unwrap_or(head.len());
+        let broken = rows.iter().enumerate().find_map(|(row, cells)| {
+            let name = cells.get(end).filter(|name| !name.is_empty())?;
+            Some((row, head.iter().position(|column| column.starts_with(name))? - 2))
+        });
+        let unit = head[1].split(['(', ')']).nth(1).unwrap().to_owned();
+        Recording {
+            name,
+            unit,
+            hour,
+            sheet,
+            fault_size,
+            reference: column(1),
+            sensors: (2..end).map(column).collect(),
+            broken,
+        }
+    };
+    TABLES.map(read).into()
+}
+
+fn mean_at(columns: &[Column], row: usize) -> Option<f64> {
+    let values: Vec<f64> = columns.iter().filter_map(|column| column[row]).collect();
+    (!values.is_empty()).then(|| average(&values))
+}
+
+fn average(values: &[f64]) -> f64 {
+    values.iter().sum::<f64>() / values.len() as f64
+}
+
+fn rms(errors: impl Iterator<Item = f64>) -> f64 {
+    average(&errors.map(|error| error * error).collect::<Vec<_>>()).sqrt()
+}
+
+fn percent(answers: impl Iterator<Item = bool>) -> f64 {
+    100.0 * average(&answers.map(f64::from).collect::<Vec<_>>())
+}
