@@ -10,6 +10,7 @@ macro_rules! pages {
             "[alarms]: crate::docs::alarms\n",
             "[architecture]: crate::docs::architecture\n",
             "[backup]: crate::docs::backup\n",
+            "[calibration]: crate::docs::calibration\n",
             "[connect]: crate::docs::connect\n",
             "[decisions]: crate::docs::decisions\n",
             "[fusion]: crate::docs::fusion\n",
@@ -42,5 +43,5 @@ macro_rules! pages {
 
 pages! {
     tutorial guide install sensors history regions sites alarms backup troubleshooting connect http access glossary
-    architecture protocol wire decisions fusion scale measuring verification
+    architecture protocol wire decisions fusion calibration scale measuring verification
 }

@@ -29,6 +29,7 @@ const GROUPS: &[(&str, &[Example])] = &[
         &[
             ("put", "lobby/temp 21.5 --unit °C --sigma 0.2"),
             ("sensors", "--all"),
+            ("calibrate", "lobby --against lab/reference/temp --since 2d"),
             ("source", "try node.toml"),
             ("import", "logger.csv --dry-run"),
             ("forget", "'gw-1:old/**'"),

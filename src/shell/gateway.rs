@@ -192,7 +192,7 @@ impl Gateway {
         }
         let stop = CancellationToken::new();
         let fuser = Fuser::new(node.clone(), config.fusion.smoothing);
-        let diagnoser = Diagnoser::new(node.clone(), fuser.clone(), config.fusion.clone());
+        let diagnoser = Diagnoser::open(node.clone(), fuser.clone(), config.fusion.clone(), config.data_dir.as_deref());
         let intake = Intake::new(node.clone(), diagnoser);
         let (out, sensed) = mpsc::channel(SENSED_MAX);
         let sources = Arc::new(sensors::start_from(&positions, &config.sources, &name, clock, &out));
@@ -269,6 +269,7 @@ impl Gateway {
     pub async fn run(&mut self) -> Result<StopReason, StopError> {
         let outcome = (&mut self.task).await;
         self.stop.cancel();
+        self.intake.save_learned().await;
         outcome.unwrap_or(Ok(StopReason::Left))
     }
 

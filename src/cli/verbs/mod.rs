@@ -2,6 +2,7 @@
 
 pub mod alarms;
 pub mod backup;
+pub mod calibrate;
 pub mod checkpoint;
 pub mod cluster;
 pub mod config;
@@ -80,6 +81,8 @@ pub enum Verb {
     Put(put::PutArgs),
     /// Fuse the sensors of a quantity into one answer, and say how sure it is
     Fuse(fuse::FuseArgs),
+    /// Fit offset and gain for the sensors of a group, against a reference or against each other
+    Calibrate(calibrate::CalibrateArgs),
     /// Show the sources of one gateway, and what fails
     Sensors(sensors::SensorsArgs),
     /// Try sources without starting a gateway
@@ -135,6 +138,7 @@ pub fn run(cx: Context, verb: Verb) -> Result<(), CliError> {
         Verb::Plot(args) => wait_for(plot::run(&cx, args)),
         Verb::Put(args) => wait_for(put::run(&cx, args)),
         Verb::Fuse(args) => wait_for(fuse::run(&cx, args)),
+        Verb::Calibrate(args) => wait_for(calibrate::run(&cx, args)),
         Verb::Sensors(args) => wait_for(sensors::run(&cx, args)),
         Verb::Source(args) => wait_for(source::run(&cx, args)),
         Verb::Checkpoint(args) => wait_for(checkpoint::run(&cx, args)),

@@ -12,6 +12,7 @@ use crate::error::CliError;
 use crate::print::order::natural;
 use crate::print::output::{Column, duration_ms, number, or_dash, printable, text, wide};
 use crate::print::{fields, output, time};
+use crate::verbs::calibrate;
 use sensorctl_shell::api::model::{NodeStatus, SourceStatus, Sources, Status};
 
 const TIMEOUT: Duration = Duration::from_secs(3);
@@ -111,6 +112,7 @@ fn print_faults(of: &Sources) {
         let line = format!("{}:{} is faulty: {} since {since}", of.node, fault.channel, fault.fault);
         println!("{}", printable(&line));
     }
+    of.calibrations.iter().for_each(|record| println!("{}", printable(&calibrate::describe(record))));
 }
 
 /// A source beside the gateway that has it.

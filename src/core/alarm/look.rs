@@ -91,7 +91,7 @@ pub fn look(rules: &[Checked], scene: &Scene<'_>) -> Findings {
                 for (key, reading) in scene.readings {
                     if pattern.matches(region, key.origin.as_str(), &key.channel.written()) {
                         let about = About { sensor: Some(key.to_string()), ..About::default() };
-                        add(at, about, of_sensor(rule, reading, scene));
+                        add(at, about, of_sensor(rule, key, reading, scene));
                     }
                 }
             }
@@ -149,7 +149,7 @@ fn of_group(wrong: Wrong, estimate: &Estimate) -> Finding {
     }
 }
 
-fn of_sensor(rule: &Checked, reading: &Reading, scene: &Scene<'_>) -> Finding {
+fn of_sensor(rule: &Checked, key: &Key, reading: &Reading, scene: &Scene<'_>) -> Finding {
     let speaks = reading.value.is_some() && reading.quality != Quality::Bad;
     let sight = Sight { unit: reading.unit.clone(), ..Sight::default() };
     let known = || Sight { value: reading.value, sigma: reading.sigma, ..sight.clone() };
@@ -161,7 +161,10 @@ fn of_sensor(rule: &Checked, reading: &Reading, scene: &Scene<'_>) -> Finding {
             Finding { verdict: Verdict::Right, sight: known(), since: None }
         }
         Wrong::Silent => blamed(known(), Cause::Silent, Some(reading.time)),
-        _ if speaks && reading.quality.is_good() && is_within(scene.rules.params().ttl_ms) => {
+        _ if speaks
+            && reading.quality.is_good()
+            && is_within(scene.rules.ttl_ms(scene.region, &key.origin, &key.channel)) =>
+        {
             measured(rule.wrong, known())
         }
         _ => measured(rule.wrong, sight),

@@ -1,6 +1,8 @@
 //! The JSON of the HTTP API and of `-o json`.
 
 pub mod alarms;
+#[doc(hidden)]
+pub mod calibrations;
 pub mod events;
 pub mod model;
 pub mod overview;

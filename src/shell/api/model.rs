@@ -442,6 +442,9 @@ pub struct Sources {
     /// Its own sensors that are faulty, by channel.
     #[serde(default)]
     pub faults: Vec<FaultRow>,
+    /// The calibration records of its own sensors.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub calibrations: Vec<crate::api::calibrations::CalibrationRow>,
 }
 
 /// A faulty sensor.
@@ -557,6 +560,15 @@ pub struct EstimateRow {
     /// The sensor whose value it is, if it is that of one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub from: Option<FromRow>,
+    /// The part of `sigma` that the sensors have in common. Without it or a reference, `sigma` only tells how well they agree.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub shared_sigma: Option<f64>,
+    /// True if it is the value of reference instruments.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub reference: bool,
+    /// The operation of a derived value: `sum`, `difference`, `minimum`, `maximum` or `dew-point`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub derived: Option<String>,
     /// The part of each sensor, if asked for.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub contributions: Vec<ContributionRow>,

@@ -11,6 +11,7 @@ use crate::config::fusion::FusionConfig;
 use crate::config::mqtt::RawMqtt;
 use crate::config::outputs::OutputConfig;
 use crate::config::sources::SourceConfig;
+use sensorctl_core::fusion::derived::DerivedRule;
 use sensorctl_core::fusion::interval::Method;
 use sensorctl_core::fusion::params::{FusionParams, GroupRule, SensorRule};
 use sensorctl_core::id::{NodeId, RegionId};
@@ -239,6 +240,8 @@ pub struct RawFusion {
     pub group: Vec<GroupRule>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub sensor: Vec<SensorRule>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub derived: Vec<DerivedRule>,
 }
 
 impl Default for RawFusion {
@@ -258,6 +261,7 @@ impl Default for RawFusion {
             smoothing: c.smoothing,
             group: Vec::new(),
             sensor: Vec::new(),
+            derived: Vec::new(),
         }
     }
 }

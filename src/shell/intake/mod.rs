@@ -102,6 +102,11 @@ impl Intake {
         self.diagnoser.drop_gone().await;
     }
 
+    /// Writes down what was learned of the own sensors.
+    pub(crate) async fn save_learned(&self) {
+        self.diagnoser.save().await;
+    }
+
     /// The faults of own sensors that stand, by channel.
     pub fn standing_faults(&self) -> Vec<StandingFault> {
         self.diagnoser.standing()

@@ -1,6 +1,7 @@
 // One sensor, or several that are compared: their latest readings and a chart for each unit.
 
 import { ask } from './ask.js';
+import { askCalibrations, calibrations } from './calibrations.js';
 import { chart } from './chart.js';
 import { make } from './dom.js';
 import { askHistory, onGrid } from './history.js';
@@ -32,10 +33,10 @@ export async function askSensor(place) {
   const step = 1000 * (STEPS.find(seconds => seconds * 1000 * POINTS >= to - from) ?? 7 * 86400);
   const grid = { from: Math.floor(from / step) * step, to, step };
   const histories = from < to ? place.of.slice(0, COMPARED_MAX).map(key => askHistory(key, grid, step)) : [];
-  const [{ readings }, ...past] = await Promise.all([ask('v1/readings'), ...histories]);
+  const [{ readings }, records, ...past] = await Promise.all([ask('v1/readings'), askCalibrations(place.of.slice(0, COMPARED_MAX)), ...histories]);
   /** @type {(Row & { age_ms: number, liveness?: string })[]} */
   const latest = readings;
-  return { grid, latest, past };
+  return { grid, latest, records, past };
 }
 
 /** @param {{ answer?: Answer, trouble?: Error, place: Place, width: number }} view */
@@ -48,6 +49,7 @@ export function sensor({ answer, trouble, place, width }) {
     periodBar(place, keys),
     make('div', {}, answer ? charts(answer, width) : make('p', { class: 'chart soft' }, waiting)),
     answer && table(keys, answer),
+    answer && calibrations(answer.records),
     answer && keys.length < COMPARED_MAX && others(keys, answer),
   ];
 }

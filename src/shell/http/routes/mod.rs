@@ -3,6 +3,7 @@
 mod access_mode;
 mod alarms;
 mod blocks;
+mod calibrations;
 mod checkpoints;
 mod commands;
 mod disk;
@@ -45,6 +46,7 @@ pub(super) fn all() -> Routes {
         .read("/v1/node", status::node)
         .read("/v1/tokens", tokens::list)
         .read("/v1/sensors", status::sensors)
+        .read("/v1/calibrations", calibrations::list)
         .read("/v1/roster", roster::roster)
         .read("/v1/access", access_mode::show)
         .read("/v1/disk", disk::disk)

@@ -7,7 +7,7 @@ use axum::http::StatusCode;
 use crate::api::model::{CheckpointAge, ClusterRef, FaultRow, NodeStatus, OwnStatus, RegionStatus, Sources, Status};
 use crate::api::rfc3339;
 use crate::http::error::Failure;
-use crate::http::routes::disk;
+use crate::http::routes::{calibrations, disk};
 use crate::http::state::Api;
 use crate::status::reasons;
 use sensorctl_core::state::entry::Scope;
@@ -84,7 +84,8 @@ pub(super) async fn node(State(api): State<Api>) -> Result<Json<NodeStatus>, Fai
 pub(super) async fn sensors(State(api): State<Api>) -> Json<Sources> {
     api.intake.drop_gone().await;
     let (node, sources) = (api.node.params().node.to_string(), (api.sources)());
-    Json(Sources { schema: "sensorctl/sensors/v1".into(), node, sources, faults: faults(&api) })
+    let calibrations = calibrations::own(&api).await;
+    Json(Sources { schema: "sensorctl/sensors/v1".into(), node, sources, faults: faults(&api), calibrations })
 }
 
 /// The own sensors that are faulty.
