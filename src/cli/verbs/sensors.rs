@@ -10,8 +10,8 @@ use crate::client::Client;
 use crate::context::Context;
 use crate::error::CliError;
 use crate::print::order::natural;
-use crate::print::output::{Column, duration_ms, number, or_dash, printable, text, wide};
-use crate::print::{fields, output, time};
+use crate::print::output::{Column, duration_ms, number, or_dash, printable, say, text, wide};
+use crate::print::{fields, output, skipped, time};
 use sensorctl_shell::api::model::{NodeStatus, SourceStatus, Sources, Status};
 
 const TIMEOUT: Duration = Duration::from_secs(3);
@@ -50,7 +50,7 @@ pub async fn run(cx: &Context, args: SensorsArgs) -> Result<(), CliError> {
         table(std::slice::from_ref(&sources), wide)
     })?;
     if cx.format.is_for_people() {
-        print_faults(&sources);
+        print_notes(&sources);
     }
     Ok(())
 }
@@ -72,7 +72,7 @@ async fn all(cx: &Context, client: &Client) -> Result<(), CliError> {
         all.gateways.iter().flat_map(|of| of.sources.iter().map(|source| Placed { source, node: &of.node })).collect();
     output::print_rows(cx.format, &all, (&fields, &rows), |wide| table(&all.gateways, wide))?;
     if cx.format.is_for_people() {
-        all.gateways.iter().for_each(print_faults);
+        all.gateways.iter().for_each(print_notes);
     }
     match all.silent.is_empty() {
         true => Ok(()),
@@ -105,7 +105,11 @@ fn table(gateways: &[Sources], wide: bool) -> String {
     output::table(&columns(), &rows, wide)
 }
 
-fn print_faults(of: &Sources) {
+/// Prints what the sources of a gateway skip, and its faulty sensors.
+fn print_notes(of: &Sources) {
+    for source in &of.sources {
+        skipped::lines(&format!("{} of {}", source.name, of.node), &source.skipped).iter().for_each(|line| say(line));
+    }
     for fault in &of.faults {
         let since = time::date_time(&fault.since);
         let line = format!("{}:{} is faulty: {} since {since}", of.node, fault.channel, fault.fault);

@@ -4,9 +4,12 @@ pub mod modbus;
 pub mod opcua;
 pub mod scrape;
 
+mod http;
 mod lines;
 mod machine;
 mod mqtt;
+mod sysfs;
+mod weather;
 
 use std::path::Path as FsPath;
 use std::time::Duration;
@@ -23,13 +26,19 @@ use crate::config::sources::modbus::ModbusSource;
 use crate::config::sources::opcua::OpcuaSource;
 use crate::config::sources::scrape::ScrapeSource;
 use crate::config::{check, error, paths, text};
+use crate::formats::topics::Pick;
 use sensorctl_core::id::Channel;
-use sensorctl_core::reading::Reading;
+use sensorctl_core::reading::{Reading, UNIT_BYTES_MAX};
 use sensorctl_core::time::Wall;
 
+pub use http::HttpSource;
+pub(crate) use http::WebSettings;
 pub use lines::{ExecSource, FileSource, ReplaySource, StdinSource};
 pub use machine::{HwmonSource, SimulatedSource, SystemSource};
-pub use mqtt::MqttSource;
+pub(crate) use mqtt::without_share;
+pub use mqtt::{MqttListenerSource, MqttSource};
+pub use sysfs::{IioSource, W1Source};
+pub use weather::WeatherSource;
 
 /// The settings of one kind of source, and what can be said of them before it starts.
 pub trait Source {
@@ -142,12 +151,22 @@ kinds! {
     Replay(ReplaySource) = "replay",
     /// Devices that publish to an MQTT broker.
     Mqtt(MqttSource) = "mqtt",
-    /// Devices that speak Modbus TCP.
+    /// Devices that speak Modbus.
     Modbus(ModbusSource) = "modbus",
     /// Exporters that are made for Prometheus.
     Scrape(ScrapeSource) = "scrape",
     /// OPC UA servers.
     Opcua(OpcuaSource) = "opcua",
+    /// Devices that answer with JSON over HTTP.
+    Http(HttpSource) = "http",
+    /// 1-Wire thermometers.
+    W1(W1Source) = "w1",
+    /// Sensors of Linux's industrial I/O subsystem.
+    Iio(IioSource) = "iio",
+    /// Weather stations that upload to this gateway.
+    Weather(WeatherSource) = "weather",
+    /// Devices that publish by MQTT to this gateway itself.
+    MqttListener(MqttListenerSource) = "mqtt-listener",
 }
 
 impl SourceConfig {
@@ -256,6 +275,39 @@ pub fn channel(name: &str) -> Finding {
 
 pub fn path(path: &str) -> Finding {
     path.is_empty().then(|| ("path", "is missing".to_owned()))
+}
+
+/// With what the channels of a source begin, which may be nothing.
+fn prefix(text: &str) -> Finding {
+    channel(text).filter(|_| !text.is_empty()).map(|(_, why)| ("prefix", why))
+}
+
+/// The address on which a source takes connections.
+fn listen(text: &str) -> Finding {
+    let why = || format!("is {text:?}; write ADDRESS:PORT, with the address 0.0.0.0 for devices on the network");
+    text.parse::<std::net::SocketAddr>().is_err().then(|| ("listen", why()))
+}
+
+/// How long a device may take to answer.
+fn timeout(timeout: Span) -> Finding {
+    let is_good = (Duration::from_millis(10)..=Duration::from_secs(300)).contains(&timeout.0);
+    (!is_good).then(|| ("timeout", format!("is {timeout}; it must lie between 10ms and 5m")))
+}
+
+/// What is wrong with the entries of `pick`.
+fn picks(picks: &[Pick]) -> Finding {
+    let wrong = |pick: &Pick| match pick.channel.as_str() {
+        "" => Some("has an entry without a channel; write what the number is called here".to_owned()),
+        _ if pick.unit.len() > UNIT_BYTES_MAX => Some(format!("has a unit of more than {UNIT_BYTES_MAX} bytes")),
+        name => channel(&name.replace(['{', '}'], "")).map(|(_, why)| format!("has a channel that {why}")),
+    };
+    picks.iter().find_map(wrong).map(|why| ("pick", why))
+}
+
+/// The channels that picks feed whatever the topic is, with their units.
+fn picked_channels(picks: &[Pick]) -> Vec<(String, String)> {
+    let picked = picks.iter().filter(|pick| !pick.unit.is_empty() && !pick.channel.contains('{'));
+    picked.map(|pick| (pick.channel.clone(), pick.unit.clone())).collect()
 }
 
 pub fn not_negative(key: &'static str, value: f64) -> Finding {

@@ -1,26 +1,30 @@
-//! Speaks Modbus TCP with a server: a device, or a converter with several devices behind it.
+//! Reads registers through `tokio-modbus`: over Modbus TCP, or as RTU on a serial port or over TCP.
 //!
-//! A message begins with seven bytes: its number, the protocol, which is 0, the length of what follows, and the device. Then
-//! come the function and its data. The answer has the same number and function; 128 more means that the device refuses.
+//! Invariant: an answer counts only for the request that it belongs to. It must come from the device that was asked, and have
+//! the length that was asked for; what comes late is thrown away.
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::fs::File;
+use std::io::Read as _;
+use std::os::fd::{AsFd as _, OwnedFd};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
-use crate::formats::registers::Table;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use rustix::fs::{Mode, OFlags};
+use rustix::io::Errno;
 use tokio::net::TcpStream;
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio_modbus::client::{Client as _, Context, rtu, tcp};
+use tokio_modbus::slave::{Slave, SlaveContext as _};
+use tokio_modbus::{Error, ProtocolError, Request, Response};
+use tokio_serial::{SerialStream, StopBits};
 
-/// How long a server may take to accept a connection, and a device to answer.
+use crate::config::sources::modbus::{Framing, Parity};
+use crate::formats::registers::Table;
+
+/// How long a server may take to accept a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
-/// Bytes before the length has been read, and the most that may follow.
-const HEAD: usize = 6;
-const REST_MAX: usize = 254;
-/// What is added to the function of an answer that refuses.
-const REFUSES: u8 = 0x80;
 
 /// Why there is no value.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -61,184 +65,261 @@ impl fmt::Display for Refusal {
     }
 }
 
-/// A server. Some take one connection only, so all that a process asks it goes through the same one, in turns.
-pub struct Server {
-    host: String,
-    port: u16,
-    link: tokio::sync::Mutex<Option<Link>>,
+/// [`Failure`], which tells a request without an answer from a server that takes none.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum ReadError {
+    /// There is no connection.
+    Unreachable(String),
+    /// This request has no answer that can be used. Another may have one.
+    Unanswered(String),
+    Refused(Refusal),
 }
 
-/// All servers that somebody uses.
+/// The way to a server.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Endpoint {
+    Network { host: String, port: u16, framing: Framing },
+    Serial { path: String, baud: u32, parity: Parity, stop_bits: u8 },
+}
+
+/// What a device needs of time.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Timing {
+    /// For an answer.
+    pub timeout: Duration,
+    /// Of quiet before a request.
+    pub pause: Duration,
+    /// Of quiet after connecting.
+    pub connect_pause: Duration,
+}
+
+/// One device behind a server.
+#[derive(Clone)]
+pub(crate) struct Device {
+    server: Arc<Server>,
+    endpoint: Endpoint,
+    unit: u8,
+    timing: Timing,
+}
+
+impl Device {
+    pub fn new(endpoint: Endpoint, unit: u8, timing: Timing) -> Self {
+        Self { server: Server::of(&endpoint), endpoint, unit, timing }
+    }
+
+    /// Reads `count` registers or switches from `first` on. A switch that is on is 1.
+    pub async fn read(&self, table: Table, first: u16, count: usize) -> Result<Vec<u16>, ReadError> {
+        self.server.ask(&self.endpoint, self.timing, self.unit, (table, first, count)).await
+    }
+}
+
+/// A server or a serial line. Some take one connection only, so all that a process asks it goes through the same one, in turns.
+pub struct Server {
+    endpoint: Endpoint,
+    line: tokio::sync::Mutex<Line>,
+}
+
+#[derive(Default)]
+struct Line {
+    link: Option<Link>,
+    /// When the last exchange ended.
+    used: Option<Instant>,
+    /// Until when each device may still send an answer in RTU that nobody waits for, and that looks like any other.
+    late: BTreeMap<u8, Instant>,
+}
+
+/// All servers that somebody uses, by address or path.
 static SERVERS: Mutex<BTreeMap<(String, u16), Weak<Server>>> = Mutex::new(BTreeMap::new());
 
 impl Server {
-    /// The server at an address. It is connected when it is asked first.
+    /// The server of Modbus TCP at an address. It is connected when it is asked first.
     pub fn at(host: &str, port: u16) -> Arc<Self> {
-        let mut servers = SERVERS.lock().expect("no holder panics");
-        servers.retain(|_, server| server.strong_count() > 0);
-        let known = servers.entry((host.to_owned(), port)).or_default();
-        known.upgrade().unwrap_or_else(|| {
-            let server = Arc::new(Self { host: host.to_owned(), port, link: tokio::sync::Mutex::default() });
-            *known = Arc::downgrade(&server);
-            server
-        })
+        Self::of(&Endpoint::Network { host: host.to_owned(), port, framing: Framing::Tcp })
     }
 
     /// Reads `count` registers or switches from `first` on. A switch that is on is 1.
     ///
     /// # Errors
-    /// Why there is no answer, or what the device says instead.
+    /// Why there is no answer within five seconds, or what the device says instead.
     pub async fn read(&self, unit: u8, table: Table, first: u16, count: usize) -> Result<Vec<u16>, Failure> {
-        let mut place = self.link.lock().await;
+        let timing = Timing { timeout: Duration::from_secs(5), pause: Duration::ZERO, connect_pause: Duration::ZERO };
+        self.ask(&self.endpoint, timing, unit, (table, first, count)).await.map_err(|error| match error {
+            ReadError::Unreachable(why) | ReadError::Unanswered(why) => Failure::Silent(why),
+            ReadError::Refused(why) => Failure::Refused(why),
+        })
+    }
+
+    fn of(endpoint: &Endpoint) -> Arc<Self> {
+        let key = match endpoint {
+            Endpoint::Network { host, port, .. } => (host.clone(), *port),
+            Endpoint::Serial { path, .. } => (path.clone(), 0),
+        };
+        let mut servers = SERVERS.lock().expect("no holder panics");
+        servers.retain(|_, server| server.strong_count() > 0);
+        let known = servers.entry(key).or_default();
+        known.upgrade().unwrap_or_else(|| {
+            let server = Arc::new(Self { endpoint: endpoint.clone(), line: tokio::sync::Mutex::default() });
+            *known = Arc::downgrade(&server);
+            server
+        })
+    }
+
+    async fn ask(&self, endpoint: &Endpoint, timing: Timing, unit: u8, range: Range) -> Result<Vec<u16>, ReadError> {
+        let late = self.line.lock().await.late.get(&unit).copied();
+        if let Some(until) = late {
+            sleep_until(until).await;
+        }
+        let mut line = self.line.lock().await;
         // Whoever stops waiting in the middle of an answer leaves no connection behind.
-        let mut old = place.take();
+        let mut old = line.link.take().filter(|link| link.endpoint == *endpoint);
         loop {
             let is_old = old.is_some();
             let mut link = match old.take() {
                 Some(link) => link,
-                None => Link::open(&self.host, self.port).await.map_err(Failure::Silent)?,
+                None => Link::open(endpoint, timing).await.map_err(ReadError::Unreachable)?,
             };
-            let answer = timeout(ANSWER_TIMEOUT, link.ask(unit, table, first, count)).await;
-            return match answer {
-                Ok(Ok(answer)) => {
-                    *place = Some(Link { is_quiet: false, ..link });
-                    answer
+            if let Some(used) = line.used {
+                sleep_until(used + timing.pause.max(endpoint.gap())).await;
+            }
+            let answer = timeout(timing.timeout, link.ask(unit, range)).await;
+            line.used = Some(Instant::now());
+            let why = match answer {
+                Ok(Ok(Ok(words))) => return line.keep(link, Ok(words)),
+                // A converter says so of a device behind it.
+                Ok(Ok(Err(10 | 11))) => {
+                    let why = format!("the server gets no answer from device {unit}");
+                    return line.keep(link, Err(ReadError::Unanswered(why)));
                 }
+                Ok(Ok(Err(code))) => return line.keep(link, Err(ReadError::Refused(Refusal(code)))),
                 // Servers hang up on those who say nothing for long.
-                Ok(Err(LinkError::Closed(_))) if is_old => continue,
-                Ok(Err(LinkError::Closed(why) | LinkError::Strange(why))) => Err(Failure::Silent(why)),
-                Err(_) => {
-                    // One device may be off while others behind the same server answer.
-                    *place = (!link.is_quiet).then_some(Link { is_quiet: true, ..link });
-                    Err(Failure::Silent(format!("device {unit} does not answer in {} s", ANSWER_TIMEOUT.as_secs())))
-                }
+                Ok(Err(LinkError::Closed)) if is_old => continue,
+                Ok(Err(LinkError::Closed)) => "the connection has ended before the answer".to_owned(),
+                Ok(Err(LinkError::Strange(why))) => why,
+                Err(_) => format!("device {unit} does not answer in {} s", timing.timeout.as_secs_f64()),
             };
+            if endpoint.is_rtu() {
+                line.late.insert(unit, Instant::now() + timing.timeout);
+            }
+            return Err(ReadError::Unanswered(why));
         }
     }
 }
 
+impl Line {
+    /// Keeps a connection whose exchange has ended in order.
+    fn keep<T>(&mut self, link: Link, outcome: T) -> T {
+        self.link = Some(link);
+        outcome
+    }
+}
+
+impl Endpoint {
+    fn is_rtu(&self) -> bool {
+        !matches!(self, Self::Network { framing: Framing::Tcp, .. })
+    }
+
+    /// The silence that ends a frame on a serial line: 3.5 characters of 11 bits, and at least 1.75 ms.
+    fn gap(&self) -> Duration {
+        match self {
+            Self::Serial { baud, .. } => Duration::from_micros((38_500_000 / u64::from(*baud).max(1)).max(1750)),
+            Self::Network { .. } => Duration::ZERO,
+        }
+    }
+}
+
+/// A table, the first address and the count.
+type Range = (Table, u16, usize);
+
 /// Why a connection is of no more use.
 enum LinkError {
-    Closed(String),
+    Closed,
     Strange(String),
 }
 
 struct Link {
-    stream: TcpStream,
-    /// What has come and was not read.
-    heard: Vec<u8>,
-    /// The number of the last request.
-    number: u16,
-    /// Whether the last request had no answer.
-    is_quiet: bool,
+    endpoint: Endpoint,
+    context: Context,
+    /// The same connection, to throw away what has come unasked.
+    input: File,
 }
 
 impl Link {
-    async fn open(host: &str, port: u16) -> Result<Self, String> {
-        let stream = timeout(CONNECT_TIMEOUT, TcpStream::connect((host, port))).await;
-        let stream = stream.map_err(|_| format!("no answer in {} s", CONNECT_TIMEOUT.as_secs()))?;
-        let stream = stream.map_err(|error| error.to_string())?;
-        // Without it a request waits for the last one to be acknowledged.
-        let _ = stream.set_nodelay(true);
-        Ok(Self { stream, heard: Vec::new(), number: 0, is_quiet: false })
+    async fn open(endpoint: &Endpoint, timing: Timing) -> Result<Self, String> {
+        let (context, input) = match endpoint {
+            Endpoint::Network { host, port, framing } => {
+                let stream = timeout(CONNECT_TIMEOUT, TcpStream::connect((host.as_str(), *port))).await;
+                let stream = stream.map_err(|_| format!("no answer in {} s", CONNECT_TIMEOUT.as_secs()))?;
+                let stream = stream.map_err(|error| error.to_string())?;
+                // Without it a request waits for the last one to be acknowledged.
+                let _ = stream.set_nodelay(true);
+                let input = stream.as_fd().try_clone_to_owned().map_err(|error| error.to_string())?;
+                (if *framing == Framing::Rtu { rtu::attach(stream) } else { tcp::attach(stream) }, input)
+            }
+            Endpoint::Serial { path, baud, parity, stop_bits } => {
+                let (port, input) = serial_port(path, *baud, *parity, *stop_bits)?;
+                (rtu::attach(port), input)
+            }
+        };
+        sleep(timing.connect_pause).await;
+        Ok(Self { endpoint: endpoint.clone(), context, input: input.into() })
     }
 
-    async fn ask(
-        &mut self,
-        unit: u8,
-        table: Table,
-        first: u16,
-        count: usize,
-    ) -> Result<Result<Vec<u16>, Failure>, LinkError> {
-        self.number = self.number.wrapping_add(1);
-        let function = table.function();
-        let mut request = Vec::with_capacity(12);
-        for word in [self.number, 0, 6, u16::from_be_bytes([unit, function]), first, count as u16] {
-            request.extend(word.to_be_bytes());
-        }
-        let closed = |error: std::io::Error| LinkError::Closed(error.to_string());
-        self.stream.write_all(&request).await.map_err(closed)?;
-        loop {
-            while let Some((number, answer)) = cut(&mut self.heard)? {
-                // Another number is a late answer to a request that nobody waits for any more.
-                if number == self.number {
-                    return read(&answer, unit, function, count, table.has_bits()).map_err(LinkError::Strange);
+    /// The registers, or the code with which the device refuses.
+    async fn ask(&mut self, unit: u8, (table, first, count): Range) -> Result<Result<Vec<u16>, u8>, LinkError> {
+        // The descriptor does not block.
+        let _ = self.input.read(&mut [0; 4096]);
+        let quantity = u16::try_from(count).unwrap_or(u16::MAX);
+        let request = match table {
+            Table::Coil => Request::ReadCoils(first, quantity),
+            Table::Discrete => Request::ReadDiscreteInputs(first, quantity),
+            Table::Holding => Request::ReadHoldingRegisters(first, quantity),
+            Table::Input => Request::ReadInputRegisters(first, quantity),
+        };
+        self.context.set_slave(Slave(unit));
+        let why = match self.context.call(request).await {
+            Ok(Ok(Response::ReadHoldingRegisters(words) | Response::ReadInputRegisters(words)))
+                if words.len() == count =>
+            {
+                return Ok(Ok(words));
+            }
+            Ok(Ok(Response::ReadCoils(bits) | Response::ReadDiscreteInputs(bits)))
+                if bits.len().div_ceil(8) == count.div_ceil(8) =>
+            {
+                return Ok(Ok(bits.into_iter().take(count).map(u16::from).collect()));
+            }
+            Ok(Err(code)) => return Ok(Err(code.into())),
+            Ok(Ok(_)) => format!("device {unit} sends more or less than was asked for"),
+            Err(Error::Protocol(ProtocolError::HeaderMismatch { .. })) => {
+                format!("the answer is that of another device or request than the one to device {unit}")
+            }
+            Err(Error::Protocol(_)) => format!("device {unit} answers something else than was asked"),
+            Err(Error::Transport(error)) if error.kind() == std::io::ErrorKind::InvalidData => {
+                match self.endpoint.is_rtu() {
+                    true => "the answer is no Modbus RTU; check baud, parity and framing".to_owned(),
+                    false => "what answers there does not speak Modbus TCP; a converter may need framing = \"rtu\""
+                        .to_owned(),
                 }
             }
-            if self.stream.read_buf(&mut self.heard).await.map_err(closed)? == 0 {
-                return Err(LinkError::Closed("the server has hung up".to_owned()));
-            }
-        }
+            Err(Error::Transport(_)) => return Err(LinkError::Closed),
+        };
+        Err(LinkError::Strange(why))
     }
 }
 
-/// Takes the first message out of what was heard, once it is there as a whole: its number, function and data.
-fn cut(heard: &mut Vec<u8>) -> Result<Option<(u16, Vec<u8>)>, LinkError> {
-    let Some(&[n1, n0, p1, p0, l1, l0]) = heard.first_chunk::<HEAD>() else { return Ok(None) };
-    let length = usize::from(u16::from_be_bytes([l1, l0]));
-    if (p1, p0) != (0, 0) || !(3..=REST_MAX).contains(&length) {
-        return Err(LinkError::Strange("what answers there does not speak Modbus TCP".to_owned()));
-    }
-    if heard.len() < HEAD + length {
-        return Ok(None);
-    }
-    let message: Vec<u8> = heard.drain(..HEAD + length).collect();
-    Ok(Some((u16::from_be_bytes([n1, n0]), message[HEAD + 1..].to_vec())))
-}
-
-/// What an answer says to a request.
-fn read(
-    answer: &[u8],
-    unit: u8,
-    function: u8,
-    count: usize,
-    has_bits: bool,
-) -> Result<Result<Vec<u16>, Failure>, String> {
-    match answer {
-        // A converter says so of a device behind it.
-        [refused, 10 | 11, ..] if *refused == function | REFUSES => {
-            Ok(Err(Failure::Silent(format!("the server gets no answer from device {unit}"))))
-        }
-        [refused, code, ..] if *refused == function | REFUSES => Ok(Err(Failure::Refused(Refusal(*code)))),
-        [same, length, data @ ..] if *same == function && usize::from(*length) == data.len() => {
-            let words = match has_bits {
-                true => data.iter().flat_map(|byte| (0..8).map(move |bit| u16::from(byte >> bit & 1))).collect(),
-                false => data.chunks_exact(2).map(|pair| u16::from_be_bytes([pair[0], pair[1]])).collect::<Vec<_>>(),
-            };
-            match words.get(..count) {
-                Some(words) => Ok(Ok(words.to_vec())),
-                None => Err(format!("device {unit} sends less than was asked for")),
-            }
-        }
-        _ => Err(format!("device {unit} answers something else than was asked")),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn answers_are_read_by_the_specification() {
-        // Three registers from 108 on, and ten coils: the examples of the specification.
-        let registers = read(&[3, 6, 0x02, 0x2B, 0, 0, 0, 0x64], 1, 3, 3, false);
-        assert_eq!(registers, Ok(Ok(vec![555, 0, 100])));
-        let coils = read(&[1, 2, 0xCD, 0x01], 1, 1, 10, true);
-        assert_eq!(coils, Ok(Ok(vec![1, 0, 1, 1, 0, 0, 1, 1, 1, 0])));
-        assert_eq!(read(&[0x83, 2], 1, 3, 3, false), Ok(Err(Failure::Refused(Refusal(2)))));
-        assert!(matches!(read(&[0x83, 11], 7, 3, 3, false), Ok(Err(Failure::Silent(why))) if why.contains("device 7")));
-        for odd in [&[][..], &[3], &[4, 2, 0, 0], &[3, 4, 0, 0], &[3, 2, 0, 0]] {
-            assert!(read(odd, 1, 3, 3, false).is_err(), "{odd:?}");
-        }
-    }
-
-    #[test]
-    fn messages_are_cut_where_they_end() {
-        let mut heard = vec![0, 7, 0, 0, 0, 3, 1, 0x83];
-        assert!(matches!(cut(&mut heard), Ok(None)), "the last byte is missing");
-        heard.extend([2, 0, 8]);
-        assert!(matches!(cut(&mut heard), Ok(Some((7, answer))) if answer == [0x83, 2]));
-        assert_eq!(heard, [0, 8], "the next one has begun");
-        assert!(matches!(cut(&mut b"HTTP/1.1 400".to_vec()), Err(LinkError::Strange(_))));
-    }
+/// Opens a serial port for this process alone, and a second descriptor of it.
+fn serial_port(path: &str, baud: u32, parity: Parity, stop_bits: u8) -> Result<(SerialStream, OwnedFd), String> {
+    let parity = match parity {
+        Parity::None => tokio_serial::Parity::None,
+        Parity::Even => tokio_serial::Parity::Even,
+        Parity::Odd => tokio_serial::Parity::Odd,
+    };
+    // Before the port is opened, which keeps everybody else from doing so.
+    let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::NOCTTY | OFlags::CLOEXEC;
+    let input = rustix::fs::open(path, flags, Mode::empty()).map_err(|error| match error {
+        Errno::ACCESS => format!("{error}; add this user to the group of the port, usually dialout"),
+        _ => error.to_string(),
+    })?;
+    let stop_bits = if stop_bits == 2 { StopBits::Two } else { StopBits::One };
+    let port = SerialStream::open(&tokio_serial::new(path, baud).parity(parity).stop_bits(stop_bits));
+    Ok((port.map_err(|error| format!("it cannot be used as a serial port: {error}"))?, input))
 }

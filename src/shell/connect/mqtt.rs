@@ -1,7 +1,10 @@
-//! Speaks MQTT 3.1.1 with a broker. No other file knows the library that does.
+//! Speaks MQTT 3.1.1 with a broker.
 //!
-//! Each connection begins anew: a broker that was restarted may have forgotten what it was told, and a message that was being
-//! written when a connection broke may be lost. So whoever uses a connection says everything again on the next one.
+//! A [`Link`] begins anew with each connection: a broker that was restarted may have forgotten what it was told, and a message
+//! that was being written when a connection broke may be lost. So whoever uses one says everything again on the next. Sources
+//! use a `Subscriber`, whose session the broker may keep.
+
+mod subscriber;
 
 use std::time::Duration;
 
@@ -16,6 +19,8 @@ use crate::config::mqtt::Broker;
 use crate::text::chain;
 use crate::tls::ca_file::{client_config, explain};
 use sensorctl_runtime::task;
+
+pub(crate) use subscriber::{Incoming, Receipt, Subscriber};
 
 /// A broker notices after one and a half times this that a gateway is gone without a word.
 const KEEP_ALIVE_S: u16 = 5;
@@ -55,21 +60,11 @@ impl Link {
     /// # Errors
     /// Why there is no connection.
     pub async fn open(broker: &Broker, id: &str, will: Option<Will<'_>>, inbox: usize) -> Result<Self, String> {
-        let mut options = MqttOptions::new(id, (broker.host.as_str(), broker.port));
-        options.set_keep_alive(KEEP_ALIVE_S).set_clean_session(true);
-        options.set_max_packet_size(HEARD_BYTES_MAX, MESSAGE_BYTES_MAX);
+        let mut options = options(broker, id)?;
         if let Some((topic, payload)) = will {
             options.set_last_will(LastWill::new(topic, payload, QoS::AtLeastOnce, true));
         }
-        if let Some(user) = &broker.user {
-            options.set_credentials(user, password(broker)?.into_bytes());
-        }
-        if broker.tls {
-            options.set_transport(transport(broker)?);
-        }
-        let (client, mut events) = AsyncClient::builder(options).capacity(OUTBOX).build();
-        let answer = timeout(CONNECT_TIMEOUT, accepted(&mut events)).await;
-        answer.map_err(|_| format!("no answer in {} s", CONNECT_TIMEOUT.as_secs()))??;
+        let (client, events, _) = connect(options).await?;
         let (hear, heard) = mpsc::channel(inbox);
         let task = task::spawn(pass_on(events, hear));
         Ok(Self { client, heard, task })
@@ -120,11 +115,33 @@ impl From<ClientError> for Ended {
     }
 }
 
+/// The options of a connection with a clean session.
+fn options(broker: &Broker, id: &str) -> Result<MqttOptions, String> {
+    let mut options = MqttOptions::new(id, (broker.host.as_str(), broker.port));
+    options.set_keep_alive(KEEP_ALIVE_S).set_clean_session(true);
+    options.set_max_packet_size(HEARD_BYTES_MAX, MESSAGE_BYTES_MAX);
+    if let Some(user) = &broker.user {
+        options.set_credentials(user, password(broker)?.into_bytes());
+    }
+    if broker.tls {
+        options.set_transport(transport(broker)?);
+    }
+    Ok(options)
+}
+
+/// Connects, and says whether the broker has kept the session.
+async fn connect(options: MqttOptions) -> Result<(AsyncClient, EventLoop, bool), String> {
+    let (client, mut events) = AsyncClient::builder(options).capacity(OUTBOX).build();
+    let answer = timeout(CONNECT_TIMEOUT, accepted(&mut events)).await;
+    let is_resumed = answer.map_err(|_| format!("no answer in {} s", CONNECT_TIMEOUT.as_secs()))??;
+    Ok((client, events, is_resumed))
+}
+
 /// Waits until the broker has let us in.
-async fn accepted(events: &mut EventLoop) -> Result<(), String> {
+async fn accepted(events: &mut EventLoop) -> Result<bool, String> {
     loop {
         match events.poll().await {
-            Ok(Event::Incoming(Packet::ConnAck(_))) => return Ok(()),
+            Ok(Event::Incoming(Packet::ConnAck(answer))) => return Ok(answer.session_present),
             Ok(_) => {}
             Err(error) => return Err(explain(&error)),
         }

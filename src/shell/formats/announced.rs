@@ -7,6 +7,7 @@ use serde_json::{Map, Value, json};
 use crate::formats::topics::Message;
 use crate::formats::{Readings, topics};
 use sensorctl_core::id::Channel;
+use sensorctl_core::reading::{Reading, UNIT_BYTES_MAX};
 use sensorctl_core::time::Wall;
 
 /// Where zigbee2mqtt lists its devices, and where ESPHome and others tell Home Assistant of each sensor.
@@ -23,11 +24,15 @@ pub struct Announced {
 impl Announced {
     /// Takes note of a message if it is an announcement, and says whether it is.
     pub fn hear(&mut self, topic: &str, payload: &[u8]) -> bool {
-        if !TOPICS.iter().any(|filter| topics::matched(filter, topic).is_some()) {
+        let base = topic.strip_suffix("/bridge/devices");
+        let is_sensor = topic.starts_with("homeassistant/sensor/") && topic.ends_with("/config");
+        if base.is_none() && !is_sensor {
             return false;
         }
         match serde_json::from_slice(payload) {
-            Ok(Value::Array(devices)) => devices.iter().for_each(|device| self.device(device)),
+            Ok(Value::Array(devices)) => {
+                devices.iter().for_each(|device| self.device(base.unwrap_or_default(), device))
+            }
             Ok(Value::Object(sensor)) => self.sensor(&sensor),
             // An empty message takes an announcement back: what it said stays true of readings that still come.
             _ => {}
@@ -38,18 +43,23 @@ impl Announced {
     /// Gives readings the units that were announced for them.
     pub fn complete(&self, readings: &mut Readings) {
         for (channel, reading) in readings {
-            if let Some(unit) = self.units.get(channel) {
-                reading.unit = Some(unit.clone());
-            }
+            self.complete_one(channel, reading);
+        }
+    }
+
+    /// Gives one reading the unit that was announced for it.
+    pub(crate) fn complete_one(&self, channel: &Channel, reading: &mut Reading) {
+        if let Some(unit) = self.units.get(channel) {
+            reading.unit = Some(unit.clone());
         }
     }
 
     /// A device as zigbee2mqtt lists it.
-    fn device(&mut self, device: &Value) {
+    fn device(&mut self, base: &str, device: &Value) {
         let name = device.get("friendly_name").and_then(Value::as_str);
         let exposes = device.pointer("/definition/exposes").and_then(Value::as_array);
         if let Some((name, exposes)) = name.zip(exposes) {
-            self.features(&format!("zigbee2mqtt/{name}"), exposes, &|number| number, 0);
+            self.features(&format!("{base}/{name}"), exposes, &|number| number, 0);
         }
     }
 
@@ -70,20 +80,44 @@ impl Announced {
     /// A sensor as Home Assistant is told of it, with long names of keys or short ones.
     fn sensor(&mut self, sensor: &Map<String, Value>) {
         let text = |names: [&str; 2]| names.iter().find_map(|name| sensor.get(*name)?.as_str());
-        let is_part = text(["value_template", "val_tpl"]).is_some();
+        let message = text(["value_template", "val_tpl"]).map_or(Some(json!(0)), message_for);
         let told = text(["state_topic", "stat_t"]).zip(text(["unit_of_measurement", "unit_of_meas"]));
-        if let Some((topic, unit)) = told.filter(|_| !is_part) {
+        if let Some(((topic, unit), message)) = told.zip(message) {
             let topic = topic.replace('~', text(["~", "~"]).unwrap_or("~"));
-            self.learn(&topic, &json!(0), unit);
+            self.learn(&topic, &message, unit);
         }
     }
 
     /// Finds the channel by reading a message as it will come.
     fn learn(&mut self, topic: &str, message: &Value, unit: &str) {
+        if unit.is_empty() || unit.len() > UNIT_BYTES_MAX {
+            return;
+        }
         let read = topics::read(topic, message.to_string().as_bytes(), Wall::from_millis(1));
         let Ok(Message::Readings(_, readings)) = read else { return };
         self.units.extend(readings.into_iter().map(|(channel, _)| (channel, unit.to_owned())));
     }
+}
+
+/// A message with a number where a template of Home Assistant looks for it. `None` if the template computes: then the unit is
+/// not that of the number in the message.
+fn message_for(template: &str) -> Option<Value> {
+    let mut steps = template.trim().strip_prefix("{{")?.strip_suffix("}}")?.split('|').map(str::trim);
+    let path = steps.next()?;
+    let keeps_value = |filter: &str| {
+        let (name, arguments) = filter.split_once('(').unwrap_or((filter, ")"));
+        let ends = arguments.find(')') == Some(arguments.len().saturating_sub(1));
+        ends && ["float", "int", "round", "default", "is_defined"].contains(&name.trim())
+    };
+    if !steps.all(keeps_value) {
+        return None;
+    }
+    if path == "value" {
+        return Some(json!(0));
+    }
+    let keys = path.strip_prefix("value_json")?.split(['.', '[', ']', '\'', '"']).filter(|key| !key.is_empty());
+    let is_key = |key: &str| key.chars().all(|c| c.is_alphanumeric() || c == '_' || c == '-' && path.ends_with(']'));
+    keys.rev().try_fold(json!(0), |inner, key| is_key(key).then(|| json!({ key: inner })))
 }
 
 #[cfg(test)]
@@ -116,6 +150,21 @@ mod tests {
             ["flow l/min", "linkquality -", "local_temperature °F", "peak/load VA", "voltage mV"]
                 .map(|rest| format!("Hall_1/plug/{rest}"));
         assert_eq!(read(&announced, "zigbee2mqtt/Hall 1/plug", payload), [flow, link, temp, peak, voltage]);
+    }
+
+    #[test]
+    fn a_template_that_only_selects_a_number_gives_it_the_unit() {
+        for (template, unit) in [
+            ("{{ value_json.a.t }}", "K"),
+            ("{{value_json['a']['t'] | float(0) | round(1)}}", "K"),
+            ("{{ value_json.a.t / 10 }}", "-"),
+            ("{{ value_json.a.t | float(0) * (10) }}", "-"),
+        ] {
+            let mut announced = Announced::default();
+            let config = json!({"stat_t": "lab", "unit_of_meas": "K", "val_tpl": template}).to_string();
+            assert!(announced.hear("homeassistant/sensor/lab/t/config", config.as_bytes()));
+            assert_eq!(read(&announced, "lab", r#"{"a":{"t":3}}"#), [format!("lab/a/t {unit}")], "{template}");
+        }
     }
 
     #[test]

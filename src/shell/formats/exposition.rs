@@ -1,5 +1,6 @@
 //! Readings out of the text that exporters write for Prometheus: `node_hwmon_temp_celsius{chip="cpu",sensor="temp1"} 45`.
 
+use crate::formats::value;
 use sensorctl_core::time::Wall;
 
 /// One line of it.
@@ -34,19 +35,53 @@ const UNITS: &[(&str, &str)] = &[
     ("percent", "%"),
     ("rpm", "rpm"),
 ];
+/// Ends of names that are units of several words.
+const COMPOUND_UNITS: &[(&str, &str)] = &[
+    ("_cubic_meters", "m³"),
+    ("_square_meters", "m²"),
+    ("_meters_per_second", "m/s"),
+    ("_watt_seconds", "J"),
+    ("_watt_hours", "Wh"),
+    ("_kilowatt_hours", "kWh"),
+    ("_volt_amperes", "VA"),
+];
+/// Words that make another unit of the one that follows them.
+const QUALIFIERS: &[&str] = &[
+    "per", "cubic", "square", "watt", "kilowatt", "volt", "amp", "ampere", "newton", "byte", "nano", "micro", "milli",
+    "centi", "deci", "hecto", "kilo", "mega", "giga",
+];
 /// A time below this is in seconds, above in milliseconds: exporters write both.
 const SECONDS_BELOW: f64 = 1e11;
 
 impl Sample {
     /// Its unit, which a label or its name says.
     pub fn unit(&self) -> Option<String> {
-        if let Some((_, unit)) = self.labels.iter().find(|(name, _)| name == "unit") {
-            return Some(unit.clone());
-        }
-        let name = self.metric.strip_suffix("_total").unwrap_or(&self.metric);
-        let last = name.rsplit('_').next().unwrap_or_default();
-        UNITS.iter().find(|(word, _)| *word == last).map(|(_, unit)| (*unit).to_owned())
+        self.unit_label().map(str::to_owned).or_else(|| self.unit_in_name())
     }
+
+    /// The label `unit`, if that may be a unit of measurement.
+    pub(crate) fn unit_label(&self) -> Option<&str> {
+        self.labels.iter().find(|(name, unit)| name == "unit" && value::may_be_unit(unit)).map(|(_, unit)| &**unit)
+    }
+
+    /// The unit with which its name ends.
+    pub(crate) fn unit_in_name(&self) -> Option<String> {
+        let name = self.metric.strip_suffix("_total").unwrap_or(&self.metric);
+        let words: Vec<&str> = name.split('_').collect();
+        let compound = COMPOUND_UNITS.iter().find(|(end, _)| name.ends_with(end));
+        let (unit, length) = match compound {
+            Some((end, unit)) => (unit, end.matches('_').count()),
+            None => (&UNITS.iter().find(|(word, _)| words.last() == Some(word))?.1, 1),
+        };
+        let before = words.iter().rev().nth(length);
+        before.is_none_or(|word| !QUALIFIERS.contains(word)).then(|| (*unit).to_owned())
+    }
+}
+
+/// The name of the metric with which a line begins.
+pub(crate) fn metric_of(line: &str) -> &str {
+    let line = line.trim_start();
+    &line[..line.find(|c: char| !c.is_ascii_alphanumeric() && !"_:".contains(c)).unwrap_or(line.len())]
 }
 
 /// Reads a line; `None` if it is empty or a remark.
@@ -58,9 +93,7 @@ pub fn read(line: &str) -> Result<Option<Sample>, String> {
     if line.is_empty() || line.starts_with('#') {
         return Ok(None);
     }
-    let is_name = |c: char| c.is_ascii_alphanumeric() || "_:".contains(c);
-    let end = line.find(|c| !is_name(c)).unwrap_or(line.len());
-    let (metric, rest) = line.split_at(end);
+    let (metric, rest) = line.split_at(metric_of(line).len());
     if metric.is_empty() {
         return Err("a line does not begin with the name of a metric".to_owned());
     }
@@ -135,6 +168,10 @@ mod tests {
         assert_eq!(unit("node_hwmon_temp_celsius 45").as_deref(), Some("°C"));
         assert_eq!(unit("node_disk_read_bytes_total 45").as_deref(), Some("B"));
         assert_eq!(unit(r#"sensorctl_reading{unit="hPa"} 45"#).as_deref(), Some("hPa"));
-        assert_eq!(unit("up 1"), None);
+        assert_eq!(unit("water_cubic_meters_total 1").as_deref(), Some("m³"));
+        assert_eq!(unit("energy_watt_seconds_total 1").as_deref(), Some("J"));
+        for line in ["up 1", "rain_grams_per_square_meters 1", "t_milli_celsius 1", r#"up{unit="ssh.service"} 1"#] {
+            assert_eq!(unit(line), None, "{line}");
+        }
     }
 }

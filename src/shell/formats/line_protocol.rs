@@ -5,12 +5,11 @@
 
 use std::fmt::Write as _;
 
-use crate::formats::Readings;
 use crate::formats::json::PushReading;
-use crate::formats::names::composed;
-use sensorctl_core::id::Hash;
+use crate::formats::names::{NAME_BYTES_MAX, composed, short};
+use crate::formats::{Readings, value};
 use sensorctl_core::reading::DEVICE_BYTES_MAX;
-use sensorctl_core::spelling::{is_letter, spelled};
+use sensorctl_core::spelling::is_letter;
 use sensorctl_core::time::Wall;
 
 /// Characters of a line that a complaint about it repeats.
@@ -19,9 +18,6 @@ const SHOWN_MAX: usize = 80;
 const NAMED_MAX: usize = 10;
 /// Numbers that are taken out of one line.
 const FIELDS_MAX: usize = 10_000;
-/// Longest name of a channel, in bytes. A longer one ends in a digest of the whole.
-const NAME_BYTES_MAX: usize = 200;
-const DIGEST_DIGITS: usize = 16;
 
 /// In what the times of a body are counted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -126,7 +122,8 @@ impl<'a> Lines<'a> {
         }
         // There may be thousands of fields to a long name.
         let name = short(&name, NAME_BYTES_MAX);
-        let unit = tags.iter().find(|(key, _)| key == "unit").map(|(_, unit)| unit.clone());
+        let unit = tags.iter().find(|(key, unit)| key == "unit" && value::may_be_unit(unit));
+        let unit = unit.map(|(_, unit)| unit.clone());
         let mut readings = Readings::new();
         let mut rest = fields;
         while !rest.is_empty() {
@@ -242,13 +239,16 @@ fn cut_field(text: &str) -> Result<(&str, &str, &str), String> {
     }
 }
 
-/// What a field says; `None` if it is a text.
+/// What a field says; `None` if it is a text that is neither a number nor the state of a switch.
 fn number(value: &str) -> Result<Option<f64>, String> {
     let wrong = || format!("invalid number {:?}", value.chars().take(SHOWN_MAX).collect::<String>());
     let number = match value {
         "t" | "T" | "true" | "True" | "TRUE" => 1.0,
         "f" | "F" | "false" | "False" | "FALSE" => 0.0,
-        text if text.starts_with('"') => return Ok(None),
+        text if text.starts_with('"') => {
+            let text = text.trim_matches('"');
+            return Ok(value::switch(text).or_else(|| text.parse().ok().filter(|number: &f64| number.is_finite())));
+        }
         text => match (text.strip_suffix('i'), text.strip_suffix('u')) {
             (Some(whole), _) => whole.parse::<i64>().map_err(|_| wrong())? as f64,
             (_, Some(whole)) => whole.parse::<u64>().map_err(|_| wrong())? as f64,
@@ -282,25 +282,6 @@ fn part(name: &str) -> String {
         }
     }
     part
-}
-
-/// A name of at most so many bytes. The end of a longer one is a digest, so that it stays apart from others that begin like it.
-fn short(name: &str, bytes_max: usize) -> String {
-    let bytes = |text: &str| spelled(text).len();
-    if bytes(name) <= bytes_max {
-        return name.to_owned();
-    }
-    let digest = Hash::of(name.as_bytes()).to_string();
-    let mut short = String::new();
-    let mut room = bytes_max - DIGEST_DIGITS - 1;
-    for c in name.chars() {
-        match room.checked_sub(bytes(c.encode_utf8(&mut [0; 4]))) {
-            Some(left) => room = left,
-            None => break,
-        }
-        short.push(c);
-    }
-    format!("{short}-{}", &digest[..DIGEST_DIGITS])
 }
 
 #[cfg(test)]

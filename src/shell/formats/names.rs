@@ -2,24 +2,93 @@
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use icu_normalizer::ComposingNormalizerBorrowed;
 
+use sensorctl_core::id::{Channel, Hash};
+use sensorctl_core::reading::DEVICE_BYTES_MAX;
 use sensorctl_core::spelling::{is_letter, spelled};
 
 /// Longest name of one part, in characters.
 const PART_MAX: usize = 60;
 /// Longest name of one part, spelled in ASCII: two parts are a channel.
 const PART_BYTES_MAX: usize = 95;
+/// Longest name of a channel, in bytes.
+pub(crate) const NAME_BYTES_MAX: usize = 200;
+/// Digits of the digest that ends a name which was too long.
+const DIGEST_DIGITS: usize = 16;
 
 /// A name as one part of a channel: characters that a channel cannot have become `_`.
 pub fn part(text: &str) -> String {
-    let plain = |c: char| if c.is_ascii_alphanumeric() || ".-_".contains(c) || is_letter(c) { c } else { '_' };
     let mut part: String = text.trim().chars().map(plain).take(PART_MAX).collect();
     while spelled(&part).len() > PART_BYTES_MAX {
         part.pop();
     }
     if part.is_empty() { "_".to_owned() } else { part }
+}
+
+fn plain(c: char) -> char {
+    if c.is_ascii_alphanumeric() || ".-_".contains(c) || is_letter(c) { c } else { '_' }
+}
+
+/// Like [`part`], of any length.
+pub(crate) fn whole_part(text: &str) -> String {
+    let part: String = text.trim().chars().map(plain).collect();
+    if part.is_empty() { "_".to_owned() } else { part }
+}
+
+/// The channel of these parts. If it is too long, a digest replaces what is cut off, and the last part stays for patterns.
+pub(crate) fn channel_of<'a>(parts: impl IntoIterator<Item = &'a str>) -> Channel {
+    let name = parts.into_iter().map(whole_part).collect::<Vec<_>>().join("/");
+    let name = match name.rsplit_once('/').filter(|_| spelled(&name).len() > NAME_BYTES_MAX) {
+        Some((front, last)) => {
+            let last = short(last, PART_BYTES_MAX);
+            format!("{}/{last}", short(front, NAME_BYTES_MAX - 1 - spelled(&last).len()))
+        }
+        None if name.is_empty() => "_".to_owned(),
+        None => short(&name, NAME_BYTES_MAX),
+    };
+    Channel::new(&name).expect("its length and its characters are those of a channel")
+}
+
+/// A channel for `owner`, who cannot have `taken`. It does not depend on the order in which owners come.
+pub(crate) fn beside(taken: &Channel, owner: &str) -> Channel {
+    let (written, mark) = (taken.written(), digest(owner));
+    let name = match written.rsplit_once('/') {
+        Some((front, last)) => format!("{front}-{mark}/{last}"),
+        None => format!("{written}-{mark}"),
+    };
+    channel_of(name.split('/'))
+}
+
+/// Eight digits that stand for a text.
+pub(crate) fn digest(text: &str) -> String {
+    Hash::of(text.as_bytes()).to_string()[..8].to_owned()
+}
+
+/// What [`Reading::device`](sensorctl_core::reading::Reading::device) is for the sensor with this identity.
+pub(crate) fn sensor_id(identity: &str) -> Arc<str> {
+    short(identity, DEVICE_BYTES_MAX).into()
+}
+
+/// A name of at most so many bytes. The end of a longer one is a digest, so that it stays apart from others that begin like it.
+pub(crate) fn short(name: &str, bytes_max: usize) -> String {
+    let bytes = |text: &str| spelled(text).len();
+    if bytes(name) <= bytes_max {
+        return name.to_owned();
+    }
+    let digest = Hash::of(name.as_bytes()).to_string();
+    let mut short = String::new();
+    let mut room = bytes_max - DIGEST_DIGITS - 1;
+    for c in name.chars() {
+        match room.checked_sub(bytes(c.encode_utf8(&mut [0; 4]))) {
+            Some(left) => room = left,
+            None => break,
+        }
+        short.push(c);
+    }
+    format!("{short}-{}", &digest[..DIGEST_DIGITS])
 }
 
 /// A name in the one spelling that gateways know: `ü` may be written as one character or as two.
@@ -61,6 +130,16 @@ impl Names {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn long_names_stay_apart_and_keep_their_last_part() {
+        let of = |room: &str| channel_of([&*format!("{} {room}", "температура".repeat(4)), "temperature"]);
+        assert_ne!(of("кухня"), of("погреб"));
+        assert!(of("кухня").as_str().ends_with("/temperature"));
+        assert_eq!(channel_of(["Датчик температуры кухня", "t"]).to_string(), "Датчик_температуры_кухня/t");
+        assert_eq!(channel_of(["@x", ""]).as_str(), "_x/_");
+        assert_ne!(sensor_id(&format!("{}1", "x".repeat(70))), sensor_id(&format!("{}2", "x".repeat(70))));
+    }
 
     #[test]
     fn names_in_other_scripts_stay_apart() {

@@ -120,6 +120,19 @@ pub fn is_none(words: &[u16], of: Type, order: Order, none: f64) -> bool {
     }
 }
 
+/// A number times ten to the power that a register holds, as SunSpec scales. `None` if that is no exponent from -10 to 10.
+pub(crate) fn scaled(number: f64, factor: u16) -> Option<f64> {
+    let exponent = i32::from(factor as i16);
+    // Dividing leaves no tail of digits that nobody measured.
+    let power = (exponent.abs() <= 10).then(|| 10_f64.powi(exponent.abs()))?;
+    Some(if exponent < 0 { number / power } else { number * power })
+}
+
+/// One bit of these registers; bit 0 counts least.
+pub(crate) fn bit(words: &[u16], order: Order, bit: u8) -> f64 {
+    (bits(words, order).checked_shr(bit.into()).unwrap_or(0) & 1) as f64
+}
+
 fn bits(words: &[u16], order: Order) -> u64 {
     let add = |bits: u64, word: &u16| {
         let word = if matches!(order, Order::Badc | Order::Dcba) { word.swap_bytes() } else { *word };
@@ -166,15 +179,6 @@ impl Table {
     /// How much one request may ask for.
     pub const fn count_max(self) -> usize {
         if self.has_bits() { 2000 } else { 125 }
-    }
-
-    pub const fn function(self) -> u8 {
-        match self {
-            Self::Coil => 1,
-            Self::Discrete => 2,
-            Self::Holding => 3,
-            Self::Input => 4,
-        }
     }
 }
 

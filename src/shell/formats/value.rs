@@ -2,6 +2,10 @@
 //!
 //! A text that can be read in two ways is refused: a wrong value that looks right is worse than none.
 
+use std::borrow::Cow;
+
+use sensorctl_core::reading::UNIT_BYTES_MAX;
+
 /// What a text says.
 #[derive(Clone, Debug, PartialEq)]
 pub enum ParsedValue {
@@ -62,6 +66,31 @@ pub fn read(text: &str) -> Result<ParsedValue, String> {
     Ok(ParsedValue::Value(value, Some(unit.to_owned()).filter(|unit| !unit.is_empty())))
 }
 
+/// 1 or 0, if the word is the state of a switch.
+pub(crate) fn switch(word: &str) -> Option<f64> {
+    match word.trim().to_ascii_lowercase().as_str() {
+        "on" | "open" | "true" | "yes" | "lock" | "locked" | "enable" | "enabled" => Some(1.0),
+        "off" | "close" | "closed" | "false" | "no" | "unlock" | "unlocked" | "disable" | "disabled" => Some(0.0),
+        _ => None,
+    }
+}
+
+/// Whether a tag or label called `unit` may hold a unit of measurement. Others name a service or number a device by it.
+pub(crate) fn may_be_unit(text: &str) -> bool {
+    let is_service = text.rsplit_once('.').is_some_and(|(_, kind)| kind.len() > 3);
+    let is_number = text.bytes().all(|byte| byte.is_ascii_digit());
+    text.len() <= UNIT_BYTES_MAX && !is_service && !is_number
+}
+
+/// A text in UTF-8, in which other bytes count as Latin-1.
+pub(crate) fn text_of(bytes: &[u8]) -> Cow<'_, str> {
+    if let Ok(text) = std::str::from_utf8(bytes) {
+        return text.into();
+    }
+    let chunks = bytes.utf8_chunks();
+    chunks.flat_map(|chunk| chunk.valid().chars().chain(chunk.invalid().iter().copied().map(char::from))).collect()
+}
+
 /// Whether this may be a unit: one word that begins with no digit, and has digits for powers alone, as in `kg/m3`.
 fn is_unit(text: &str) -> bool {
     let is_part = |c: char| c.is_alphanumeric() || "%‰°˚℃℉'/·*^-".contains(c);
@@ -111,6 +140,11 @@ fn number_of(text: &str) -> Result<Option<f64>, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_byte_that_is_no_utf_8_is_latin_1() {
+        assert_eq!(text_of(b"\xB0C and \xC2\xB0F"), "°C and °F");
+    }
 
     #[test]
     fn numbers_are_read_as_they_are_written() {

@@ -1,12 +1,12 @@
 //! What every source is given: a way to send, to fail, and to be looked at.
 
-use std::collections::BTreeSet;
-use std::sync::Mutex;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex};
 
 use tokio::sync::{mpsc, oneshot};
 use tracing::{info, warn};
 
-use crate::api::model::SourceStatus;
+use crate::api::model::{SkippedInput, SourceStatus};
 use crate::config::sources::ReadingDefaults;
 use crate::formats::Readings;
 use crate::formats::json::read_line;
@@ -16,6 +16,10 @@ use sensorctl_core::id::Channel;
 use sensorctl_core::reading::{NOTE_BYTES_MAX, Quality, Reading};
 use sensorctl_core::time::{Mono, Wall};
 use sensorctl_runtime::clock::Clock;
+
+/// Skipped inputs that status names. Further ones are counted together, under [`OTHERS`].
+const SKIPPED_MAX: usize = 100;
+const OTHERS: &str = "(others)";
 
 /// One source's way to the node.
 pub struct Feed {
@@ -39,7 +43,12 @@ struct State {
     is_refusing: bool,
     readings: u64,
     failures: u64,
-    channels: BTreeSet<String>,
+    /// What keeps a part of the input away while the rest comes.
+    fault: Option<String>,
+    /// The channels that were fed, with the unit and the sensor of their last readings.
+    channels: BTreeMap<Channel, (Option<String>, Option<Arc<str>>)>,
+    /// What was left out of the input: why, and how often.
+    skipped: BTreeMap<String, (String, u64)>,
     /// What a source gave last that gives all its channels each time.
     given: BTreeSet<Channel>,
     last: Option<Mono>,
@@ -92,6 +101,14 @@ impl Feed {
         kept
     }
 
+    /// Waits until the node has taken all that was sent before. False if it has not, since it stops.
+    pub(super) async fn confirm(&self) -> bool {
+        let (answer, taken) = oneshot::channel();
+        let question = Some(SourceQuery::Past(answer));
+        let _ = self.out.send(Sensed { at: self.clock.now().mono, readings: Readings::new(), question }).await;
+        taken.await.is_ok()
+    }
+
     async fn send_asking(&self, mut readings: Readings, refused: Vec<String>, question: Option<SourceQuery>) {
         let is_whole = refused.is_empty();
         refused.into_iter().for_each(|why| self.complain(why));
@@ -108,10 +125,12 @@ impl Feed {
             }
             state.readings += readings.len() as u64;
             state.last = Some(at);
-            for (channel, _) in &readings {
-                if !state.channels.contains(channel.as_str()) {
-                    state.channels.insert(channel.to_string());
+            for (channel, reading) in &readings {
+                let (unit, device) = state.channels.entry(channel.clone()).or_default();
+                if reading.value.is_some() || reading.unit.is_some() {
+                    unit.clone_from(&reading.unit);
                 }
+                device.clone_from(&reading.device);
             }
         }
         // A node that has stopped stops its sources too.
@@ -124,7 +143,7 @@ impl Feed {
         let given: BTreeSet<Channel> = readings.iter().map(|(channel, _)| channel.clone()).collect();
         let last = std::mem::replace(&mut self.state.lock().expect("no holder panics").given, given.clone());
         let why = refused.first().map_or("its sensor has gone", String::as_str);
-        readings.extend(last.difference(&given).map(|channel| (channel.clone(), self.none(why))));
+        readings.extend(last.difference(&given).map(|channel| self.none(channel.clone(), why)));
         self.send_beside(readings, refused).await;
     }
 
@@ -152,10 +171,10 @@ impl Feed {
             state.error = Some(why.clone());
             match state.channels.is_empty() {
                 true => vec![channel.to_owned()],
-                false => state.channels.iter().cloned().collect(),
+                false => state.channels.keys().map(ToString::to_string).collect(),
             }
         };
-        let bad = channels.iter().filter_map(|channel| Some((Channel::new(channel).ok()?, self.none(&why))));
+        let bad = channels.iter().filter_map(|channel| Some(self.none(Channel::new(channel).ok()?, &why)));
         let (at, readings) = (self.clock.now().mono, bad.collect());
         let _ = self.out.send(Sensed { at, readings, question: None }).await;
     }
@@ -179,14 +198,50 @@ impl Feed {
 
     /// Says that sensors do not answer.
     pub async fn silence(&self, channels: impl IntoIterator<Item = Channel>, why: &str) {
-        let readings = channels.into_iter().map(|channel| (channel, self.none(why))).collect();
+        let readings = channels.into_iter().map(|channel| self.none(channel, why)).collect();
         let _ = self.out.send(Sensed { at: self.clock.now().mono, readings, question: None }).await;
     }
 
-    /// A reading without a value.
-    fn none(&self, why: &str) -> Reading {
-        let (note, time) = (Some(clip(why)), self.now());
-        Reading { value: None, quality: Quality::Bad, note, ..Reading::new(0.0, time) }
+    /// Says that no sensor of the source answers: by `readings` for some channels, and for `why` on all others.
+    pub(super) async fn send_failures(&self, mut readings: Readings, why: &str) {
+        let mut others: BTreeSet<Channel> =
+            self.state.lock().expect("no holder panics").channels.keys().cloned().collect();
+        readings.iter().for_each(|(channel, _)| _ = others.remove(channel));
+        readings.extend(others.into_iter().map(|channel| self.none(channel, why)));
+        let _ = self.out.send(Sensed { at: self.clock.now().mono, readings, question: None }).await;
+    }
+
+    /// A reading without a value. It keeps the unit and the sensor of the channel, by which groups know it.
+    fn none(&self, channel: Channel, why: &str) -> (Channel, Reading) {
+        let known = self.state.lock().expect("no holder panics").channels.get(&channel).cloned();
+        let (unit, device) = known.unwrap_or_default();
+        let mut reading = Reading { unit, device, ..bad(why, self.now()) };
+        self.defaults.apply(&mut reading);
+        (channel, reading)
+    }
+
+    /// Takes note of input that is no measurement. Status shows it, and the source counts as working.
+    pub(super) fn skip(&self, what: &str, why: &str) {
+        let skipped = &mut self.state.lock().expect("no holder panics").skipped;
+        let what = clip(what);
+        let has_room = skipped.len() < SKIPPED_MAX || skipped.contains_key(&what);
+        let (reason, count) = skipped.entry(if has_room { what } else { OTHERS.to_owned() }).or_default();
+        (*reason, *count) = (clip(why), *count + 1);
+    }
+
+    /// Says what keeps a part of the input away, or that nothing does. Readings of the rest do not end that.
+    pub(super) fn set_fault(&self, fault: Option<String>) {
+        let mut state = self.state.lock().expect("no holder panics");
+        if let Some(why) = fault.as_ref().filter(|_| state.fault != fault) {
+            warn!(err = %why, "fails in part");
+            state.failures += 1;
+        }
+        state.fault = fault;
+    }
+
+    /// No longer counts a channel among those of the source.
+    pub(super) fn forget(&self, channel: &Channel) {
+        self.state.lock().expect("no holder panics").channels.remove(channel);
     }
 
     /// Takes note of something wrong in one item of the input; the source goes on, and status keeps showing it.
@@ -203,20 +258,33 @@ impl Feed {
 
     pub fn status(&self) -> SourceStatus {
         let state = self.state.lock().expect("no holder panics");
+        let mut channels: Vec<String> = state.channels.keys().map(ToString::to_string).collect();
+        channels.sort();
+        let skipped = |(what, (why, count)): (&String, &(String, u64))| SkippedInput {
+            what: what.clone(),
+            why: why.clone(),
+            count: *count,
+        };
         SourceStatus {
             name: self.name.clone(),
             kind: self.kind.to_owned(),
-            ok: state.error.is_none() && !state.is_refusing,
-            error: state.error.clone().or_else(|| {
+            ok: state.error.is_none() && state.fault.is_none() && !state.is_refusing,
+            error: state.error.clone().or_else(|| state.fault.clone()).or_else(|| {
                 let why = state.refused.as_ref()?;
                 Some(if state.refusals == 1 { why.clone() } else { format!("{why} ({} refused)", state.refusals) })
             }),
             readings: state.readings,
             failures: state.failures,
-            channels: state.channels.iter().cloned().collect(),
+            channels,
+            skipped: state.skipped.iter().map(skipped).collect(),
             last_reading_ms: state.last.map(|last| self.clock.now().mono.since(last).as_millis() as u64),
         }
     }
+}
+
+/// A reading without a value.
+pub(super) fn bad(why: &str, time: Wall) -> Reading {
+    Reading { value: None, quality: Quality::Bad, note: Some(clip(why)), ..Reading::new(0.0, time) }
 }
 
 /// A note as long as the state allows.

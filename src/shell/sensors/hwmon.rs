@@ -1,26 +1,21 @@
 //! Linux sysfs: `class/thermal/thermal_zone*` and `class/hwmon/hwmon*`.
 //!
-//! Each device is read by itself, so that a driver that does not answer holds up no other.
-//!
 //! Source: Documentation/hwmon/sysfs-interface in the Linux kernel (millidegrees, millivolts, milliamperes, microwatts,
 //! microjoules, revolutions per minute; `*_fault` and `*_enable`).
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
-
-use tokio::task::JoinHandle;
-use tokio::time::{Instant, timeout_at};
 
 use crate::config::sources::HwmonSource;
 use crate::formats::Readings;
 use crate::formats::names::{Names, part};
 use crate::sensors::feed::Feed;
+use crate::sensors::sysfs::{self, Reader, file_name, first_line};
+use crate::sensors::w1;
 use sensorctl_core::id::Channel;
 use sensorctl_core::reading::{Quality, Reading};
 use sensorctl_core::time::Wall;
-use sensorctl_runtime::task;
 
 /// How long the drivers may take, all together. Some read slow buses.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -28,19 +23,14 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 pub async fn run(config: HwmonSource, feed: &Feed) {
     let root = PathBuf::from(&config.root);
     let mut names = Names::default();
-    let mut late = BTreeMap::new();
+    let mut reader = Reader::new(read_device);
     let mut ticks = tokio::time::interval(config.interval.0);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
-        let (sensors, silent) = read_devices(devices(&root), &mut late).await;
-        if sensors.is_empty() && silent.is_empty() {
-            let why = format!("{}/class/thermal and hwmon show no sensor", config.root);
-            feed.fail("hwmon", why).await;
-            continue;
-        }
-        let refused = silent.iter().map(|path| format!("{} does not answer", path.display())).collect();
-        feed.send_all(readings(sensors, &mut names, feed.now()), refused).await;
+        let (sensors, silent) = reader.read(devices(&root), ANSWER_TIMEOUT).await;
+        let none = format!("{}/class/thermal and hwmon show no sensor", config.root);
+        sysfs::send(feed, (readings(sensors, &mut names, feed.now()), silent), "hwmon", none).await;
     }
 }
 
@@ -52,32 +42,6 @@ struct Sensor {
     channel: String,
     unit: &'static str,
     value: Result<f64, String>,
-}
-
-/// Reads all devices at once: their sensors, and the devices that do not answer. These are waited for once, and asked
-/// again when they have answered.
-async fn read_devices(
-    devices: Vec<PathBuf>,
-    late: &mut BTreeMap<PathBuf, JoinHandle<Vec<Sensor>>>,
-) -> (Vec<Sensor>, Vec<PathBuf>) {
-    let known: BTreeSet<PathBuf> = late.keys().cloned().collect();
-    let deadline = Instant::now() + ANSWER_TIMEOUT;
-    let ask = |device: PathBuf| (device.clone(), task::spawn_blocking(move || read_device(&device)));
-    let asked: Vec<_> = devices.into_iter().filter(|device| !known.contains(device)).map(ask).collect();
-    let mut sensors = Vec::new();
-    for (device, mut answer) in std::mem::take(late).into_iter().chain(asked) {
-        if known.contains(&device) && !answer.is_finished() {
-            late.insert(device, answer);
-            continue;
-        }
-        match timeout_at(deadline, &mut answer).await {
-            Ok(read) => sensors.extend(read.unwrap_or_default()),
-            Err(_) => {
-                late.insert(device, answer);
-            }
-        }
-    }
-    (sensors, late.keys().cloned().collect())
 }
 
 /// Everything below `root` that can be read; a sensor that cannot is a reading of quality bad.
@@ -138,6 +102,8 @@ fn read_device(device: &Path) -> Vec<Sensor> {
         return vec![Sensor { id: stable, channel, unit: "°C", value: value(&device.join("temp"), 1e3) }];
     }
     let chip = first_line(&device.join("name")).unwrap_or(number);
+    // All 1-Wire thermometers have the same chip and the same file: their serial numbers tell them apart.
+    let serial = Some(file_name(Path::new(&stable))).filter(|name| w1::is_thermometer(name));
     // Older drivers have their files one folder further down.
     let folders = [device.to_owned(), device.join("device")];
     let found = folders.iter().map(|folder| inputs(folder)).find(|inputs| !inputs.is_empty()).unwrap_or_default();
@@ -146,7 +112,7 @@ fn read_device(device: &Path) -> Vec<Sensor> {
         if beside("enable").as_deref() == Some("0") {
             return None;
         }
-        let label = beside("label").unwrap_or_else(|| stem.clone());
+        let label = serial.clone().or_else(|| beside("label")).unwrap_or_else(|| stem.clone());
         let value = match beside("fault").as_deref() {
             Some("1") => Err(format!("{stem}_fault says that this sensor is broken or not connected")),
             _ => value(&file, scale),
@@ -158,10 +124,8 @@ fn read_device(device: &Path) -> Vec<Sensor> {
 }
 
 fn value(path: &Path, scale: f64) -> Result<f64, String> {
-    let text = fs::read_to_string(path).map_err(|error| error.to_string())?;
-    let value = text.trim().parse::<f64>().map_err(|error| format!("{:?}: {error}", text.trim()))?;
     // Dividing leaves no tail of digits that nobody measured.
-    Ok(value / scale)
+    Ok(sysfs::number(path)? / scale)
 }
 
 /// Files such as `temp1_input`, with their stem, unit and scale. A power that is only told as an average is that.
@@ -184,14 +148,4 @@ fn inputs(folder: &Path) -> Vec<(PathBuf, String, &'static str, f64)> {
 
 fn is_number(text: &str) -> bool {
     !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit())
-}
-
-fn first_line(path: &Path) -> Option<String> {
-    let text = fs::read_to_string(path).ok()?;
-    let line = text.lines().next()?.trim().to_owned();
-    (!line.is_empty()).then_some(line)
-}
-
-fn file_name(path: &Path) -> String {
-    path.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default()
 }

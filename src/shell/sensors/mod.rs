@@ -3,18 +3,28 @@
 //! A source that fails publishes a reading of quality `bad` with the reason on its channels, shows in status,
 //! and tries again; it never stops the node.
 
+mod address;
+mod channels;
 mod exec;
 mod feed;
 mod file;
+mod http;
 mod hwmon;
+mod iio;
+pub(crate) mod listener;
+mod messages;
 pub mod modbus;
 mod mqtt;
+mod mqtt_listener;
 pub mod opcua;
 mod replay;
 pub mod scrape;
 mod simulated;
 mod stdin;
+mod sysfs;
 mod system;
+mod w1;
+mod weather;
 
 use std::sync::Arc;
 
@@ -31,6 +41,7 @@ use sensorctl_runtime::task;
 
 use feed::Feed;
 pub use file::positions::Positions;
+use listener::PendingAdmission;
 pub use simulated::Simulated;
 
 /// The running sources of one node.
@@ -52,20 +63,32 @@ pub fn start_from(
     clock: Clock,
     out: &mpsc::Sender<Sensed>,
 ) -> Sources {
+    start_guarded(&listener::everybody(), places, configs, node, clock, out)
+}
+
+/// Does the same. Sources that devices connect to let in whom `admission` does.
+pub(crate) fn start_guarded(
+    admission: &PendingAdmission,
+    places: &Positions,
+    configs: &[SourceConfig],
+    node: &NodeId,
+    clock: Clock,
+    out: &mpsc::Sender<Sensed>,
+) -> Sources {
     let mut sources = Sources { feeds: Vec::new(), tasks: Vec::new() };
     for config in configs {
         let feed =
             Arc::new(Feed::new(config.name(), config.kind(), clock, out.clone()).with_defaults(config.defaults()));
         let span = tracing::info_span!("source", name = config.name());
-        sources
-            .tasks
-            .push(task::spawn(run(config.clone(), node.clone(), feed.clone(), places.clone()).instrument(span)));
+        sources.tasks.push(task::spawn(
+            run(config.clone(), node.clone(), feed.clone(), places.clone(), admission.clone()).instrument(span),
+        ));
         sources.feeds.push(feed);
     }
     sources
 }
 
-async fn run(config: SourceConfig, node: NodeId, feed: Arc<Feed>, places: Positions) {
+async fn run(config: SourceConfig, node: NodeId, feed: Arc<Feed>, places: Positions, admission: PendingAdmission) {
     match config {
         SourceConfig::System(config) => system::run(config, &feed).await,
         SourceConfig::Simulated(config) => simulated::run(config, &node, &feed).await,
@@ -74,7 +97,12 @@ async fn run(config: SourceConfig, node: NodeId, feed: Arc<Feed>, places: Positi
         SourceConfig::Stdin(config) => stdin::run(config, &feed).await,
         SourceConfig::File(config) => file::run(config, &feed, places).await,
         SourceConfig::Replay(config) => replay::run(config, feed).await,
-        SourceConfig::Mqtt(config) => mqtt::run(config, &node, &feed).await,
+        SourceConfig::Mqtt(config) => mqtt::run(config, &node, &feed, &places).await,
+        SourceConfig::MqttListener(config) => mqtt_listener::run(config, feed, &places, admission).await,
+        SourceConfig::Weather(config) => weather::run(config, feed, &places, admission).await,
+        SourceConfig::Http(config) => http::run(config, &feed).await,
+        SourceConfig::W1(config) => w1::run(config, &feed).await,
+        SourceConfig::Iio(config) => iio::run(config, &feed).await,
         SourceConfig::Modbus(config) => modbus::run(config, &feed).await,
         SourceConfig::Scrape(config) => scrape::run(config, &feed).await,
         #[cfg(feature = "opcua")]
@@ -98,5 +126,9 @@ impl Drop for Sources {
     }
 }
 
+#[cfg(test)]
+mod examples;
+#[cfg(test)]
+mod stand_ins;
 #[cfg(test)]
 mod tests;

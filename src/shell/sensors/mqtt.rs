@@ -1,43 +1,75 @@
-//! Devices that publish to an MQTT broker.
+//! Devices that publish to an MQTT broker: the connection and its session. `messages` reads what comes.
+//!
+//! Invariant: a message of QoS 1 is acknowledged only when the node has its readings.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use tokio::time::sleep;
+use serde::{Deserialize, Serialize};
+use tokio::time::{Instant, interval_at, sleep};
 
-use crate::config::mqtt::Broker;
 use crate::config::sources::MqttSource;
-use crate::connect::mqtt::{IncomingMessage, Link, MESSAGE_BYTES_MAX};
-use crate::formats::announced::Announced;
-use crate::formats::topics::Message;
-use crate::formats::{announced, topics};
+use crate::connect::mqtt::{Incoming, Receipt, Subscriber};
+use crate::formats::announced;
+use crate::sensors::channels::{Channels, StateFile};
 use crate::sensors::feed::Feed;
-use sensorctl_core::id::{Channel, NodeId};
+use crate::sensors::file::positions::Positions;
+use crate::sensors::messages::{Delivery, Messages};
+use sensorctl_core::id::NodeId;
 use sensorctl_runtime::backoff::Backoff;
 use sensorctl_runtime::entropy;
 
-/// First wait before the next connection, and the longest.
+/// First wait before the next connection, and the longest. That is also the wait before a refused subscription is asked again.
 const RETRY_MIN: Duration = Duration::from_millis(500);
 const RETRY_MAX: Duration = Duration::from_secs(60);
-/// Messages that may wait while the node is behind. Then the broker waits too.
-const INBOX: usize = 1000;
-/// Channels that one source feeds at most: a broker may carry everything that there is.
-const CHANNELS_MAX: usize = 1000;
-/// What gateways and Home Assistant publish themselves.
-const NOT_SENSORS: [&str; 2] = ["sensorctl/", "homeassistant/"];
+/// A connection that has lasted so long has worked.
+const STABLE: Duration = Duration::from_secs(10);
+/// After a longer time without a connection, what the broker has queued is not of now.
+const AWAY_MAX_MS: i64 = 60_000;
+/// The queue has been sent when nothing has come for so long, and at the latest after the second.
+const QUEUE_GAP: Duration = Duration::from_millis(500);
+const QUEUE_MAX: Duration = Duration::from_secs(30);
 
-pub async fn run(config: MqttSource, node: &NodeId, feed: &Feed) {
+/// What the broker knows a source by, and what it was asked for.
+#[derive(Serialize, Deserialize)]
+struct Session {
+    /// Gateways of other clusters may have the same name, and a broker keeps only one connection of each name.
+    number: u64,
+    topics: Vec<String>,
+}
+
+pub async fn run(config: MqttSource, node: &NodeId, feed: &Feed, positions: &Positions) {
     // The configuration was checked: there is one.
     let Some(broker) = config.broker.clone() else { return };
-    let mut devices = Devices::default();
+    let file = StateFile::of(positions, &config.name, "session");
+    let mut session = file.read().unwrap_or_else(|| Session { number: entropy::seed(), topics: config.topics.clone() });
+    // A session whose name is forgotten would stay at the broker for ever.
+    let is_kept = file.write(&session).await;
+    let id = format!("sensorctl-{node}-{:016x}", session.number);
+    let channels = Channels::open(StateFile::of(positions, &config.name, "channels"), feed.now());
+    let messages = Messages::new(&config.topics, config.pick.clone(), channels);
+    let mut source = Source { topics: &config.topics, feed, messages, asks_for_units: config.pick.is_empty() };
+    let mut connected_until = positions.last_read(&[]);
     let mut backoff = Backoff::new(RETRY_MIN, RETRY_MAX);
     loop {
-        let why = match open(&config, &broker, node).await {
+        let why = match Subscriber::open(&broker, &id, is_kept).await {
             Ok(mut link) => {
                 feed.find();
-                backoff.reset();
-                while let Some(heard) = link.hear().await {
-                    devices.take(&config, &heard, feed).await;
+                if session.topics != config.topics {
+                    session
+                        .topics
+                        .iter()
+                        .filter(|old| !config.topics.contains(old))
+                        .for_each(|old| link.unsubscribe(old));
+                    session.topics.clone_from(&config.topics);
+                    file.write(&session).await;
+                }
+                let opened = Instant::now();
+                let is_late = link.is_resumed && feed.now().millis_after(connected_until) > AWAY_MAX_MS;
+                source.listen(&mut link, is_late).await;
+                connected_until = feed.now();
+                if opened.elapsed() >= STABLE {
+                    backoff.reset();
                 }
                 link.why().await
             }
@@ -48,70 +80,76 @@ pub async fn run(config: MqttSource, node: &NodeId, feed: &Feed) {
     }
 }
 
-async fn open(config: &MqttSource, broker: &Broker, node: &NodeId) -> Result<Link, String> {
-    // Gateways of other clusters may have the same name, and a broker keeps only one connection of each name.
-    let id = format!("sensorctl-{node}-{:016x}", entropy::seed());
-    let link = Link::open(broker, &id, None, INBOX).await?;
-    // What is announced comes first, so that the first readings have their units.
-    let announced = announced::TOPICS.into_iter().filter(|_| config.pick.is_empty());
-    for topic in announced.chain(config.topics.iter().map(String::as_str)) {
-        if link.listen(topic).await.is_err() {
-            return Err(link.why().await);
-        }
-    }
-    Ok(link)
+/// What lasts from one connection to the next.
+struct Source<'a> {
+    topics: &'a [String],
+    feed: &'a Feed,
+    messages: Messages,
+    /// Whether the topics are subscribed to on which devices announce their units.
+    asks_for_units: bool,
 }
 
-/// The channels of each device, and the units that were announced.
-#[derive(Default)]
-struct Devices {
-    announced: Announced,
-    channels: BTreeMap<String, BTreeSet<Channel>>,
-    count: usize,
-}
-
-impl Devices {
-    async fn take(&mut self, config: &MqttSource, heard: &IncomingMessage, feed: &Feed) {
-        if config.pick.is_empty() && self.announced.hear(&heard.topic, &heard.payload) {
-            return;
-        }
-        if heard.is_retained || NOT_SENSORS.iter().any(|own| heard.topic.starts_with(own)) {
-            return;
-        }
-        let (topic, payload) = (&heard.topic, &heard.payload);
-        if payload.len() > MESSAGE_BYTES_MAX {
-            return feed.complain(format!("{topic} has a message above {} KiB", MESSAGE_BYTES_MAX >> 10));
-        }
-        let message = match config.pick.is_empty() {
-            true => topics::read(topic, payload, feed.now()),
-            false => {
-                let open = config.topics.iter().find_map(|filter| topics::matched(filter, topic)).unwrap_or_default();
-                topics::pick(&config.pick, &open, topic, payload, feed.now())
+impl Source<'_> {
+    /// Subscribes, and reads until the connection ends. If `is_late`, the first messages have waited for long.
+    async fn listen(&mut self, link: &mut Subscriber, mut is_late: bool) {
+        // What is announced comes first, so that the first readings have their units.
+        let is_extra = |filter: &&str| self.asks_for_units && !self.topics.iter().any(|own| own == filter);
+        let mut unanswered: BTreeSet<&str> = announced::TOPICS.into_iter().filter(is_extra).collect();
+        unanswered.iter().for_each(|filter| link.subscribe(filter, false));
+        self.topics.iter().for_each(|filter| link.subscribe(filter, true));
+        let (opened, mut refused) = (Instant::now(), BTreeSet::<String>::new());
+        let mut retries = interval_at(opened + RETRY_MAX, RETRY_MAX);
+        loop {
+            let batch = tokio::select! {
+                biased;
+                _ = retries.tick() => {
+                    refused.iter().for_each(|filter| link.subscribe(filter, true));
+                    continue;
+                }
+                batch = link.next() => batch,
+                () = sleep(QUEUE_GAP), if is_late => {
+                    is_late = false;
+                    continue;
+                }
+            };
+            if batch.is_empty() {
+                break;
             }
-        };
-        match message {
-            Ok(Message::Readings(device, mut readings)) => {
-                self.announced.complete(&mut readings);
-                let known = self.channels.entry(device).or_default();
-                readings.retain(|(channel, _)| {
-                    let is_new = !known.contains(channel) && self.count < CHANNELS_MAX;
-                    if is_new {
-                        known.insert(channel.clone());
-                        self.count += 1;
+            is_late &= opened.elapsed() < QUEUE_MAX;
+            let mut receipts: Vec<Receipt> = Vec::new();
+            for incoming in batch {
+                match incoming {
+                    Incoming::Message(message, receipt) => {
+                        let delivery = Delivery { is_late: is_late && receipt.is_some(), client: None };
+                        self.messages.take(&message, delivery, self.feed).await;
+                        receipts.extend(receipt);
                     }
-                    is_new || known.contains(channel)
-                });
-                feed.send(readings).await;
-                if self.count >= CHANNELS_MAX {
-                    feed.complain(format!("feeds {CHANNELS_MAX} channels, and takes no more; name fewer topics"));
+                    Incoming::Subscribed { filter, is_granted } if unanswered.contains(&*filter) => {
+                        unanswered.remove(&*filter);
+                        if !is_granted {
+                            self.feed.skip(&filter, "the broker refuses the subscription, so no units come from there");
+                        }
+                    }
+                    Incoming::Subscribed { filter, is_granted } => {
+                        _ = if is_granted { refused.remove(&filter) } else { refused.insert(filter) };
+                        self.feed.set_fault(refusal(&refused));
+                    }
                 }
             }
-            Ok(Message::Gone(device)) => {
-                let channels = self.channels.get(&device).cloned().unwrap_or_default();
-                feed.silence(channels, "its bridge cannot reach it").await;
+            if !receipts.is_empty() && self.feed.confirm().await {
+                receipts.into_iter().for_each(|receipt| link.acknowledge(receipt));
             }
-            Ok(Message::Other) => {}
-            Err(why) => feed.complain(why),
         }
+        // Some brokers hang up where others refuse. So every other connection goes without, until one lasts.
+        unanswered.iter().for_each(|filter| self.feed.skip(filter, "the broker has hung up at the subscription"));
+        self.asks_for_units = unanswered.is_empty() && self.messages.reads_units();
     }
 }
+
+fn refusal(filters: &BTreeSet<String>) -> Option<String> {
+    let filters = filters.iter().map(String::as_str).collect::<Vec<_>>().join(", ");
+    (!filters.is_empty()).then(|| format!("the broker refuses the subscription to {filters}; let this user read it"))
+}
+
+#[cfg(test)]
+mod tests;

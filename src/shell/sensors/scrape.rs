@@ -1,49 +1,39 @@
 //! Exporters that are made for Prometheus.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use glob::Pattern;
-use reqwest::Client;
 use tokio::time::MissedTickBehavior;
 
 use crate::config::sources::scrape::ScrapeSource;
-use crate::connect::http;
+use crate::connect::device_page::Page;
 use crate::formats::exposition::Sample;
-use crate::formats::names::{Names, part};
-use crate::formats::{Readings, exposition};
+use crate::formats::names::{NAME_BYTES_MAX, beside, channel_of, sensor_id, short};
+use crate::formats::{Readings, columns, exposition, value};
+use crate::sensors::address;
+use crate::sensors::channels::CHANNELS_MAX;
 use crate::sensors::feed::Feed;
-use crate::tls::ca_file::explain;
 use sensorctl_core::id::Channel;
 use sensorctl_core::reading::{Quality, Reading};
 use sensorctl_core::time::Wall;
 
 /// How long an exporter may take.
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// Longest text, in bytes.
-const TEXT_BYTES_MAX: usize = 16 << 20;
-/// Channels that one source feeds at most.
-const CHANNELS_MAX: usize = 1000;
 /// What an exporter is asked for: the format that all of them know.
 const FORMAT: &str = "text/plain;version=0.0.4";
 
 pub async fn run(config: ScrapeSource, feed: &Feed) {
     let mut taken = Selection::new(&config);
+    let mut page = Page::new(config.web(), "the exporter", FORMAT, TIMEOUT);
     let mut ticks = tokio::time::interval(config.interval.0);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    // Made anew after a failure: another authority may have signed the exporter's certificate by then.
-    let mut open = None;
     loop {
         ticks.tick().await;
-        let client = open.take().map_or_else(|| http::client(&config.url, &config.ca_file, TIMEOUT), Ok);
-        let text = match &client {
-            Ok(client) => fetch(client, &config.url).await,
-            Err(why) => Err(why.clone()),
-        };
-        match text {
-            Ok(text) => {
-                open = client.ok();
-                let (readings, refused) = taken.read(&text, feed.now());
+        match page.fetch().await {
+            Ok(page) => {
+                let (readings, refused) =
+                    taken.read(&value::text_of(&page), feed.now(), |what, why| feed.skip(what, why));
                 feed.find();
                 feed.send_all(readings, refused).await;
             }
@@ -55,27 +45,14 @@ pub async fn run(config: ScrapeSource, feed: &Feed) {
     }
 }
 
-async fn fetch(client: &Client, url: &str) -> Result<String, String> {
-    let failed = |error: reqwest::Error| format!("the exporter does not answer: {}", explain(&error.without_url()));
-    let mut answer = client.get(url).header("accept", FORMAT).send().await.map_err(failed)?;
-    if !answer.status().is_success() {
-        return Err(format!("the exporter answers {}", answer.status()));
-    }
-    let mut text = Vec::new();
-    while let Some(part) = answer.chunk().await.map_err(failed)? {
-        text.extend(part);
-        if text.len() > TEXT_BYTES_MAX {
-            return Err(format!("the exporter sends more than {} MiB", TEXT_BYTES_MAX >> 20));
-        }
-    }
-    String::from_utf8(text).map_err(|_| "the exporter sends no text".to_owned())
-}
-
 /// What is taken of an exporter, and how it is called here.
 struct Selection {
     metrics: Vec<Pattern>,
     prefix: String,
-    names: Names,
+    /// What all gateways know the exporter by.
+    address: String,
+    /// The channel and the unit of each series.
+    series: BTreeMap<String, (Channel, Option<String>)>,
     channels: BTreeSet<Channel>,
 }
 
@@ -83,55 +60,92 @@ impl Selection {
     fn new(config: &ScrapeSource) -> Self {
         // The configuration was checked: each one can be read.
         let metrics = config.metrics.iter().filter_map(|text| Pattern::new(text).ok()).collect();
-        Self { metrics, prefix: config.prefix.clone(), names: Names::default(), channels: BTreeSet::new() }
+        let (prefix, address) = (config.prefix.clone(), address::of_url(&config.url));
+        Self { metrics, prefix, address, series: BTreeMap::new(), channels: BTreeSet::new() }
     }
 
-    /// The readings in a text, and what is wrong with it.
-    fn read(&mut self, text: &str, now: Wall) -> (Readings, Vec<String>) {
-        let (mut readings, mut refused) = (Readings::new(), Vec::new());
-        let mut is_full = false;
-        for line in text.lines() {
-            let sample = match exposition::read(line) {
-                Ok(Some(sample)) if self.metrics.iter().any(|metric| metric.matches(&sample.metric)) => sample,
-                Ok(_) => continue,
+    /// The readings in a text, and what is wrong with it. Bad lines of metrics that nobody has named are given to `skip`.
+    fn read(&mut self, text: &str, now: Wall, skip: impl Fn(&str, &str)) -> (Readings, Vec<String>) {
+        let (mut samples, mut refused, mut first_bad) = (BTreeMap::new(), Vec::new(), None);
+        for line in text.trim_start_matches('\u{FEFF}').lines() {
+            let metric = exposition::metric_of(line);
+            let is_named = !metric.is_empty() && self.metrics.iter().any(|named| named.matches(metric));
+            match exposition::read(line) {
+                Ok(Some(sample)) if is_named => _ = samples.insert(format!("{metric} {:?}", sample.labels), sample),
+                Ok(_) => {}
+                Err(why) if is_named && refused.is_empty() => refused.push(unreadable(&why)),
                 Err(why) => {
-                    refused.push(format!("the exporter writes what cannot be read: {why}"));
-                    // A page for people is wrong in every line.
-                    break;
+                    skip(if metric.is_empty() { "a line" } else { metric }, &why);
+                    first_bad.get_or_insert(why);
                 }
-            };
-            match self.channel(&sample) {
-                Ok(channel) if self.channels.contains(&channel) || self.channels.len() < CHANNELS_MAX => {
-                    self.channels.insert(channel.clone());
-                    readings.push((channel, reading(&sample, now)));
-                }
-                Ok(_) => is_full = true,
-                Err(why) => refused.push(why),
             }
         }
-        if is_full {
+        self.name(&samples);
+        let reading = |(series, sample): (&String, &Sample)| {
+            let (channel, unit) = self.series.get(series)?.clone();
+            let device = Some(sensor_id(&format!("{} {series}", self.address)));
+            Some((channel, Reading { unit, device, ..reading(sample, now) }))
+        };
+        let readings: Readings = samples.iter().filter_map(reading).collect();
+        if readings.len() < samples.len() {
             refused.push(format!("feeds {CHANNELS_MAX} channels, and takes no more; name fewer metrics"));
         }
         if readings.is_empty() && refused.is_empty() {
-            refused.push("the exporter has none of these metrics".to_owned());
+            refused.push(
+                first_bad.map_or_else(|| "the exporter has none of these metrics".to_owned(), |why| unreadable(&why)),
+            );
         }
         (readings, refused)
     }
 
-    /// The metric, and then its labels.
-    fn channel(&mut self, sample: &Sample) -> Result<Channel, String> {
-        let labels = sample.labels.iter().filter(|(name, value)| name != "unit" && !value.is_empty());
-        let steps = std::iter::once(&sample.metric).chain(labels.map(|(_, value)| value)).map(|step| part(step));
-        let prefix = (!self.prefix.is_empty()).then(|| self.prefix.clone());
-        let name = prefix.into_iter().chain(steps).collect::<Vec<_>>().join("/");
-        let name = self.names.apart(&format!("{} {:?}", sample.metric, sample.labels), name);
-        Channel::new(&name).map_err(|error| error.to_string())
+    /// Gives new series their channels, in a way that does not depend on their order on the page.
+    fn name(&mut self, samples: &BTreeMap<String, Sample>) {
+        if self.series.len() >= CHANNELS_MAX || samples.keys().all(|series| self.series.contains_key(series)) {
+            return;
+        }
+        let uses = |with_unit| {
+            let mut uses: BTreeMap<Channel, usize> = BTreeMap::new();
+            samples.values().for_each(|sample| *uses.entry(self.channel(sample, with_unit)).or_default() += 1);
+            uses
+        };
+        let (short_uses, long_uses) = (uses(false), uses(true));
+        for (series, sample) in samples {
+            if self.series.len() >= CHANNELS_MAX || self.series.contains_key(series) {
+                continue;
+            }
+            let is_free =
+                |channel: &Channel, uses: &BTreeMap<_, usize>| uses[channel] == 1 && !self.channels.contains(channel);
+            let (short, long) = (self.channel(sample, false), self.channel(sample, true));
+            // A label `unit` that tells series apart is a name, unless it is a known unit.
+            let label = sample.unit_label().filter(|label| columns::unit(label).is_some()).map(str::to_owned);
+            let own = match (is_free(&short, &short_uses), is_free(&long, &long_uses)) {
+                (true, _) => (short, sample.unit()),
+                (false, true) => (long, label.or_else(|| sample.unit_in_name())),
+                (false, false) => (beside(&long, series), sample.unit()),
+            };
+            self.channels.insert(own.0.clone());
+            self.series.insert(series.clone(), own);
+        }
     }
+
+    /// The metric, and then its labels. One that is the unit is left out, unless it is wanted `with_unit`.
+    fn channel(&self, sample: &Sample, with_unit: bool) -> Channel {
+        let is_left_out = |name: &str| name == "unit" && !with_unit && sample.unit_label().is_some();
+        let labels = sample.labels.iter().filter(|(name, value)| !is_left_out(name) && !value.is_empty());
+        let prefix = self.prefix.split('/').filter(|part| !part.is_empty());
+        let name = channel_of(std::iter::once(&*sample.metric).chain(labels.map(|(_, value)| &**value)));
+        let parts: Vec<&str> = prefix.chain([name.as_str()]).collect();
+        Channel::new(&short(&parts.join("/"), NAME_BYTES_MAX)).unwrap_or(name)
+    }
+}
+
+fn unreadable(why: &str) -> String {
+    format!("the exporter writes what cannot be read: {why}")
 }
 
 fn reading(sample: &Sample, now: Wall) -> Reading {
     let time = sample.time.filter(|time| *time < now).unwrap_or(now);
-    let reading = Reading { unit: sample.unit(), ..Reading::new(sample.value, time) };
+    let reading = Reading::new(sample.value, time);
     if sample.value.is_finite() {
         return reading;
     }
@@ -141,12 +155,8 @@ fn reading(sample: &Sample, now: Wall) -> Reading {
 
 #[cfg(test)]
 mod tests {
-    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-    use tokio::net::TcpListener;
-
     use super::*;
     use crate::config::sources::Source as _;
-    use sensorctl_runtime::task;
     use std::path::Path;
 
     const TEXT: &str = "# TYPE node_hwmon_temp_celsius gauge\n\
@@ -161,19 +171,19 @@ mod tests {
 
     #[test]
     fn labels_are_part_of_the_channel() {
-        let (readings, refused) = taken(&["node_hwmon_*"]).read(TEXT, Wall::from_millis(1));
+        let (readings, refused) = taken(&["node_hwmon_*"]).read(TEXT, Wall::from_millis(1), |_, _| ());
         assert_eq!(refused, Vec::<String>::new());
         let shown = |(channel, reading): &(Channel, Reading)| {
             format!("{channel} {:?} {}", reading.value, reading.note.clone().or(reading.unit.clone()).unwrap())
         };
         let shown: Vec<String> = readings.iter().map(shown).collect();
         let [hot, none] = ["hall/node_hwmon_temp_celsius/cpu_0/temp1", "hall/node_hwmon_temp_celsius/temp2"];
-        assert_eq!(shown, [format!("{hot} Some(45.0) °C"), format!("{none} None the exporter says NaN")]);
+        assert_eq!(shown, [format!("{none} None the exporter says NaN"), format!("{hot} Some(45.0) °C")]);
     }
 
     #[test]
     fn what_is_no_exporter_says_so_once() {
-        let refused = |metric, text| taken(&[metric]).read(text, Wall::from_millis(1)).1;
+        let refused = |metric, text| taken(&[metric]).read(text, Wall::from_millis(1), |_, _| ()).1;
         assert_eq!(refused("other", TEXT), ["the exporter has none of these metrics"]);
         let page = refused("*", "<html>\n<body>\n");
         assert!(page.len() == 1 && page[0].contains("cannot be read"), "{page:?}");
@@ -181,26 +191,25 @@ mod tests {
         assert!(refused("x", &many)[0].contains("takes no more"));
     }
 
-    #[tokio::test]
-    async fn an_exporter_that_refuses_says_why() {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let url = format!("http://{}/metrics?token=secret", listener.local_addr().unwrap());
-        task::spawn(async move {
-            for answer in ["200 OK\r\ncontent-length: 5\r\n\r\nup 1\n", "404 Not Found\r\ncontent-length: 0\r\n\r\n"] {
-                let (mut stream, _) = listener.accept().await.unwrap();
-                let mut heard = Vec::new();
-                while !heard.ends_with(b"\r\n\r\n") {
-                    stream.read_buf(&mut heard).await.unwrap();
-                }
-                let answer = format!("HTTP/1.1 {}", answer.replacen("\r\n", "\r\nconnection: close\r\n", 1));
-                stream.write_all(answer.as_bytes()).await.unwrap();
-            }
-        });
-        let client = http::client(&url, "", TIMEOUT).unwrap();
-        assert_eq!(fetch(&client, &url).await, Ok("up 1\n".to_owned()));
-        assert_eq!(fetch(&client, &url).await, Err("the exporter answers 404 Not Found".to_owned()));
-        let gone = fetch(&client, &url).await.unwrap_err();
-        assert!(gone.contains("does not answer") && !gone.contains("secret"), "{gone}");
+    #[test]
+    fn series_keep_their_channels_whatever_their_order_and_a_bad_line_costs_only_itself() {
+        let mut lines = [
+            r#"x{unit="systemd-networkd-wait-online.service"} 1"#,
+            r#"x{unit="pump"} 2"#,
+            r#"x{unit="fan"} 3"#,
+            "started 2026-01-02T03:04:05",
+            r#"x{a="p q"} 4"#,
+            r#"x{a="p_q"} 5"#,
+        ];
+        let read = |lines: &[&str]| {
+            taken(&["x"]).read(&lines.join("\n"), Wall::from_millis(1), |what, _| assert_eq!(what, "started"))
+        };
+        let (readings, refused) = read(&lines);
+        assert_eq!((readings.iter().map(|(channel, _)| channel).collect::<BTreeSet<_>>().len(), refused.len()), (5, 0));
+        assert!(readings.iter().all(|(_, reading)| reading.unit.is_none()), "{readings:?}");
+        assert!(readings.iter().any(|(channel, _)| channel.as_str() == "hall/x/pump"), "{readings:?}");
+        lines.reverse();
+        assert_eq!(read(&lines).0, readings);
     }
 
     #[test]

@@ -13,15 +13,16 @@ use tokio::time::{Instant, interval, timeout_at};
 
 use crate::context::Context;
 use crate::error::{CliError, Kind};
-use crate::print::output;
 use crate::print::output::{Column, NONE, number, say, text};
+use crate::print::{output, skipped};
 use crate::values;
 use sensorctl_core::id::{Channel, NodeId};
 use sensorctl_core::reading::Reading;
 use sensorctl_runtime::clock::Clock;
-use sensorctl_shell::api::model::SourceStatus;
+use sensorctl_shell::api::model::{SkippedInput, SourceStatus};
+use sensorctl_shell::config::units::UnitRules;
 use sensorctl_shell::config::{SourceConfig, sources};
-use sensorctl_shell::intake::Sensed;
+use sensorctl_shell::intake::{Sensed, SourceQuery};
 use sensorctl_shell::sensors;
 
 use registers::Register;
@@ -68,6 +69,9 @@ struct Source {
     ok: bool,
     error: Option<String>,
     readings: Vec<Row>,
+    /// What was left out of the input.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    skipped: Vec<SkippedInput>,
     /// Numbers of Modbus devices in every type and order.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     registers: Vec<Register>,
@@ -95,10 +99,11 @@ pub async fn run(cx: &Context, args: SourceArgs) -> Result<(), CliError> {
     }
     let wrong = |error: sensorctl_shell::config::ConfigError| CliError::new(Kind::Config, error.to_string());
     let (configs, doubts) = sources::load(&args.file).map_err(wrong)?;
+    let units = UnitRules::load(&args.file).map_err(wrong)?;
     doubts.iter().for_each(|doubt| say(doubt));
     let end = Instant::now() + Duration::from_secs_f64(args.timeout);
     let mut all = Vec::new();
-    for (config, (status, readings)) in configs.iter().zip(listen(&configs, end).await) {
+    for (config, (status, readings)) in configs.iter().zip(listen(&configs, &units, end).await) {
         let registers = match config {
             SourceConfig::Modbus(config) => registers::look(config).await,
             _ => Vec::new(),
@@ -117,7 +122,7 @@ pub async fn run(cx: &Context, args: SourceArgs) -> Result<(), CliError> {
 type Last = BTreeMap<Channel, Reading>;
 
 /// Runs sources until each has spoken or failed, and how each one did.
-async fn listen(configs: &[SourceConfig], end: Instant) -> Vec<(SourceStatus, Last)> {
+async fn listen(configs: &[SourceConfig], units: &UnitRules, end: Instant) -> Vec<(SourceStatus, Last)> {
     let node = NodeId::new("try").expect("it is a name");
     // Two sources may feed the same channel: each has a way of its own.
     let mut running: Vec<(sensors::Sources, mpsc::Receiver<Sensed>, Last)> = Vec::new();
@@ -135,8 +140,13 @@ async fn listen(configs: &[SourceConfig], end: Instant) -> Vec<(SourceStatus, La
         let is_over = timeout_at(end, looks.tick()).await.is_err();
         let mut have_all_spoken = true;
         for (sources, sensed, last) in &mut running {
-            while let Ok(Sensed { readings, .. }) = sensed.try_recv() {
+            while let Ok(Sensed { mut readings, question, .. }) = sensed.try_recv() {
+                units.apply(&mut readings);
                 last.extend(readings);
+                // Devices wait for their acknowledgements until then.
+                if let Some(SourceQuery::Past(taken)) = question {
+                    let _ = taken.send(());
+                }
             }
             have_all_spoken &= !last.is_empty() || sources.status().iter().any(|source| source.failures > 0);
         }
@@ -159,11 +169,20 @@ fn source(config: &SourceConfig, status: SourceStatus, last: &Last, registers: V
     };
     let readings: Vec<Row> = last.iter().map(row).collect();
     let silent = || match config.listens() {
+        _ if !status.skipped.is_empty() => "all that was heard was skipped",
         true => "nothing was heard; wait longer with --timeout, or look whether its devices speak at all",
         false => "there was no answer; wait longer with --timeout",
     };
     let error = status.error.or_else(|| readings.is_empty().then(|| silent().to_owned()));
-    Source { name: status.name, kind: config.kind(), ok: error.is_none(), error, readings, registers }
+    Source {
+        name: status.name,
+        kind: config.kind(),
+        ok: error.is_none(),
+        error,
+        readings,
+        skipped: status.skipped,
+        registers,
+    }
 }
 
 fn show(cx: &Context, tried: &Tried) -> Result<(), CliError> {
@@ -176,6 +195,7 @@ fn show(cx: &Context, tried: &Tried) -> Result<(), CliError> {
         source.registers.iter().for_each(|register| println!("\n{}", register.table(&source.name)));
     }
     for source in &tried.sources {
+        skipped::lines(&source.name, &source.skipped).iter().for_each(|line| say(line));
         if let Some(error) = &source.error {
             say(&format!("{} ({}): {error}", source.name, source.kind));
         }
@@ -212,7 +232,7 @@ mod tests {
              [[sources]]\nkind = \"exec\"\nname = \"bad\"\ncommand = [\"false\"]\n",
         );
         let end = Instant::now() + Duration::from_secs(30);
-        let tried = listen(&configs, end).await;
+        let tried = listen(&configs, &UnitRules::default(), end).await;
         assert!(Instant::now() < end, "it ends when all have spoken");
         let all: Vec<Source> = configs
             .iter()
@@ -229,7 +249,10 @@ mod tests {
     #[tokio::test]
     async fn whoever_says_nothing_is_named() {
         let configs = configs("[[sources]]\nkind = \"file\"\npath = \"nowhere.ndjson\"\n");
-        let silent = SourceStatus { name: "file".into(), ..listen(&configs, Instant::now()).await.remove(0).0 };
+        let silent = SourceStatus {
+            name: "file".into(),
+            ..listen(&configs, &UnitRules::default(), Instant::now()).await.remove(0).0
+        };
         let silent = source(&configs[0], SourceStatus { error: None, ..silent }, &Last::new(), Vec::new());
         assert!(!silent.ok && silent.error.unwrap().contains("nothing was heard"));
     }

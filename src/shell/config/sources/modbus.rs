@@ -2,12 +2,14 @@
 
 use std::collections::BTreeSet;
 use std::path::Path;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
 use crate::config::Span;
-use crate::config::sources::{Finding, ReadingDefaults, Setting, Source, channel, interval};
+use crate::config::sources::{Finding, ReadingDefaults, Setting, Source, channel, interval, prefix, timeout};
 use crate::formats::registers::{Order, Table, Type};
+use sensorctl_core::reading::UNIT_BYTES_MAX;
 
 /// The port of Modbus TCP.
 const PORT: u16 = 502;
@@ -20,8 +22,30 @@ pub struct ModbusSource {
     pub name: String,
     /// The device, or what it is connected to.
     pub server: String,
-    /// The number of the device behind that server.
+    /// How messages are written on the connection to `server`. A serial port has RTU.
+    pub framing: Framing,
+    /// The serial port, in place of a server.
+    pub serial: String,
+    /// Its speed.
+    pub baud: u32,
+    /// Its parity.
+    pub parity: Parity,
+    /// Its stop bits.
+    pub stop_bits: u8,
+    /// The number of the device behind that server, or on that line.
     pub unit: u8,
+    /// What all gateways that read the device know it by; its address if empty.
+    pub device: String,
+    /// How long it may take to answer.
+    pub timeout: Span,
+    /// Quiet before each request.
+    pub pause: Span,
+    /// Quiet after connecting.
+    pub connect_pause: Span,
+    /// Whether its SunSpec models are found and read.
+    pub sunspec: bool,
+    /// With what the channels of those begin; the source's name if empty.
+    pub prefix: String,
     /// Time between readings.
     #[serde(alias = "every")]
     pub interval: Span,
@@ -37,12 +61,47 @@ impl Default for ModbusSource {
         Self {
             name: "modbus".into(),
             server: String::new(),
+            framing: Framing::default(),
+            serial: String::new(),
+            baud: 9600,
+            parity: Parity::default(),
+            stop_bits: 1,
             unit: 1,
+            device: String::new(),
+            timeout: Span::secs(5),
+            pause: Span::secs(0),
+            connect_pause: Span::secs(0),
+            sunspec: false,
+            prefix: String::new(),
             interval: Span::secs(10),
             read: Vec::new(),
             sigma: None,
         }
     }
+}
+
+/// How Modbus messages are written.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Framing {
+    /// Modbus TCP.
+    #[default]
+    Tcp,
+    /// As on a serial line, which transparent converters pass on.
+    Rtu,
+}
+
+/// The parity bit of a serial line.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Parity {
+    /// There is none.
+    #[default]
+    None,
+    /// Even.
+    Even,
+    /// Odd.
+    Odd,
 }
 
 /// A number of a device. One of the first four says where it is.
@@ -77,6 +136,12 @@ pub struct Register {
     /// What the device writes if it has no value.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub none: Option<f64>,
+    /// The one bit of the number that is the value; bit 0 counts least.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub bit: Option<u8>,
+    /// The register of the same table that holds a power of ten by which the number is multiplied too.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub scale_register: Option<u16>,
 }
 
 impl Default for Register {
@@ -93,6 +158,8 @@ impl Default for Register {
             scale: 1.0,
             offset: 0.0,
             none: None,
+            bit: None,
+            scale_register: None,
         }
     }
 }
@@ -143,8 +210,40 @@ impl Register {
         if table.has_bits() && (self.kind, self.order) != (Type::default(), Order::default()) {
             return Some(format!("{name}, a {} with a type or an order; it is 0 or 1", table.as_str()));
         }
+        if table.has_bits() && (self.bit.is_some() || self.scale_register.is_some()) {
+            return Some(format!("{name}, a {} with a bit or a scale_register; it is 0 or 1", table.as_str()));
+        }
+        if let Some(bit) = self.bit.filter(|bit| usize::from(*bit) >= 16 * self.count()) {
+            return Some(format!(
+                "{name} at bit {bit}, and type {} has bits 0 to {}",
+                self.kind,
+                16 * self.count() - 1
+            ));
+        }
+        if self.unit.len() > UNIT_BYTES_MAX {
+            return Some(format!("{name} with a unit of more than {UNIT_BYTES_MAX} bytes"));
+        }
         let is_odd = !self.scale.is_finite() || self.scale == 0.0 || !self.offset.is_finite();
         is_odd.then(|| format!("{name}, whose value would always be the same: look at its scale and offset"))
+    }
+}
+
+impl ModbusSource {
+    /// What is wrong with the way to the device.
+    fn connection(&self) -> Finding {
+        let pauses = [("pause", self.pause), ("connect_pause", self.connect_pause)];
+        if let Some((key, pause)) = pauses.into_iter().find(|(_, pause)| pause.0 > Duration::from_secs(60)) {
+            return Some((key, format!("is {pause}; it must be a minute or less")));
+        }
+        let is_rtu = self.framing == Framing::Rtu || !self.serial.is_empty();
+        match self {
+            _ if is_rtu && self.unit == 0 => Some(("unit", "is 0, which no device answers in RTU".to_owned())),
+            _ if self.serial.is_empty() => server(&self.server).err().map(|why| ("server", why)),
+            _ if !self.server.is_empty() => Some(("serial", "stands beside server; write one of them".to_owned())),
+            Self { baud: 0, .. } => Some(("baud", "is 0; write the speed of the line, for instance 9600".to_owned())),
+            Self { stop_bits: 1 | 2, .. } => None,
+            Self { stop_bits, .. } => Some(("stop_bits", format!("is {stop_bits}; write 1 or 2"))),
+        }
     }
 }
 
@@ -166,20 +265,29 @@ impl Source for ModbusSource {
             twice.map(|register| ("read", format!("has {} twice; each needs a channel of its own", register.channel)));
         vec![
             interval(self.interval),
-            server(&self.server).err().map(|why| ("server", why)),
-            self.read.is_empty().then(missing),
+            self.connection(),
+            timeout(self.timeout),
+            prefix(&self.prefix),
+            (self.read.is_empty() && !self.sunspec).then(missing),
             wrong.or(twice),
         ]
     }
 
+    fn place(&mut self) -> Option<(&'static str, &mut String)> {
+        Some(("serial", &mut self.serial))
+    }
+
     fn doubts(&self, _folder: &Path) -> Vec<Setting> {
+        // Holding registers from 30000 on are the plain addresses of many inverters.
         let doubt = |register: &Register| {
             let (table, first) = register.place()?;
-            let why =
-                format!("has {} {first}; if the manual says {first}, write {}", table.as_str(), meant(table, first)?);
-            Some(("read", why))
+            let meant = meant(table, first).filter(|meant| meant.starts_with(table.as_str()))?;
+            let start = first / 10_000 * 10_000 + 1;
+            Some(("read", format!("has {} {first}; if the manual counts from {start}, write {meant}", table.as_str())))
         };
-        self.read.iter().filter_map(doubt).collect()
+        let is_missing = !self.serial.is_empty() && !Path::new(&self.serial).exists();
+        let port = is_missing.then(|| ("serial", format!("names {:?}, and there is no such port", self.serial)));
+        self.read.iter().filter_map(doubt).chain(port).collect()
     }
 
     fn channels(&self) -> Vec<(String, String)> {

@@ -1,10 +1,10 @@
-//! Devices that publish to an MQTT broker.
+//! Devices that publish by MQTT: to a broker, or to the gateway itself.
 
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Finding, ReadingDefaults, Source};
+use super::{Finding, ReadingDefaults, Source, listen, picked_channels, picks};
 use crate::config::mqtt::{Broker, BrokerSettings};
 use crate::formats::topics::Pick;
 
@@ -67,19 +67,7 @@ impl Source for MqttSource {
     }
 
     fn findings(&self) -> Vec<Finding> {
-        let is_wrong = |topic: &&String| topic.is_empty() || topic.starts_with('$') || !is_filter(topic);
-        let wrong = self.topics.iter().find(is_wrong).map(|topic| {
-            (
-                "topics",
-                format!("has {topic:?}; + stands alone between slashes, and # alone at the end, as in \"home/+/temp\""),
-            )
-        });
-        let missing =
-            self.topics.is_empty().then(|| ("topics", "is missing; write [\"zigbee2mqtt/#\"], for instance".into()));
-        let nameless = self.pick.iter().any(|pick| pick.channel.is_empty());
-        let nameless =
-            nameless.then(|| ("pick", "has an entry without a channel; write what the number is called here".into()));
-        vec![missing, wrong, nameless]
+        vec![topics(&self.topics), picks(&self.pick)]
     }
 
     fn meet(&mut self, usual: Option<&Broker>, folder: &Path, add: &mut dyn FnMut(&'static str, String)) {
@@ -92,9 +80,75 @@ impl Source for MqttSource {
     }
 
     fn channels(&self) -> Vec<(String, String)> {
-        let picked = self.pick.iter().filter(|pick| !pick.unit.is_empty() && !pick.channel.contains('{'));
-        picked.map(|pick| (pick.channel.clone(), pick.unit.clone())).collect()
+        picked_channels(&self.pick)
     }
+}
+
+/// A port to which devices publish as to a broker.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct MqttListenerSource {
+    /// Shown in status.
+    pub name: String,
+    /// Where devices connect.
+    pub listen: String,
+    /// Topics that are read; `+` and `#` stand for others.
+    pub topics: Vec<String>,
+    /// The numbers that are taken; every one if there are none.
+    pub pick: Vec<Pick>,
+    /// Unit of readings that have none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub unit: Option<String>,
+    /// Standard uncertainty of readings that state none, in their unit.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub sigma: Option<f64>,
+}
+
+impl Default for MqttListenerSource {
+    fn default() -> Self {
+        let (name, listen) = ("mqtt-listener".into(), "127.0.0.1:1883".into());
+        Self { name, listen, topics: vec!["#".into()], pick: Vec::new(), unit: None, sigma: None }
+    }
+}
+
+impl Source for MqttListenerSource {
+    fn name(&self) -> &str {
+        &self.name
+    }
+
+    fn defaults(&self) -> ReadingDefaults {
+        ReadingDefaults { unit: self.unit.clone(), sigma: self.sigma }
+    }
+
+    fn listens(&self) -> bool {
+        true
+    }
+
+    fn findings(&self) -> Vec<Finding> {
+        vec![listen(&self.listen), topics(&self.topics), picks(&self.pick)]
+    }
+
+    fn channels(&self) -> Vec<(String, String)> {
+        picked_channels(&self.pick)
+    }
+}
+
+fn topics(topics: &[String]) -> Finding {
+    let why = match topics.iter().find(|topic| without_share(topic).is_empty() || !is_filter(topic)) {
+        None if topics.is_empty() => "is missing; write [\"zigbee2mqtt/#\"], for instance".to_owned(),
+        None => return None,
+        Some(topic) if topic.starts_with("$share/") => format!("has {topic:?}; write $share/GROUP/FILTER"),
+        Some(topic) => {
+            format!("has {topic:?}; + stands alone between slashes, and # alone at the end, as in \"home/+/temp\"")
+        }
+    };
+    Some(("topics", why))
+}
+
+/// The filter of a subscription, which may be a shared one: `$share/GROUP/FILTER`.
+pub(crate) fn without_share(subscription: &str) -> &str {
+    let shared = subscription.strip_prefix("$share/");
+    shared.map_or(subscription, |rest| rest.split_once('/').map_or("", |(_, filter)| filter))
 }
 
 /// Whether a broker understands a filter of topics.

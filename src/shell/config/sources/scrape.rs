@@ -5,11 +5,9 @@ use std::path::Path;
 use glob::Pattern;
 use serde::{Deserialize, Serialize};
 
+use crate::config::Span;
 use crate::config::mqtt::Broker;
-use crate::config::sources::{Finding, ReadingDefaults, Source, interval};
-use crate::config::{Span, paths};
-use crate::tls::ca_file;
-use sensorctl_core::id::Channel;
+use crate::config::sources::{Finding, ReadingDefaults, Source, WebSettings, http, interval, prefix};
 
 /// An exporter, and what is taken of it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -21,6 +19,12 @@ pub struct ScrapeSource {
     pub url: String,
     /// The authority that has signed its certificate.
     pub ca_file: String,
+    /// With which the gateway logs in there.
+    pub user: String,
+    /// The file that holds the password.
+    pub password_file: String,
+    /// The file that holds a bearer token.
+    pub token_file: String,
     /// The metrics that are taken; `*` stands for anything.
     pub metrics: Vec<String>,
     /// With what all channels begin.
@@ -41,12 +45,23 @@ impl Default for ScrapeSource {
             name: "scrape".into(),
             url: String::new(),
             ca_file: String::new(),
+            user: String::new(),
+            password_file: String::new(),
+            token_file: String::new(),
             metrics: Vec::new(),
             prefix: String::new(),
             interval: Span::secs(10),
             unit: None,
             sigma: None,
         }
+    }
+}
+
+impl ScrapeSource {
+    /// Where the exporter is, and how to log in.
+    pub(crate) fn web(&self) -> WebSettings<'_> {
+        let Self { url, ca_file, user, password_file, token_file, .. } = self;
+        WebSettings { url, ca_file, user, password_file, token_file }
     }
 }
 
@@ -60,39 +75,15 @@ impl Source for ScrapeSource {
     }
 
     fn findings(&self) -> Vec<Finding> {
-        let url = match self.url.parse::<reqwest::Url>() {
-            _ if self.url.is_empty() => Some("is missing; write http://HOST:PORT/metrics".to_owned()),
-            Ok(url) if !url.username().is_empty() || url.password().is_some() => {
-                // The text may hold a password: it is not repeated.
-                Some("holds a user or a password, which would be shown to others; leave them out".to_owned())
-            }
-            Ok(url) if matches!(url.scheme(), "http" | "https") && url.has_host() => None,
-            _ => Some("is no address; write http://HOST:PORT/metrics".to_owned()),
-        };
         let missing = || "is missing; write [\"node_hwmon_temp_celsius\"], or [\"*\"] for everything".to_owned();
         let wrong =
             self.metrics.iter().find_map(|text| Some(format!("has {text:?}: {}", Pattern::new(text).err()?.msg)));
-        let prefix = (!self.prefix.is_empty()).then(|| Channel::new(&self.prefix));
-        let prefix = prefix.and_then(Result::err).map(|why| format!("is refused: {why}"));
-        vec![
-            interval(self.interval),
-            url.map(|why| ("url", why)),
-            self.metrics.is_empty().then(missing).or(wrong).map(|why| ("metrics", why)),
-            prefix.map(|why| ("prefix", why)),
-        ]
+        let metrics = self.metrics.is_empty().then(missing).or(wrong).map(|why| ("metrics", why));
+        let web = self.web();
+        vec![interval(self.interval), web.url("http://HOST:PORT/metrics"), metrics, prefix(&self.prefix), web.login()]
     }
 
     fn meet(&mut self, _usual: Option<&Broker>, folder: &Path, add: &mut dyn FnMut(&'static str, String)) {
-        if self.ca_file.is_empty() {
-            return;
-        }
-        if !self.url.parse().is_ok_and(|url: reqwest::Url| url.scheme() == "https") {
-            return add("ca_file", "belongs to a url that begins with https://".to_owned());
-        }
-        let found = paths::of_source(&self.ca_file, folder);
-        match found.and_then(|path| ca_file::read(&path).map(|_| path)) {
-            Ok(path) => self.ca_file = path.display().to_string(),
-            Err(why) => add("ca_file", why),
-        }
+        http::find_files(&self.url, [&mut self.ca_file, &mut self.password_file, &mut self.token_file], folder, add);
     }
 }

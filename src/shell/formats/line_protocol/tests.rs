@@ -77,7 +77,6 @@ fn a_bad_line_is_named_and_costs_no_other() {
         (",a=1 v=1", "missing measurement"),
         ("m v=\"open", "unbalanced quotes"),
         ("m v=\"a\"b", "something follows"),
-        ("m,unit=more_than_thirty-two_bytes_of_unit v=1", "unit has"),
     ] {
         let (found, refused) = read(&format!("good v=1\n{line}\ngood v=2"));
         assert_eq!((found.len(), refused.len()), (2, 1), "{line}: {refused:?}");
@@ -92,4 +91,13 @@ fn times_are_counted_as_the_request_says() {
         assert_eq!(Precision::read(precision).unwrap().millis(time), Some(5000), "{precision}");
     }
     assert!(Precision::read("d").unwrap_err().contains("ms"));
+}
+
+#[test]
+fn a_unit_tag_that_names_a_service_is_no_unit_and_quoted_numbers_are_read() {
+    let body = "s,unit=systemd-networkd-wait-online.service n=3i\ns,unit=cron.service a=\"2.5\",b=\"ON\",c=\"idle\"";
+    let mut lines = Lines::new(body, "db", Precision::read("").unwrap());
+    let read: Vec<_> = lines.next(10, NOW).into_iter().map(|(_, reading)| (reading.value, reading.unit)).collect();
+    assert_eq!(read, [(Some(3.0), None), (Some(2.5), None), (Some(1.0), None)]);
+    assert_eq!(lines.refused_count, 0);
 }

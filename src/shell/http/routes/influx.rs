@@ -58,7 +58,7 @@ pub(crate) async fn write(
     let database = query.db.or(query.bucket).filter(|name| !name.is_empty());
     let database = database.ok_or_else(|| Failure::bad_request("database is required: name it by db= or bucket="))?;
     let precision = Precision::read(&query.precision).map_err(Failure::bad_request)?;
-    let body = unpacked(&api.budget, &headers, body)?;
+    let body = as_utf_8(&api.budget, unpacked(&api.budget, &headers, body)?)?;
     let text = std::str::from_utf8(&body).map_err(|error| Failure::bad_request(format!("not UTF-8 text: {error}")))?;
     let mut lines = Lines::new(text, &database, precision);
     let mut is_any_taken = false;
@@ -81,6 +81,18 @@ pub(crate) async fn write(
             Err(Failure::bad_request(why))
         }
     }
+}
+
+/// A body in which bytes that are no UTF-8 count as Latin-1, as InfluxDB takes them too.
+fn as_utf_8(budget: &Budget, body: Bytes) -> Result<Bytes, Failure> {
+    if std::str::from_utf8(&body).is_ok() {
+        return Ok(body);
+    }
+    let mut text = budget.buffer();
+    for line in body.split_inclusive(|byte| *byte == b'\n') {
+        text.push(crate::formats::value::text_of(line).as_bytes())?;
+    }
+    Ok(text.into())
 }
 
 /// The text of a body, which may be packed.

@@ -91,6 +91,11 @@ impl Positions {
         self.0.is_some()
     }
 
+    /// The data folder.
+    pub(crate) fn dir(&self) -> Option<&Path> {
+        self.0.as_ref()?.file.parent()
+    }
+
     /// Time between two questions whether what was read is on disk.
     pub fn interval(&self) -> Duration {
         self.0.as_ref().map_or(Duration::MAX, |kept| kept.interval)

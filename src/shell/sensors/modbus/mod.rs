@@ -1,65 +1,132 @@
-//! Devices that speak Modbus TCP.
+//! Devices that speak Modbus: the registers that the settings name, and their SunSpec models.
 
 mod plan;
+mod sunspec;
 
 use std::time::Duration;
 
 use tokio::time::{MissedTickBehavior, sleep};
 
-use crate::config::sources::modbus;
-use crate::connect::modbus::{Failure, Refusal, Server};
+use crate::config::sources::modbus::{self, ModbusSource, Register};
+use crate::connect::modbus::{Device, Endpoint, ReadError, Timing};
+use crate::formats::names::sensor_id;
 use crate::formats::registers::Table;
 use crate::formats::{Readings, registers};
-use crate::sensors::feed::Feed;
+use crate::sensors::address;
+use crate::sensors::feed::{Feed, bad};
 use sensorctl_core::id::Channel;
-use sensorctl_core::reading::{Quality, Reading};
+use sensorctl_core::reading::Reading;
 use sensorctl_core::time::Wall;
-
-use crate::config::sources::modbus::{ModbusSource, Register};
-use plan::{Plan, ReadRange};
 use sensorctl_runtime::backoff::Backoff;
+
+use plan::{Answer, Plan, ReadRange};
+use sunspec::Models;
 
 /// Longest wait before a silent device is asked again, if it is not read more rarely anyway.
 const RETRY_MAX: Duration = Duration::from_secs(60);
 
 pub async fn run(config: ModbusSource, feed: &Feed) {
     // The configuration was checked: it has an address, and each register a place and a channel.
-    let Ok((host, port)) = modbus::server(&config.server) else { return };
-    let server = Server::at(&host, port);
-    let wants: Vec<(ReadRange, &Register, Channel)> = config.read.iter().filter_map(want).collect();
-    let mut plan = Plan::new(&wants.iter().map(|(want, ..)| *want).collect::<Vec<_>>());
+    let Some((device, identity)) = device(&config) else { return };
+    let prefix = if config.prefix.is_empty() { &config.name } else { &config.prefix };
+    let mut models = config.sunspec.then(|| Models::new(prefix, &identity));
+    let mut named = Named::new(&config.read, &identity);
     let every = config.interval.0;
     let mut ticks = tokio::time::interval(every);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut backoff = Backoff::new(every, RETRY_MAX);
     loop {
         ticks.tick().await;
-        match plan.read(&server, config.unit).await {
-            Ok(answers) => {
-                feed.find();
-                backoff.reset();
-                let (mut readings, mut refused) = (Readings::new(), Vec::new());
-                for (place, answer) in answers {
-                    let (want, register, channel) = &wants[place];
-                    match answer {
-                        Ok(words) => readings.push((channel.clone(), reading(register, &words, feed.now()))),
-                        Err(why) => {
-                            let why = refusal(*want, why);
-                            feed.silence([channel.clone()], &why).await;
-                            refused.push(format!("{channel}: {why}"));
-                        }
-                    }
-                }
-                feed.send_beside(readings, refused).await;
-            }
-            Err(why) => {
-                let why = format!("{}: {why}", config.server);
+        let (mut readings, mut refused, now) = (Readings::new(), Vec::new(), feed.now());
+        let mut outcome = named.read(&device, now, &mut readings, &mut refused).await;
+        if let Some(models) = models.as_mut().filter(|_| outcome.is_ok()) {
+            outcome = models.read(&device, feed, &mut readings, &mut refused).await;
+        }
+        match outcome {
+            Err(why) if readings.is_empty() => {
+                let why = format!("{}{}: {why}", config.server, config.serial);
                 feed.lose(&why);
-                feed.silence(wants.iter().map(|(.., channel)| channel.clone()), &why).await;
+                feed.send_failures(named.failed(&why, feed.now()), &why).await;
                 sleep(backoff.next_delay()).await;
                 ticks.reset_immediately();
             }
+            outcome => {
+                feed.find();
+                backoff.reset();
+                refused.extend(outcome.err());
+                feed.send_all(readings, refused).await;
+            }
         }
+    }
+}
+
+/// The device of a source, and what all gateways know it by.
+fn device(config: &ModbusSource) -> Option<(Device, String)> {
+    let ModbusSource { framing, baud, parity, stop_bits, unit, .. } = *config;
+    let (endpoint, address) = if config.serial.is_empty() {
+        let (host, port) = modbus::server(&config.server).ok()?;
+        let address = format!("{}:{port}", address::of_host(&host));
+        (Endpoint::Network { host, port, framing }, address)
+    } else {
+        let address = format!("{}{}", address::this_machine(), config.serial);
+        (Endpoint::Serial { path: config.serial.clone(), baud, parity, stop_bits }, address)
+    };
+    let timing = Timing { timeout: config.timeout.0, pause: config.pause.0, connect_pause: config.connect_pause.0 };
+    let identity = if config.device.is_empty() { format!("{address}/{unit}") } else { config.device.clone() };
+    Some((Device::new(endpoint, unit, timing), identity))
+}
+
+/// The registers that the settings name.
+struct Named<'a> {
+    /// The plan wants their ranges in this order, and then those of their scale registers.
+    entries: Vec<(ReadRange, &'a Register, Channel)>,
+    identity: &'a str,
+    plan: Plan,
+}
+
+impl<'a> Named<'a> {
+    fn new(registers: &'a [Register], identity: &'a str) -> Self {
+        let entries: Vec<_> = registers.iter().filter_map(want).collect();
+        let factors = entries.iter().filter_map(|(want, register, _)| factor_of(*want, register));
+        let wants: Vec<ReadRange> = entries.iter().map(|(want, ..)| *want).chain(factors).collect();
+        Self { entries, identity, plan: Plan::new(&wants) }
+    }
+
+    /// Adds a reading for each register, and a complaint for each that cannot be read.
+    async fn read(
+        &mut self,
+        device: &Device,
+        now: Wall,
+        readings: &mut Readings,
+        refused: &mut Vec<String>,
+    ) -> Result<(), String> {
+        let answers = self.plan.read(device).await?;
+        let mut factors = answers.iter().skip(self.entries.len());
+        for ((want, register, channel), answer) in self.entries.iter().zip(&answers) {
+            let factor = factor_of(*want, register).and_then(|range| Some(words(range, factors.next()?)));
+            let read = words(*want, answer).and_then(|words| Ok(reading(register, words, factor.transpose()?, now)));
+            let reading = read.unwrap_or_else(|why| {
+                refused.push(format!("{channel}: {why}"));
+                bad(&why, now)
+            });
+            readings.push((channel.clone(), self.labelled(*want, register, reading)));
+        }
+        Ok(())
+    }
+
+    /// A bad reading for each register.
+    fn failed(&self, why: &str, now: Wall) -> Readings {
+        let failed = |(want, register, channel): &(ReadRange, &Register, Channel)| {
+            (channel.clone(), self.labelled(*want, register, bad(why, now)))
+        };
+        self.entries.iter().map(failed).collect()
+    }
+
+    /// Adds the unit and the sensor.
+    fn labelled(&self, want: ReadRange, register: &Register, reading: Reading) -> Reading {
+        let bit = register.bit.map(|bit| format!(".{bit}")).unwrap_or_default();
+        let device = Some(sensor_id(&format!("{}/{}/{}{bit}", self.identity, want.table.as_str(), want.first)));
+        Reading { unit: (!register.unit.is_empty()).then(|| register.unit.clone()), device, ..reading }
     }
 }
 
@@ -75,19 +142,19 @@ pub struct RegisterDump {
 
 /// Reads all registers that may be written in several ways, with those behind them.
 pub async fn look(config: &ModbusSource) -> Vec<RegisterDump> {
-    let Ok((host, port)) = modbus::server(&config.server) else { return Vec::new() };
-    let server = Server::at(&host, port);
+    let Some((device, _)) = device(config) else { return Vec::new() };
+    let is_plain = |register: &&Register| register.bit.is_none() && register.scale_register.is_none();
     let mut all = Vec::new();
-    for (ReadRange { table, first, .. }, register, _) in config.read.iter().filter_map(want) {
+    for (ReadRange { table, first, .. }, register, _) in config.read.iter().filter(is_plain).filter_map(want) {
         for count in [4, 2, 1].into_iter().filter(|_| !table.has_bits()) {
-            match server.read(config.unit, table, first, count).await {
+            match device.read(table, first, count).await {
                 Ok(words) => {
                     all.push(RegisterDump { register: register.clone(), table, words });
                     break;
                 }
-                Err(Failure::Refused(_)) => {}
-                // It answers nothing else either.
-                Err(Failure::Silent(_)) => return all,
+                Err(ReadError::Refused(_)) => {}
+                // Each further request may take as long.
+                Err(ReadError::Unanswered(_) | ReadError::Unreachable(_)) => return all,
             }
         }
     }
@@ -100,26 +167,42 @@ fn want(register: &Register) -> Option<(ReadRange, &Register, Channel)> {
     Some((want, register, Channel::new(&register.channel).ok()?))
 }
 
-/// What a register says.
-fn reading(register: &Register, words: &[u16], now: Wall) -> Reading {
-    let unit = (!register.unit.is_empty()).then(|| register.unit.clone());
-    let number = registers::number(words, register.kind, register.order);
+/// The register that holds the power of ten for another.
+fn factor_of(want: ReadRange, register: &Register) -> Option<ReadRange> {
+    register.scale_register.map(|first| ReadRange { table: want.table, first, count: 1 })
+}
+
+/// What a register says. `factor` is what its scale register holds.
+fn reading(register: &Register, words: &[u16], factor: Option<&[u16]>, now: Wall) -> Reading {
+    let number = match register.bit {
+        Some(bit) => registers::bit(words, register.order, bit),
+        None => registers::number(words, register.kind, register.order),
+    };
+    let factor = factor.map_or(0, |words| words[0]);
+    let Some(number) = registers::scaled(number, factor) else {
+        return bad(&format!("its scale register holds no power of ten (0x{factor:04X})"), now);
+    };
     let is_none = register.none.is_some_and(|none| registers::is_none(words, register.kind, register.order, none));
     let value = number * register.scale + register.offset;
     if value.is_finite() && !is_none {
-        return Reading { unit, ..Reading::new(value, now) };
+        return Reading::new(value, now);
     }
     let said: String = words.iter().map(|word| format!("{word:04X}")).collect();
-    let note = Some(format!("the device says that it has no value (0x{said})"));
-    Reading { value: None, unit, quality: Quality::Bad, note, ..Reading::new(0.0, now) }
+    bad(&format!("the device says that it has no value (0x{said})"), now)
 }
 
-/// Why a register cannot be read, and what may have been meant.
-fn refusal(want: ReadRange, why: Refusal) -> String {
+/// The words of an answer; or why there are none, and what may have been meant.
+fn words(want: ReadRange, answer: &Answer) -> Result<&[u16], String> {
     let ReadRange { table, first, .. } = want;
-    let meant = modbus::meant(table, u32::from(first)).filter(|_| why.is_about_address());
+    let (why, meant) = match answer {
+        Ok(words) => return Ok(words),
+        Err(ReadError::Refused(why)) => {
+            (why.to_string(), modbus::meant(table, first.into()).filter(|_| why.is_about_address()))
+        }
+        Err(ReadError::Unanswered(why) | ReadError::Unreachable(why)) => (why.clone(), None),
+    };
     let meant = meant.map(|meant| format!("; if its manual says {first}, write {meant}"));
-    format!("{why}: {} {first}{}", table.as_str(), meant.unwrap_or_default())
+    Err(format!("{why}: {} {first}{}", table.as_str(), meant.unwrap_or_default()))
 }
 
 #[cfg(test)]

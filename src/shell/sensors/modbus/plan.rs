@@ -1,12 +1,14 @@
-//! Which registers are read together.
+//! Which registers are read together, and what is done when a request has no answer.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
-use crate::connect::modbus::{Failure, Refusal, Server};
+use crate::connect::modbus::{Device, ReadError};
 use crate::formats::registers::Table;
 
 /// Registers that are read though nobody asked for them, if that saves a request.
 const GAP_MAX: usize = 16;
+/// Rounds that a silent register is left out at most.
+const SITS_OUT_MAX: u32 = 16;
 
 /// What somebody wants of a table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -26,61 +28,133 @@ impl ReadRange {
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Request(Vec<(usize, ReadRange)>);
 
-/// The words of a range of registers, or the device's refusal.
-pub type Answer = Result<Vec<u16>, Refusal>;
+/// The words of a range of registers, or why there are none.
+pub type Answer = Result<Vec<u16>, ReadError>;
 
 /// The requests that bring everything. A device may teach it that some must be smaller.
 pub struct Plan {
+    wants: Vec<ReadRange>,
     requests: Vec<Request>,
+    /// The want that was answered last. It tells a silent register from a silent device.
+    answered: Option<ReadRange>,
+    /// The place of the want that is tried next if that one does not.
+    turn: usize,
+    /// Whether nothing was answered the last time.
+    is_silent: bool,
+    /// Wants without an answer, by place: for how many rounds they are left out, how many of those remain, and why.
+    unanswered: BTreeMap<usize, (u32, u32, ReadError)>,
 }
 
 impl Plan {
     pub fn new(wants: &[ReadRange]) -> Self {
-        let mut wants: Vec<(usize, ReadRange)> = wants.iter().copied().enumerate().collect();
-        wants.sort_by_key(|(_, want)| *want);
+        let mut sorted: Vec<(usize, ReadRange)> = wants.iter().copied().enumerate().collect();
+        sorted.sort_by_key(|(_, want)| *want);
         let mut requests: Vec<Request> = Vec::new();
-        for (place, want) in wants {
+        for (place, want) in sorted {
             match requests.last_mut().filter(|request| request.takes(&want)) {
                 Some(request) => request.0.push((place, want)),
                 None => requests.push(Request(vec![(place, want)])),
             }
         }
-        Self { requests }
+        Self { wants: wants.to_vec(), requests, answered: None, turn: 0, is_silent: false, unanswered: BTreeMap::new() }
     }
 
-    /// Asks a device for everything: what comes of each want, by its place.
+    /// Asks a device for everything: what comes of each want, in their order.
     ///
     /// # Errors
-    /// Why the device does not answer.
-    pub async fn read(&mut self, server: &Server, unit: u8) -> Result<Vec<(usize, Answer)>, String> {
-        let (mut answers, mut asked, mut is_any_good) = (Vec::new(), Vec::new(), false);
+    /// Why the device answers nothing.
+    pub async fn read(&mut self, device: &Device) -> Result<Vec<Answer>, String> {
+        // A device that is off takes one time-out a round from the others on its line.
+        if self.is_silent {
+            self.probe(device, None).await?;
+        }
+        let (mut answers, mut asked) = (BTreeMap::new(), Vec::new());
+        let (mut is_any_good, mut gone) = (false, None);
         let mut open: VecDeque<Request> = self.requests.iter().cloned().collect();
         while let Some(request) = open.pop_front() {
-            let (table, first, count) = request.range();
-            match server.read(unit, table, first, count).await {
-                Ok(words) => {
-                    is_any_good = true;
-                    answers.extend(request.0.iter().map(|(place, want)| {
-                        let start = usize::from(want.first - first);
-                        (*place, Ok(words[start..start + want.count].to_vec()))
-                    }));
-                }
-                Err(Failure::Refused(why)) if why.is_about_range() && request.0.len() > 1 => {
+            let answer = match gone.clone().or_else(|| self.sit_out(&request)) {
+                Some(why) => Err(why),
+                None => self.ask(device, &request).await,
+            };
+            match &answer {
+                Ok(_) => is_any_good = true,
+                Err(ReadError::Refused(why)) if !why.is_about_range() => {}
+                Err(ReadError::Unreachable(_)) => gone = answer.clone().err(),
+                Err(_) if request.0.len() > 1 => {
                     let (front, back) = request.split();
                     open.push_front(back);
                     open.push_front(front);
                     continue;
                 }
-                Err(Failure::Refused(why)) => answers.extend(request.0.iter().map(|(place, _)| (*place, Err(why)))),
-                Err(Failure::Silent(why)) => return Err(why),
+                Err(_) => {}
+            }
+            let (_, first, _) = request.range();
+            for (place, want) in &request.0 {
+                let own = |words: &Vec<u16>| words[usize::from(want.first - first)..][..want.count].to_vec();
+                answers.insert(*place, answer.as_ref().map(own).map_err(Clone::clone));
             }
             asked.push(request);
         }
-        // A device that refuses everything may only be starting.
-        if is_any_good {
-            self.requests = asked;
+        self.is_silent = gone.is_some();
+        match gone {
+            Some(ReadError::Unreachable(why)) if !is_any_good => return Err(why),
+            // A device that refuses everything may only be starting.
+            None if is_any_good => self.requests = asked,
+            _ => {}
         }
-        Ok(answers)
+        Ok(answers.into_values().collect())
+    }
+
+    /// Sends a request. It counts as unanswered only if the device answers another; else the device is unreachable.
+    async fn ask(&mut self, device: &Device, request: &Request) -> Answer {
+        let (table, first, count) = request.range();
+        let (place, want) = request.0[0];
+        let mut answer = device.read(table, first, count).await;
+        if let Err(ReadError::Unanswered(why)) = &answer {
+            let probed = self.probe(device, Some(ReadRange { table, first, count })).await;
+            probed.map_err(|_| ReadError::Unreachable(why.clone()))?;
+            // One frame that is lost is no reason to ask for less from now on.
+            if !self.unanswered.contains_key(&place) {
+                answer = device.read(table, first, count).await;
+            }
+        }
+        match &answer {
+            Ok(_) => {
+                self.answered = Some(want);
+                self.unanswered.remove(&place);
+            }
+            Err(why @ ReadError::Unanswered(_)) if request.0.len() == 1 => {
+                let times = self.unanswered.get(&place).map_or(1, |(times, ..)| (2 * times).min(SITS_OUT_MAX));
+                self.unanswered.insert(place, (times, times, why.clone()));
+            }
+            Err(_) => {}
+        }
+        answer
+    }
+
+    /// Why a request is left out this round, if it is: each time-out delays all others.
+    fn sit_out(&mut self, request: &Request) -> Option<ReadError> {
+        let [(place, _)] = request.0[..] else { return None };
+        let (_, left, why) = self.unanswered.get_mut(&place)?;
+        *left = left.checked_sub(1)?;
+        Some(why.clone())
+    }
+
+    /// Asks for one want that is not `failed`, to see whether the device is there.
+    async fn probe(&mut self, device: &Device, failed: Option<ReadRange>) -> Result<(), String> {
+        let in_turn = self.wants.iter().copied().cycle().skip(self.turn).take(self.wants.len());
+        let want = self.answered.take().into_iter().chain(in_turn).find(|want| Some(*want) != failed);
+        let want = want.ok_or_else(String::new)?;
+        match device.read(want.table, want.first, want.count).await {
+            Ok(_) | Err(ReadError::Refused(_)) => {
+                self.answered = Some(want);
+                Ok(())
+            }
+            Err(ReadError::Unanswered(why) | ReadError::Unreachable(why)) => {
+                self.turn = (self.turn + 1) % self.wants.len();
+                Err(why)
+            }
+        }
     }
 }
 

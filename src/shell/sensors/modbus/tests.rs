@@ -1,57 +1,34 @@
-use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::Ordering;
 
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
 use super::*;
 use crate::config::SourceConfig;
 use crate::intake::Sensed;
+use crate::sensors::stand_ins::{ModbusAnswer, ModbusServer};
 use sensorctl_runtime::clock::Clock;
-use sensorctl_runtime::task;
 
-/// How many connections a device has had, and how many requests.
-#[derive(Default)]
-struct Counters {
-    connections: AtomicUsize,
-    requests: AtomicUsize,
+/// A converter with device 1 behind it. That one has the registers 0 to 9 and 12, each of which holds its own address, and
+/// gives this answer for others.
+async fn converter(otherwise: fn() -> ModbusAnswer) -> ModbusServer {
+    ModbusServer::start(move |unit, wanted| match wanted.clone().all(|address| matches!(address, 0..=9 | 12)) {
+        _ if unit != 1 => ModbusAnswer::Exception(11),
+        true => ModbusAnswer::Words(unit, wanted.collect()),
+        false => otherwise(),
+    })
+    .await
 }
 
-/// A converter with device 1 behind it. That one has input registers 0 to 9 and 12, each of which holds its own address, and
-/// nothing between.
-async fn device() -> (u16, Arc<Counters>) {
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let port = listener.local_addr().unwrap().port();
-    let seen = Arc::new(Counters::default());
-    let shared = seen.clone();
-    task::spawn(async move {
-        while let Ok((stream, _)) = listener.accept().await {
-            shared.connections.fetch_add(1, Ordering::Relaxed);
-            task::spawn(serve(stream, shared.clone()));
-        }
-    });
-    (port, seen)
+async fn device() -> (u16, ModbusServer) {
+    let server = converter(|| ModbusAnswer::Exception(2)).await;
+    (server.port, server)
 }
 
-async fn serve(mut stream: TcpStream, seen: Arc<Counters>) {
-    let mut request = [0; 12];
-    while stream.read_exact(&mut request).await.is_ok() {
-        seen.requests.fetch_add(1, Ordering::Relaxed);
-        let [n1, n0, _, _, _, _, unit, function, f1, f0, c1, c0] = request;
-        let wanted = u16::from_be_bytes([f1, f0])..u16::from_be_bytes([f1, f0]) + u16::from_be_bytes([c1, c0]);
-        let answer = match wanted.clone().all(|address| matches!(address, 0..=9 | 12)) {
-            _ if unit != 1 => vec![function | 0x80, 11],
-            true => {
-                let data: Vec<u8> = wanted.flat_map(u16::to_be_bytes).collect();
-                [vec![function, data.len() as u8], data].concat()
-            }
-            false => vec![function | 0x80, 2],
-        };
-        let head = [n1, n0, 0, 0, 0, answer.len() as u8 + 1, unit];
-        stream.write_all(&[&head[..], &answer].concat()).await.unwrap();
-    }
+/// The device of these settings, and the plan for them.
+fn planned(config: &ModbusSource) -> (Device, Plan) {
+    let wants: Vec<ReadRange> = config.read.iter().map(|register| want(register).unwrap().0).collect();
+    (super::device(config).unwrap().0, Plan::new(&wants))
 }
 
 fn settings(port: u16, unit: u8, read: &str) -> ModbusSource {
@@ -100,11 +77,10 @@ async fn one_register_that_is_missing_spoils_no_other() {
 async fn a_device_teaches_what_can_be_read_at_once() {
     let (port, seen) = device().await;
     let config = settings(port, 1, "{ input = 9, channel = \"a\" }, { input = 12, channel = \"b\" }");
-    let wants: Vec<ReadRange> = config.read.iter().map(|register| want(register).unwrap().0).collect();
-    let (server, mut plan) = (Server::at("127.0.0.1", port), Plan::new(&wants));
+    let (device, mut plan) = planned(&config);
     let mut requests = 0;
     for expected in [3, 2] {
-        assert_eq!(plan.read(&server, 1).await, Ok(vec![(0, Ok(vec![9])), (1, Ok(vec![12]))]));
+        assert_eq!(plan.read(&device).await, Ok(vec![Ok(vec![9]), Ok(vec![12])]));
         let now = seen.requests.load(Ordering::Relaxed);
         assert_eq!(now - requests, expected, "one across the gap the first time, and then only its parts");
         requests = now;
@@ -118,6 +94,62 @@ async fn devices_behind_one_server_share_a_connection() {
     let words = first_words(vec![one(1, "here"), one(7, "gone")], &["here", "gone"]).await;
     assert_eq!(words, ["5".to_owned(), format!("127.0.0.1:{port}: the server gets no answer from device 7")]);
     assert_eq!(seen.connections.load(Ordering::Relaxed), 1);
+}
+
+#[tokio::test]
+async fn a_register_without_an_answer_discards_no_other_wherever_it_stands() {
+    let server = converter(|| ModbusAnswer::Exception(11)).await;
+    let read = "{ holding = 500, channel = 'a' }, { holding = 501, channel = 'b' }, { input = 9, channel = 'c' }, \
+                { input = 10, channel = 'd' }, { input = 12, channel = 'e' }";
+    let (device, mut plan) = planned(&settings(server.port, 1, read));
+    let mut rounds = Vec::new();
+    for _ in 0..6 {
+        let answers = plan.read(&device).await.unwrap_or_default();
+        rounds.push(answers.into_iter().map(|answer| answer.ok().map(|words| words[0])).collect::<Vec<_>>());
+    }
+    assert!(rounds[2..].iter().all(|round| *round == [None, None, Some(9), None, Some(12)]), "{rounds:?}");
+}
+
+#[tokio::test]
+async fn silence_ends_after_the_timeout_of_the_settings() {
+    let server = converter(|| ModbusAnswer::Silence).await;
+    let config = settings(server.port, 1, "{ input = 500, channel = 'a' }");
+    let (device, mut plan) = planned(&ModbusSource { timeout: crate::config::Span::millis(20), ..config });
+    assert_eq!(plan.read(&device).await, Err("device 1 does not answer in 0.02 s".to_owned()));
+}
+
+#[tokio::test]
+async fn an_answer_of_another_device_or_of_another_length_is_no_reading() {
+    for (unit, count, part) in [(3, 1, "another device"), (2, 10, "more or less")] {
+        let server = ModbusServer::start(move |_, _| ModbusAnswer::Words(unit, vec![333; count])).await;
+        let words = first_words(vec![settings(server.port, 2, "{ holding = 0, channel = 'a' }")], &["a"]).await;
+        assert!(words[0].contains(part), "{words:?}");
+    }
+}
+
+#[tokio::test]
+async fn requests_keep_the_pause_of_the_settings() {
+    let (port, _server) = device().await;
+    let config = settings(port, 1, "{ input = 0, channel = 'a' }, { holding = 0, channel = 'b' }");
+    let pause = crate::config::Span::millis(30);
+    let (device, mut plan) = planned(&ModbusSource { pause, connect_pause: pause, ..config });
+    let began = std::time::Instant::now();
+    assert_eq!(plan.read(&device).await, Ok(vec![Ok(vec![0]); 2]));
+    assert!(began.elapsed() >= 2 * pause.0);
+}
+
+#[test]
+fn gateways_know_a_sensor_by_its_address_whatever_they_call_it() {
+    let sensor = |text: &str, register: &str| {
+        let config: ModbusSource = toml::from_str(&format!("{text}\nread = [{register}]")).unwrap();
+        let identity = super::device(&config).unwrap().1;
+        Named::new(&config.read, &identity).failed("", Wall::default()).remove(0).1.device.unwrap()
+    };
+    let one = sensor("server = 'plc'", "{ input = 1, channel = 'a' }");
+    assert_eq!(one, sensor("server = 'PLC:502'", "{ input = 1, channel = 'b' }"));
+    assert_ne!(one, sensor("server = 'plc'", "{ input = 2, channel = 'a' }"));
+    assert_ne!(one, sensor("server = 'plc'\nunit = 2", "{ input = 1, channel = 'a' }"));
+    assert_ne!(one, sensor("server = 'plc'\ndevice = 'other site'", "{ input = 1, channel = 'a' }"));
 }
 
 #[test]
@@ -136,6 +168,7 @@ fn mistakes_in_the_settings_are_named() {
         ("{ holding = 400001, channel = \"a\" }", "write holding = 0"),
         ("{ input = 65535, channel = \"a\", type = \"f32\" }", "last address is 65535"),
         ("{ coil = 1, channel = \"a\", type = \"f32\" }", "it is 0 or 1"),
+        ("{ input = 0, channel = \"a\", bit = 16 }", "has bits 0 to 15"),
         ("{ input = 0, channel = \"a\", scale = 0 }", "always be the same"),
         ("{ input = 0, channel = \"a\" }, { input = 1, channel = \"a\" }", "a twice"),
     ] {
@@ -144,7 +177,8 @@ fn mistakes_in_the_settings_are_named() {
     let named: ModbusSource = toml::from_str("every = \"5s\"").unwrap();
     assert_eq!(named.interval, crate::config::Span::secs(5), "it has two names");
     let doubts = settings(1, 1, "{ holding = 40011, channel = \"a\" }").doubts(std::path::Path::new(""));
-    assert_eq!(doubts, [("read", "has holding 40011; if the manual says 40011, write holding = 10".to_owned())]);
+    assert_eq!(doubts, [("read", "has holding 40011; if the manual counts from 40001, write holding = 10".to_owned())]);
+    assert_eq!(settings(1, 1, "{ holding = 32080, channel = \"a\" }").doubts(std::path::Path::new("")), []);
     for (text, meant) in
         [("plc", ("plc", 502)), ("plc:1502", ("plc", 1502)), ("[::1]:1502", ("::1", 1502)), ("::1", ("::1", 502))]
     {

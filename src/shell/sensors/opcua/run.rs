@@ -9,6 +9,8 @@ use crate::config::sources::opcua;
 use crate::config::sources::opcua::{OpcuaSource, Variable};
 use crate::connect::opcua::{DataChange, Link, MonitoredItem, PUBLISHED_EVERY};
 use crate::formats::Readings;
+use crate::formats::names::sensor_id;
+use crate::sensors::address;
 use crate::sensors::feed::Feed;
 use sensorctl_core::id::Channel;
 use sensorctl_core::reading::{Quality, Reading};
@@ -23,13 +25,15 @@ pub async fn run(config: OpcuaSource, feed: &Feed) {
     let channel = |variable: &Variable| Channel::new(&variable.channel).ok();
     // The configuration was checked: each has one.
     let channels: Vec<Channel> = config.read.iter().filter_map(channel).collect();
+    let server = address::of_url(&config.server);
     let mut backoff = Backoff::new(RETRY_MIN, RETRY_MAX);
     loop {
         let why = match open(&config).await {
             Ok((link, places)) => {
                 feed.find();
                 backoff.reset();
-                let mut watched = Watched { config: &config, channels: &channels, places, last: BTreeMap::new() };
+                let mut watched =
+                    Watched { config: &config, server: &server, channels: &channels, places, last: BTreeMap::new() };
                 watched.follow(link, feed).await
             }
             Err(why) => why,
@@ -60,6 +64,8 @@ async fn open(config: &OpcuaSource) -> Result<(Link, Vec<MonitoredItem>), String
 /// What a server watches for this gateway.
 struct Watched<'a> {
     config: &'a OpcuaSource,
+    /// What all gateways know the server by.
+    server: &'a str,
     channels: &'a [Channel],
     places: Vec<MonitoredItem>,
     /// The last reading of each place, and when it was sent.
@@ -102,7 +108,8 @@ impl Watched<'_> {
         let value = told.value.map(|value| value * variable.scale + variable.offset);
         let DataChange { quality, note, .. } = told;
         let value = value.filter(|value| value.is_finite() && quality != Quality::Bad);
-        let reading = Reading { value, unit, quality, note, ..Reading::new(0.0, time) };
+        let device = Some(sensor_id(&format!("{} {}", self.server, variable.node)));
+        let reading = Reading { value, unit, quality, note, device, ..Reading::new(0.0, time) };
         self.last.insert(place, (reading.clone(), Instant::now()));
         (self.channels[place].clone(), reading)
     }

@@ -52,6 +52,15 @@ async fn clients_of_both_versions_write_with_a_token_where_they_have_a_password(
 }
 
 #[tokio::test]
+async fn a_latin_1_byte_does_not_refuse_the_body() {
+    let closed = closed("").await;
+    let request = client().post(format!("http://{}/write?db=home", closed.addr));
+    let answer = request.body(&b"k\xFCche v=1,note=\"20\xB0\""[..]).send().await.unwrap();
+    assert_eq!(said(answer, "error").await, (204, String::new()));
+    assert_eq!(held(&closed).await, [("home/küche/v".to_owned(), 1.0)]);
+}
+
+#[tokio::test]
 async fn good_lines_of_a_bad_body_are_kept_and_the_bad_ones_named() {
     let closed = closed("").await;
     let write = async |query: &str, body: Vec<u8>, packed: &str| {

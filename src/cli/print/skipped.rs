@@ -1,0 +1,34 @@
+//! What sources leave out of their input, for people.
+
+use std::collections::BTreeMap;
+
+use crate::print::output::printable;
+use sensorctl_shell::api::model::SkippedInput;
+
+/// Names in one line. `-o json` has all.
+const NAMED_MAX: usize = 8;
+
+/// One line for each reason.
+pub fn lines(source: &str, skipped: &[SkippedInput]) -> Vec<String> {
+    let mut by_reason: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+    skipped.iter().for_each(|input| by_reason.entry(&input.why).or_default().push(&input.what));
+    let line = |(why, names): (&str, Vec<&str>)| {
+        let (named, others) = names.split_at(names.len().min(NAMED_MAX));
+        let more = if others.is_empty() { String::new() } else { format!(" and {} more", others.len()) };
+        printable(&format!("{source} skips {}{more}: {why}", named.join(", "))).to_string()
+    };
+    by_reason.into_iter().map(line).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn inputs_with_the_same_reason_share_a_line() {
+        let input =
+            |what: usize| SkippedInput { what: what.to_string(), why: ["odd", "text"][what.min(1)].into(), count: 1 };
+        let expected = ["mqtt skips 0: odd", "mqtt skips 1, 2, 3, 4, 5, 6, 7, 8 and 2 more: text"];
+        assert_eq!(lines("mqtt", &(0..11).map(input).collect::<Vec<_>>()), expected);
+    }
+}

@@ -1,0 +1,114 @@
+//! `[[units]]`: units for the channels of this gateway whose readings bring none, however they come in.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use crate::config::error::ConfigError;
+use crate::config::locator::Locator;
+use crate::config::raw::RawNode;
+use crate::config::{error, text};
+use sensorctl_core::id::Channel;
+use sensorctl_core::pattern::Pattern;
+use sensorctl_core::reading::{Reading, UNIT_BYTES_MAX};
+
+/// A rule as a file has it.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct RawUnitRule {
+    /// Patterns of channels.
+    pub channels: Vec<String>,
+    /// Their unit.
+    pub unit: String,
+}
+
+/// The checked rules, in the order of the file. Cheap to clone.
+#[derive(Clone, Debug, Default)]
+pub struct UnitRules(Arc<[(Pattern, String)]>);
+
+impl UnitRules {
+    /// Reads the rules of a file that need not say anything else.
+    ///
+    /// # Errors
+    /// [`ConfigError`] names file, line and what is wrong.
+    pub fn load(path: &Path) -> Result<Self, ConfigError> {
+        let (toml, file) = (text::read(path)?, path.display().to_string());
+        let at = Locator::new(&toml, &file);
+        let mut found = Vec::new();
+        let rules = check(&error::parse(&toml, &at)?, |path, why| {
+            found.push(format!("{}: units.{} {why}", at.place(path), path[2]));
+        });
+        ConfigError::from_findings(found).map(|()| rules)
+    }
+
+    /// Gives each reading without a unit that of the first rule for its channel. One that has a unit keeps it: the number is
+    /// in that unit.
+    pub fn apply(&self, readings: &mut [(Channel, Reading)]) {
+        if self.0.is_empty() {
+            return;
+        }
+        for (channel, reading) in
+            readings.iter_mut().filter(|(channel, reading)| reading.unit.is_none() && !channel.is_system())
+        {
+            let rule = self.0.iter().find(|(pattern, _)| pattern.matches("", "", &channel.written()));
+            reading.unit = rule.map(|(_, unit)| unit.clone());
+        }
+    }
+}
+
+/// Checks the rules; what is wrong is given to `add` with the way to its key.
+pub(super) fn check(raw: &RawNode, mut add: impl FnMut(&[&str], String)) -> UnitRules {
+    let mut rules = Vec::new();
+    for (place, rule) in raw.units.iter().enumerate() {
+        let mut add = |key, why| add(&["units", &place.to_string(), key], why);
+        if rule.unit.trim().is_empty() || rule.unit.len() > UNIT_BYTES_MAX {
+            add("unit", format!("must have 1 to {UNIT_BYTES_MAX} bytes; write \"°C\", for instance"));
+        }
+        if rule.channels.is_empty() {
+            add("channels", "is missing; write [\"**/temp\"], for instance".to_owned());
+        }
+        for text in &rule.channels {
+            match Pattern::parse(text) {
+                Ok(_) if text.contains(':') => {
+                    add("channels", format!("has {text:?}; a rule is for this gateway, so write the channel alone"));
+                }
+                Ok(pattern) => rules.push((pattern, rule.unit.clone())),
+                Err(error) => add("channels", format!("is refused: {error}")),
+            }
+        }
+    }
+    UnitRules(rules.into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use sensorctl_core::time::Wall;
+
+    fn checked(text: &str) -> (UnitRules, Vec<String>) {
+        let mut found = Vec::new();
+        (check(&toml::from_str(text).unwrap(), |path, _| found.push(path.join("."))), found)
+    }
+
+    #[test]
+    fn the_first_rule_gives_its_unit_to_readings_without_one() {
+        let (rules, _) =
+            checked("units = [{ channels = ['küche/*'], unit = 'K' }, { channels = ['**/t'], unit = '°C' }]");
+        let reading = |(name, unit): (&str, Option<&str>)| {
+            (Channel::new(name).unwrap(), Reading { unit: unit.map(Into::into), ..Reading::new(1.0, Wall::default()) })
+        };
+        let mut readings = [("küche/t", None), ("a/b/t", None), ("a/t", Some("°F")), ("a/h", None)].map(reading);
+        rules.apply(&mut readings);
+        assert_eq!(
+            readings.each_ref().map(|(_, reading)| reading.unit.as_deref()),
+            [Some("K"), Some("°C"), Some("°F"), None]
+        );
+    }
+
+    #[test]
+    fn mistakes_are_named_by_their_keys() {
+        let (_, found) = checked("units = [{ unit = 'V' }, { channels = ['gw-1:t'] }]");
+        assert_eq!(found, ["units.0.channels", "units.1.unit", "units.1.channels"]);
+    }
+}

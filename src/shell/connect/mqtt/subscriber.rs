@@ -1,0 +1,150 @@
+//! A connection that only listens, and acknowledges a message when its user says so. Until then the broker keeps the message.
+
+use std::collections::BTreeMap;
+
+use rumqttc::{AckMode, AsyncClient, Event, EventLoop, ManualAck, Outgoing, Packet, QoS, SubscribeReasonCode};
+use tokio::sync::mpsc;
+use tokio::task::JoinHandle;
+
+use super::{IncomingMessage, connect, options};
+use crate::config::mqtt::Broker;
+use crate::text::chain;
+use sensorctl_runtime::task;
+
+/// Messages that may wait while the node is behind. Then the broker waits too.
+const INBOX: usize = 1000;
+
+/// What the broker sends.
+pub(crate) enum Incoming {
+    /// A message, with a receipt if the broker waits for one.
+    Message(IncomingMessage, Option<Receipt>),
+    /// Its answer to a subscription.
+    Subscribed { filter: String, is_granted: bool },
+}
+
+/// What acknowledges a message.
+pub(crate) struct Receipt(ManualAck);
+
+enum Request {
+    Subscribe(String, QoS),
+    Unsubscribe(String),
+    Acknowledge(Receipt),
+}
+
+/// A connection that stands. Dropping it ends it.
+pub(crate) struct Subscriber {
+    /// Whether the broker has kept the session, and sends what came meanwhile.
+    pub is_resumed: bool,
+    /// Unbounded, so that the reader of messages never waits for the connection, which waits for the reader.
+    requests: mpsc::UnboundedSender<Request>,
+    incoming: mpsc::Receiver<Incoming>,
+    task: JoinHandle<String>,
+}
+
+impl Subscriber {
+    /// Connects as `id`. If the session `is_kept`, the broker queues messages of QoS 1 until `id` comes back.
+    ///
+    /// # Errors
+    /// Why there is no connection.
+    pub async fn open(broker: &Broker, id: &str, is_kept: bool) -> Result<Self, String> {
+        let mut options = options(broker, id)?;
+        options.set_clean_session(!is_kept).set_ack_mode(AckMode::Manual);
+        let (client, events, is_resumed) = connect(options).await?;
+        let ((requests, to_send), (deliver, incoming)) = (mpsc::unbounded_channel(), mpsc::channel(INBOX));
+        let task = task::spawn(async move {
+            let (ask, asked) = mpsc::unbounded_channel();
+            tokio::select! {
+                why = receive(events, &client, asked, deliver) => why,
+                () = send(&client, to_send, ask) => "it was ended".to_owned(),
+            }
+        });
+        Ok(Self { is_resumed, requests, incoming, task })
+    }
+
+    /// Asks for the messages of a filter. Only those that are `queued` wait at the broker while the connection is down.
+    pub fn subscribe(&self, filter: &str, queued: bool) {
+        self.request(Request::Subscribe(filter.to_owned(), if queued { QoS::AtLeastOnce } else { QoS::AtMostOnce }));
+    }
+
+    pub fn unsubscribe(&self, filter: &str) {
+        self.request(Request::Unsubscribe(filter.to_owned()));
+    }
+
+    pub fn acknowledge(&self, receipt: Receipt) {
+        self.request(Request::Acknowledge(receipt));
+    }
+
+    /// All that has come, and at least one; none once the connection has ended. Safe to cancel.
+    pub async fn next(&mut self) -> Vec<Incoming> {
+        let mut all = Vec::new();
+        self.incoming.recv_many(&mut all, INBOX).await;
+        all
+    }
+
+    /// Why the connection has ended.
+    pub async fn why(mut self) -> String {
+        (&mut self.task).await.unwrap_or_else(|_| "it was ended".to_owned())
+    }
+
+    fn request(&self, request: Request) {
+        // The end of the connection shows in `next`.
+        let _ = self.requests.send(request);
+    }
+}
+
+impl Drop for Subscriber {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+/// Hands requests to the library. `ask` is told the filter of each subscription, in their order.
+async fn send(
+    client: &AsyncClient,
+    mut requests: mpsc::UnboundedReceiver<Request>,
+    ask: mpsc::UnboundedSender<String>,
+) {
+    while let Some(request) = requests.recv().await {
+        // A request fails when the connection has, which `receive` reports.
+        let _ = match request {
+            Request::Subscribe(filter, qos) => {
+                let _ = ask.send(filter.clone());
+                client.subscribe(filter, qos).await
+            }
+            Request::Unsubscribe(filter) => client.unsubscribe(filter).await,
+            Request::Acknowledge(Receipt(ack)) => client.manual_ack(ack).await,
+        };
+    }
+}
+
+/// Keeps the connection running until it breaks, and says why it has.
+async fn receive(
+    mut events: EventLoop,
+    client: &AsyncClient,
+    mut asked: mpsc::UnboundedReceiver<String>,
+    deliver: mpsc::Sender<Incoming>,
+) -> String {
+    let mut unanswered = BTreeMap::new();
+    loop {
+        let incoming = match events.poll().await {
+            Ok(Event::Outgoing(Outgoing::Subscribe(packet))) => {
+                unanswered.extend(asked.try_recv().map(|filter| (packet, filter)));
+                continue;
+            }
+            Ok(Event::Incoming(Packet::SubAck(answer))) => Incoming::Subscribed {
+                filter: unanswered.remove(&answer.pkid).unwrap_or_default(),
+                is_granted: !answer.return_codes.contains(&SubscribeReasonCode::Failure),
+            },
+            Ok(Event::Incoming(Packet::Publish(message))) => {
+                let topic = String::from_utf8_lossy(&message.topic).into_owned();
+                let heard = IncomingMessage { topic, payload: message.payload.to_vec(), is_retained: message.retain };
+                Incoming::Message(heard, client.prepare_ack(&message).map(Receipt))
+            }
+            Ok(_) => continue,
+            Err(error) => return chain(&error),
+        };
+        if deliver.send(incoming).await.is_err() {
+            return "nobody listens any more".to_owned();
+        }
+    }
+}

@@ -1,0 +1,115 @@
+//! Sensors of Linux's industrial I/O subsystem, such as the BME280 and the DHT22.
+//!
+//! Source: Documentation/ABI/testing/sysfs-bus-iio in the Linux kernel. A value is in `in_NAME_input`, or is
+//! `(in_NAME_raw + offset) * scale`; offset and scale belong to one input, or to all of its type.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use tokio::time::MissedTickBehavior;
+
+use crate::config::sources::IioSource;
+use crate::formats::names::{channel_of, sensor_id};
+use crate::sensors::feed::{Feed, bad};
+use crate::sensors::sysfs::{self, Reader, file_name, first_line, number};
+use sensorctl_core::id::Channel;
+use sensorctl_core::reading::Reading;
+
+/// How long the drivers may take, all together.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
+/// How often an input is asked: a DHT22 often misses a request.
+const TRIES: usize = 3;
+
+/// Type of an input, its unit, and how many of the kernel's units are one of it.
+const TYPES: &[(&str, &str, f64)] = &[
+    ("temp", "°C", 1e3),
+    ("humidityrelative", "%", 1e3),
+    ("pressure", "hPa", 0.1),
+    ("voltage", "V", 1e3),
+    ("current", "A", 1e3),
+    ("power", "W", 1e3),
+    ("resistance", "Ω", 1.0),
+    ("illuminance", "lx", 1.0),
+    ("distance", "m", 1.0),
+    ("accel", "m/s²", 1.0),
+    ("anglvel", "rad/s", 1.0),
+    ("magn", "µT", 0.01),
+    ("concentration", "ppm", 1e-4),
+    ("massconcentration", "µg/m³", 1.0),
+];
+
+/// One input of a device.
+struct Input {
+    channel: Channel,
+    /// The serial number of its device and its name, if the driver tells that number.
+    identity: Option<String>,
+    unit: Option<&'static str>,
+    value: Result<f64, String>,
+}
+
+pub async fn run(config: IioSource, feed: &Feed) {
+    let mut reader = Reader::new(read_device);
+    let mut ticks = tokio::time::interval(config.interval.0);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        ticks.tick().await;
+        let devices =
+            sysfs::entries(&config.folder()).into_iter().filter(|path| file_name(path).starts_with("iio:device"));
+        let (inputs, silent) = reader.read(devices.collect(), ANSWER_TIMEOUT).await;
+        let reading = |input: Input| {
+            let reading = input.value.map_or_else(|why| bad(&why, feed.now()), |value| Reading::new(value, feed.now()));
+            let (unit, device) = (input.unit.map(str::to_owned), input.identity.as_deref().map(sensor_id));
+            (input.channel, Reading { unit, device, ..reading })
+        };
+        sysfs::send(feed, (inputs.into_iter().map(reading).collect(), silent), "iio", config.none()).await;
+    }
+}
+
+fn read_device(device: &Path) -> Vec<Input> {
+    let chip = first_line(&device.join("name")).unwrap_or_else(|| "unknown".to_owned());
+    let serial = ["serialnumber", "serial_number"].iter().find_map(|file| first_line(&device.join(file)));
+    let own = serial.clone().or_else(|| first_line(&device.join("label"))).unwrap_or_else(|| bus_address(device));
+    let input = |file: PathBuf| {
+        let file_name = file_name(&file);
+        let (name, form) = file_name.strip_prefix("in_")?.rsplit_once('_')?;
+        let is_raw = form == "raw" && !device.join(format!("in_{name}_input")).exists();
+        if form != "input" && !is_raw {
+            return None;
+        }
+        let kind = name.split(|c: char| !c.is_ascii_alphabetic()).next().unwrap_or_default();
+        let (offset, scale) = match is_raw {
+            true => (setting(device, name, kind, "offset"), setting(device, name, kind, "scale")),
+            false => (None, Some(Ok(1.0))),
+        };
+        // Without a scale a raw number is a count of the converter.
+        let known = TYPES.iter().find(|(known, ..)| *known == kind).filter(|_| scale.is_some());
+        let value = (1..TRIES).fold(number(&file), |read, _| read.or_else(|_| number(&file))).and_then(|number| {
+            let value = (number + offset.unwrap_or(Ok(0.0))?) * scale.unwrap_or(Ok(1.0))?;
+            // Multiplying or dividing by a whole number leaves no tail of digits that nobody measured.
+            Ok(known.map_or(value, |&(.., per)| if per < 1.0 { value * per.recip().round() } else { value / per }))
+        });
+        let identity = serial.as_ref().map(|serial| format!("iio/{chip}/{serial}/{name}"));
+        Some(Input {
+            channel: channel_of(["iio", &chip, &own, name]),
+            identity,
+            unit: known.map(|known| known.1),
+            value,
+        })
+    };
+    sysfs::entries(device).into_iter().filter_map(input).collect()
+}
+
+/// The offset or the scale of an input: its own, that of its number or its modifier, or that of its type.
+fn setting(device: &Path, name: &str, kind: &str, what: &str) -> Option<Result<f64, String>> {
+    let without_number: String = name.chars().filter(|c| !c.is_ascii_digit()).collect();
+    let owners = [name, name.split('_').next().unwrap_or(name), &without_number, kind];
+    let file = owners.iter().map(|owner| device.join(format!("in_{owner}_{what}"))).find(|file| file.exists())?;
+    Some(number(&file))
+}
+
+/// Where a device is connected, as `1-0076` on I²C. Unlike the number in `iio:device0` that survives a restart.
+fn bus_address(device: &Path) -> String {
+    let real = fs::canonicalize(device).unwrap_or_else(|_| device.to_owned());
+    real.parent().filter(|parent| !parent.ends_with("iio/devices")).map_or_else(|| file_name(device), file_name)
+}

@@ -1,0 +1,153 @@
+//! Finds the SunSpec models of a device, and reads them.
+//!
+//! The holding registers begin with `SunS`. Then come the models, each after its id and its length, and the id 0xFFFF ends them.
+//! A model is read at once if it fits a request, so that values and their scale factors belong together.
+
+use crate::connect::modbus::{Device, ReadError, Refusal};
+use crate::formats::Readings;
+use crate::formats::names::{channel_of, sensor_id};
+use crate::formats::registers::Table;
+use crate::formats::sunspec;
+use crate::sensors::feed::Feed;
+use sensorctl_core::reading::Reading;
+
+/// Where the marker may stand.
+const BASES: [u16; 3] = [40_000, 0, 50_000];
+const MARKER: [u16; 2] = [0x5375, 0x6E53];
+const END: u16 = 0xFFFF;
+/// Models of one device.
+const MODELS_MAX: usize = 100;
+
+/// The models of one device.
+pub struct Models<'a> {
+    prefix: &'a str,
+    /// What gateways know the device by if it has no serial number.
+    address: &'a str,
+    /// Empty until they are found, and again after a failure: another device may answer then.
+    found: Vec<Model>,
+}
+
+struct Model {
+    id: u16,
+    first: u16,
+    length: u16,
+    /// With what its channels begin, and the identities of its sensors.
+    name: String,
+    identity: String,
+}
+
+impl<'a> Models<'a> {
+    pub fn new(prefix: &'a str, address: &'a str) -> Self {
+        Self { prefix, address, found: Vec::new() }
+    }
+
+    /// Adds a reading for each point with a value, and a complaint for each model that cannot be read.
+    ///
+    /// # Errors
+    /// Why no model can be read.
+    pub async fn read(
+        &mut self,
+        device: &Device,
+        feed: &Feed,
+        readings: &mut Readings,
+        refused: &mut Vec<String>,
+    ) -> Result<(), String> {
+        if self.found.is_empty() {
+            self.found = self.discover(device, feed).await?;
+        }
+        let (before, mut failures) = (readings.len(), Vec::new());
+        for model in &self.found {
+            match registers(device, model.first, model.length).await {
+                Ok(words) => readings.extend(sunspec::points(model.id, &words).into_iter().map(|point| {
+                    let unit = (!point.unit.is_empty()).then(|| point.unit.to_owned());
+                    let device = Some(sensor_id(&format!("{}/{}", model.identity, point.name)));
+                    let channel = channel_of(model.name.split('/').chain(point.name.split('/')));
+                    (channel, Reading { unit, device, ..Reading::new(point.value, feed.now()) })
+                })),
+                Err(error) => failures.push(format!("SunSpec model {}: {}", model.id, reason(error))),
+            }
+        }
+        if readings.len() == before {
+            self.found.clear();
+            return Err(failures.into_iter().next().unwrap_or_else(|| "its SunSpec models hold no value".to_owned()));
+        }
+        refused.extend(failures);
+        Ok(())
+    }
+
+    async fn discover(&self, device: &Device, feed: &Feed) -> Result<Vec<Model>, String> {
+        let mut next = base(device).await?.checked_add(2);
+        let (mut found, mut owner) = (Vec::<Model>::new(), (String::new(), String::new()));
+        for _ in 0..MODELS_MAX {
+            let Some(at) = next else { break };
+            let (id, length) = match registers(device, at, 2).await {
+                Ok(head) if head[0] != END && head[0] != 0 => (head[0], head[1]),
+                // Some devices have no end marker, or no length behind it.
+                Ok(_) | Err(ReadError::Refused(Refusal(2 | 3))) => break,
+                Err(error) => return Err(format!("the SunSpec model at holding {at}: {}", reason(error))),
+            };
+            let Some(first) = at.checked_add(2).filter(|first| first.checked_add(length).is_some()) else { break };
+            next = Some(first + length);
+            if id == sunspec::COMMON {
+                owner = sunspec::maker_and_serial(&registers(device, first, length).await.map_err(reason)?);
+                continue;
+            }
+            let Some(kind) = sunspec::kind(id) else {
+                feed.skip(
+                    &format!("SunSpec model {id}"),
+                    &format!("it is not known; its registers begin at holding {first}"),
+                );
+                continue;
+            };
+            let (name, identity) = match &owner {
+                (_, serial) if serial.is_empty() => {
+                    (format!("{}/{kind}", self.prefix), format!("{}/{kind}", self.address))
+                }
+                (maker, serial) => (format!("{}/{serial}/{kind}", self.prefix), format!("{maker}/{serial}/{kind}")),
+            };
+            // A second one of a kind has nothing of its own but its address.
+            let end = if found.iter().any(|model| model.name == name) { format!("-{first}") } else { String::new() };
+            found.push(Model { id, first, length, name: name + &end, identity: identity + &end });
+        }
+        match found.is_empty() {
+            true => {
+                Err("it has no SunSpec model of an inverter, a meter or storage; name its registers in `read`"
+                    .to_owned())
+            }
+            false => Ok(found),
+        }
+    }
+}
+
+/// Where the marker stands.
+async fn base(device: &Device) -> Result<u16, String> {
+    let mut silences = Vec::new();
+    for base in BASES {
+        match registers(device, base, 2).await {
+            Ok(words) if words == MARKER => return Ok(base),
+            Ok(_) | Err(ReadError::Refused(_)) => {}
+            Err(ReadError::Unanswered(why)) => silences.push(why),
+            Err(ReadError::Unreachable(why)) => return Err(why),
+        }
+    }
+    let none =
+        || "there is no SunSpec marker at holding 40000, 0 or 50000; turn SunSpec on in the device, and check `unit`";
+    Err(if silences.len() == BASES.len() { silences.remove(0) } else { none().to_owned() })
+}
+
+/// Holding registers, in as few requests as it takes. They end at or before the last address.
+async fn registers(device: &Device, first: u16, count: u16) -> Result<Vec<u16>, ReadError> {
+    let mut words = Vec::new();
+    while words.len() < count.into() {
+        let part = (usize::from(count) - words.len()).min(Table::Holding.count_max());
+        words.extend(device.read(Table::Holding, first + words.len() as u16, part).await?);
+    }
+    Ok(words)
+}
+
+fn reason(error: ReadError) -> String {
+    match error {
+        ReadError::Unanswered(why) | ReadError::Unreachable(why) => why,
+        ReadError::Refused(why) => why.to_string(),
+    }
+}

@@ -1,0 +1,49 @@
+use rumqttc::mqttbytes::QoS;
+use rumqttc::mqttbytes::v4::{Packet, PubAck};
+use tempfile::tempdir;
+
+use crate::sensors::stand_ins::{MqttPeer, Running, port};
+
+fn settings(addr: &str, topics: &[&str]) -> String {
+    format!("[[sources]]\nkind = 'mqtt'\nserver = '{addr}'\ntopics = {topics:?}\n")
+}
+
+#[tokio::test]
+async fn a_refused_subscription_fails_the_source_while_other_topics_are_read() {
+    let (dir, (listener, addr)) = (tempdir().unwrap(), port().await);
+    let mut source = Running::start(&dir, &settings(&addr, &["plant/#", "$share/all/hall/#"]));
+    let (mut broker, _) = MqttPeer::accept(&listener, false).await;
+    broker.grant("$share/all/hall/#", "plant/#").await;
+    broker.publish("hall/t", "4", QoS::AtMostOnce).await;
+    source.expect(&["hall/t 4"]).await;
+    let status = source.status(|_| true).await;
+    assert!(!status.ok && status.error.unwrap().contains("refuses the subscription to plant/#"));
+}
+
+#[tokio::test]
+async fn after_a_restart_the_session_goes_on_and_known_devices_can_go_offline() {
+    let (dir, (listener, addr)) = (tempdir().unwrap(), port().await);
+    let source = Running::start(&dir, &settings(&addr, &["old/#", "zigbee2mqtt/#"]));
+    let (mut broker, first) = MqttPeer::accept(&listener, false).await;
+    broker.grant("zigbee2mqtt/#", "").await;
+    broker.publish("zigbee2mqtt/fridge", r#"{"temperature":3.9}"#, QoS::AtLeastOnce).await;
+    assert_eq!(broker.next().await, Some(Packet::PubAck(PubAck::new(1))));
+    drop(source);
+
+    let mut source = Running::start(&dir, &settings(&addr, &["zigbee2mqtt/#"]));
+    let (mut broker, second) = MqttPeer::accept(&listener, true).await;
+    assert_eq!((second.clean_session, second.client_id), (false, first.client_id));
+    assert!(matches!(broker.next().await, Some(Packet::Unsubscribe(old)) if old.topics == ["old/#"]));
+    broker.publish("zigbee2mqtt/fridge/availability", "offline", QoS::AtMostOnce).await;
+    source.expect(&["fridge/temperature bad"]).await;
+}
+
+#[tokio::test]
+async fn a_broker_that_hangs_up_at_the_topics_of_units_is_asked_without_them() {
+    let (dir, (listener, addr)) = (tempdir().unwrap(), port().await);
+    let _source = Running::start(&dir, &settings(&addr, &["hall/#"]));
+    for expected in ["homeassistant/sensor/+/+/config", "hall/#"] {
+        let (mut broker, _) = MqttPeer::accept(&listener, false).await;
+        assert!(matches!(broker.next().await, Some(Packet::Subscribe(asked)) if asked.filters[0].path == expected));
+    }
+}

@@ -1,0 +1,209 @@
+//! Devices that publish by MQTT 3.1.1 to the gateway itself.
+//!
+//! It is no broker: subscriptions are granted, since devices expect that, and nothing is ever sent to them. Sessions are not kept.
+//!
+//! Invariant: a message is acknowledged only when the node has its readings.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use axum::http::HeaderMap;
+use futures_util::{SinkExt as _, StreamExt as _};
+use rumqttc::mqttbytes::v4::{
+    Codec, ConnAck, Connect, ConnectAuth, ConnectReturnCode, Packet, PubAck, PubComp, PubRec, Publish, SubAck,
+    SubscribeReasonCode, UnsubAck,
+};
+use rumqttc::mqttbytes::{Error, QoS};
+use tokio::sync::Mutex;
+use tokio::time::{Instant, timeout};
+use tokio_util::codec::Framed;
+use tokio_util::sync::CancellationToken;
+
+use crate::config::sources::MqttListenerSource;
+use crate::connect::mqtt::IncomingMessage;
+use crate::sensors::channels::{Channels, StateFile};
+use crate::sensors::feed::Feed;
+use crate::sensors::file::positions::Positions;
+use crate::sensors::listener::{self, Admission, Connection, OPENING_TIMEOUT, Peer, PendingAdmission, Stream};
+use crate::sensors::messages::{Delivery, Messages};
+
+/// Largest packet of a client that has not been let in, and of one that has: bridges list all their devices in one.
+const CONNECT_BYTES_MAX: usize = 16 << 10;
+const PACKET_BYTES_MAX: usize = 4 << 20;
+/// Time between two checks whether a silent client still may write.
+const RECHECK: Duration = Duration::from_secs(1);
+/// How long a client without a keep-alive may be silent.
+const SILENCE_MAX: Duration = Duration::from_secs(24 * 3600);
+
+pub async fn run(config: MqttListenerSource, feed: Arc<Feed>, positions: &Positions, admission: PendingAdmission) {
+    let channels = Channels::open(StateFile::of(positions, &config.name, "channels"), feed.now());
+    let messages = Mutex::new(Messages::new(&config.topics, config.pick, channels));
+    let shared = Arc::new(Shared { feed: feed.clone(), messages, clients: Mutex::default(), count: AtomicU64::new(0) });
+    listener::run(&config.listen, admission, &feed, move |connection| serve(shared.clone(), connection)).await;
+}
+
+/// What all connections share.
+struct Shared {
+    feed: Arc<Feed>,
+    messages: Mutex<Messages>,
+    /// By client id: the number of its connection, and what ends that.
+    clients: Mutex<BTreeMap<String, (u64, CancellationToken)>>,
+    count: AtomicU64,
+}
+
+/// Why a connection has ended.
+enum End {
+    /// The client has said so, or has connected again.
+    Left,
+    /// It has gone without a word.
+    Lost,
+    /// It is not served, for this reason.
+    Refused(String),
+}
+
+struct Client {
+    link: Framed<Box<dyn Stream>, Codec>,
+    peer: Peer,
+    admission: Arc<dyn Admission>,
+    /// Its password, as the API takes a token.
+    headers: HeaderMap,
+    /// Messages of QoS 2 that were read and not released yet.
+    received: BTreeSet<u16>,
+}
+
+async fn serve(shared: Arc<Shared>, connection: Connection) {
+    let Connection { stream, peer, admission } = connection;
+    let link = Framed::new(stream, Codec { max_incoming_size: CONNECT_BYTES_MAX, max_outgoing_size: PACKET_BYTES_MAX });
+    let mut client = Client { link, peer, admission, headers: HeaderMap::new(), received: BTreeSet::new() };
+    let connect = match client.accept().await {
+        Ok(connect) => connect,
+        // Anybody can connect, so a stranger does not make the source fail.
+        Err(End::Refused(why)) => return shared.feed.skip(&format!("the client at {}", peer.addr.ip()), &why),
+        Err(End::Left | End::Lost) => return,
+    };
+    let (number, replaced) = (shared.count.fetch_add(1, Ordering::Relaxed), CancellationToken::new());
+    let key = if connect.client_id.is_empty() { peer.addr.to_string() } else { connect.client_id.clone() };
+    if let Some((_, earlier)) = shared.clients.lock().await.insert(key.clone(), (number, replaced.clone())) {
+        earlier.cancel();
+    }
+    let name = if connect.client_id.is_empty() { peer.addr.ip().to_string() } else { connect.client_id };
+    let end = client.answer_packets(&shared, &name, connect.keep_alive, &replaced).await;
+    shared.clients.lock().await.retain(|_, (own, _)| *own != number);
+    if let End::Refused(why) = &end {
+        shared.feed.complain(format!("the client {name}: {why}"));
+    }
+    // The will of a device that is back already would call it offline.
+    if let Some(will) = connect.last_will.filter(|_| !matches!(end, End::Left) && !replaced.is_cancelled()) {
+        shared.take(will.topic, &will.message, &name).await;
+    }
+}
+
+impl Shared {
+    async fn take(&self, topic: String, payload: &[u8], client: &str) {
+        // A device asks to retain what it measures now.
+        let message = IncomingMessage { topic, payload: payload.to_vec(), is_retained: false };
+        self.messages.lock().await.take(&message, Delivery { is_late: false, client: Some(client) }, &self.feed).await;
+    }
+}
+
+impl Client {
+    /// Reads the first packet, and lets the client in if it may write.
+    async fn accept(&mut self) -> Result<Connect, End> {
+        let connect = match timeout(OPENING_TIMEOUT, self.link.next()).await {
+            Ok(Some(Ok(Packet::Connect(connect)))) => connect,
+            Ok(Some(Err(Error::InvalidProtocol | Error::InvalidProtocolLevel(_)))) => {
+                self.answer(ConnectReturnCode::RefusedProtocolVersion).await?;
+                return Err(End::Refused("it speaks another version of MQTT; set it to 3.1.1".to_owned()));
+            }
+            Ok(Some(_)) => return Err(End::Refused("it does not speak MQTT 3.1.1".to_owned())),
+            Ok(None) | Err(_) => return Err(End::Lost),
+        };
+        if let ConnectAuth::UsernamePassword { password, .. } = &connect.auth {
+            listener::add_password(&mut self.headers, password);
+        }
+        if let Err(why) = self.admission.check(self.peer, &self.headers).await {
+            self.answer(ConnectReturnCode::NotAuthorized).await?;
+            return Err(End::Refused(why));
+        }
+        self.answer(ConnectReturnCode::Success).await?;
+        self.link.codec_mut().max_incoming_size = PACKET_BYTES_MAX;
+        Ok(connect)
+    }
+
+    /// Answers packets until the connection ends.
+    async fn answer_packets(
+        &mut self,
+        shared: &Shared,
+        name: &str,
+        keep_alive_s: u16,
+        replaced: &CancellationToken,
+    ) -> End {
+        // One and a half times the keep-alive: section 3.1.2.10 of the standard.
+        let silence_max =
+            if keep_alive_s == 0 { SILENCE_MAX } else { Duration::from_secs(keep_alive_s.into()) * 3 / 2 };
+        let mut heard = Instant::now();
+        loop {
+            let next = timeout(RECHECK, self.link.next()).await;
+            if !self.admission.is_still_allowed(self.peer, &self.headers) {
+                return End::Refused("its token was removed or has expired, or the API was closed".to_owned());
+            }
+            let packet = match next {
+                Ok(Some(Ok(packet))) => packet,
+                Ok(None | Some(Err(Error::Io(_)))) => return End::Lost,
+                Ok(Some(Err(error))) => return End::Refused(format!("a packet cannot be read: {error}")),
+                // What an earlier connection has sent is read to its end first.
+                Err(_) if replaced.is_cancelled() => return End::Left,
+                Err(_) if heard.elapsed() > silence_max => return End::Lost,
+                Err(_) => continue,
+            };
+            if let Err(end) = self.on_packet(packet, shared, name).await {
+                return end;
+            }
+            heard = Instant::now();
+        }
+    }
+
+    async fn on_packet(&mut self, packet: Packet, shared: &Shared, name: &str) -> Result<(), End> {
+        let answer = match packet {
+            Packet::Publish(message) => return self.on_publish(message, shared, name).await,
+            Packet::PubRel(release) => {
+                self.received.remove(&release.pkid);
+                Packet::PubComp(PubComp::new(release.pkid))
+            }
+            Packet::Subscribe(asked) => {
+                let granted = vec![SubscribeReasonCode::Success(QoS::AtMostOnce); asked.filters.len()];
+                Packet::SubAck(SubAck::new(asked.pkid, granted))
+            }
+            Packet::Unsubscribe(asked) => Packet::UnsubAck(UnsubAck::new(asked.pkid)),
+            Packet::PingReq => Packet::PingResp,
+            Packet::Disconnect => return Err(End::Left),
+            _ => return Err(End::Refused("it sends a packet that is out of place".to_owned())),
+        };
+        self.send(answer).await
+    }
+
+    async fn on_publish(&mut self, message: Publish, shared: &Shared, name: &str) -> Result<(), End> {
+        if message.qos != QoS::ExactlyOnce || self.received.insert(message.pkid) {
+            shared.take(String::from_utf8_lossy(&message.topic).into_owned(), &message.payload, name).await;
+        }
+        let answer = match message.qos {
+            QoS::AtMostOnce => return Ok(()),
+            QoS::AtLeastOnce => Packet::PubAck(PubAck::new(message.pkid)),
+            QoS::ExactlyOnce => Packet::PubRec(PubRec::new(message.pkid)),
+        };
+        if shared.feed.confirm().await { self.send(answer).await } else { Err(End::Left) }
+    }
+
+    async fn answer(&mut self, code: ConnectReturnCode) -> Result<(), End> {
+        self.send(Packet::ConnAck(ConnAck::new(code, false))).await
+    }
+
+    async fn send(&mut self, packet: Packet) -> Result<(), End> {
+        timeout(OPENING_TIMEOUT, self.link.send(packet)).await.ok().and_then(Result::ok).ok_or(End::Lost)
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,81 @@
+//! Reads devices in sysfs, each by itself, so that a driver that does not answer holds up no other.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use tokio::task::JoinHandle;
+use tokio::time::{Instant, timeout_at};
+
+use crate::formats::Readings;
+use crate::sensors::feed::Feed;
+use sensorctl_runtime::task;
+
+/// Asks devices by `read`, which blocks.
+pub struct Reader<T> {
+    read: fn(&Path) -> Vec<T>,
+    /// Devices that have not answered in time. They are waited for once, and asked again when they have answered.
+    late: BTreeMap<PathBuf, JoinHandle<Vec<T>>>,
+}
+
+impl<T: Send + 'static> Reader<T> {
+    pub fn new(read: fn(&Path) -> Vec<T>) -> Self {
+        Self { read, late: BTreeMap::new() }
+    }
+
+    /// Reads all devices at once: what they say `within` this time, and a complaint about each that does not answer.
+    pub async fn read(&mut self, devices: Vec<PathBuf>, within: Duration) -> (Vec<T>, Vec<String>) {
+        let known: BTreeSet<PathBuf> = self.late.keys().cloned().collect();
+        let (deadline, read) = (Instant::now() + within, self.read);
+        let ask = |device: PathBuf| (device.clone(), task::spawn_blocking(move || read(&device)));
+        let asked: Vec<_> = devices.into_iter().filter(|device| !known.contains(device)).map(ask).collect();
+        let mut all = Vec::new();
+        for (device, mut answer) in std::mem::take(&mut self.late).into_iter().chain(asked) {
+            if known.contains(&device) && !answer.is_finished() {
+                self.late.insert(device, answer);
+                continue;
+            }
+            match timeout_at(deadline, &mut answer).await {
+                Ok(read) => all.extend(read.unwrap_or_default()),
+                Err(_) => {
+                    self.late.insert(device, answer);
+                }
+            }
+        }
+        (all, self.late.keys().map(|path| format!("{} does not answer", path.display())).collect())
+    }
+}
+
+/// Sends what a bus has given. `none` says why it may have no sensor, on `channel` if it never had one.
+pub async fn send(feed: &Feed, (readings, silent): (Readings, Vec<String>), channel: &str, none: String) {
+    match readings.is_empty() && silent.is_empty() {
+        true => feed.fail(channel, none).await,
+        false => feed.send_all(readings, silent).await,
+    }
+}
+
+/// The entries of a folder, by name.
+pub fn entries(folder: &Path) -> Vec<PathBuf> {
+    let mut entries: Vec<PathBuf> =
+        fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path()).collect();
+    entries.sort();
+    entries
+}
+
+/// The number in a file.
+pub fn number(path: &Path) -> Result<f64, String> {
+    let text = fs::read_to_string(path).map_err(|error| error.to_string())?;
+    let number = text.trim().parse::<f64>().ok().filter(|number| number.is_finite());
+    number.ok_or_else(|| format!("{:?} is not a number", text.trim().chars().take(40).collect::<String>()))
+}
+
+pub fn first_line(path: &Path) -> Option<String> {
+    let text = fs::read_to_string(path).ok()?;
+    let line = text.lines().next()?.trim().to_owned();
+    (!line.is_empty()).then_some(line)
+}
+
+pub fn file_name(path: &Path) -> String {
+    path.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default()
+}

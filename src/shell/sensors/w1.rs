@@ -1,0 +1,91 @@
+//! 1-Wire thermometers such as the DS18B20, by their serial numbers.
+//!
+//! Source: Documentation/w1/slaves/w1_therm in the Linux kernel. `w1_slave` has two lines: the sensor's nine bytes and whether
+//! their checksum is right, then the same bytes and `t=` in millidegrees.
+
+use std::path::Path;
+use std::time::Duration;
+
+use tokio::time::MissedTickBehavior;
+
+use crate::config::sources::W1Source;
+use crate::formats::Readings;
+use crate::formats::names::{channel_of, sensor_id};
+use crate::sensors::feed::{Feed, bad};
+use crate::sensors::sysfs::{self, Reader, file_name};
+use sensorctl_core::reading::Reading;
+
+/// The family codes with which the serial numbers of thermometers begin.
+const THERMOMETERS: [&str; 5] = ["10-", "22-", "28-", "3b-", "42-"];
+/// A conversion takes 750 ms, and the bus may do one at a time.
+const TIMEOUT_EACH: Duration = Duration::from_secs(2);
+
+pub async fn run(config: W1Source, feed: &Feed) {
+    let mut reader = Reader::new(|device| vec![(file_name(device), read(device))]);
+    let mut ticks = tokio::time::interval(config.interval.0);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        ticks.tick().await;
+        let devices =
+            sysfs::entries(&config.folder()).into_iter().filter(|path| !file_name(path).starts_with("w1_bus"));
+        let (thermometers, others): (Vec<_>, Vec<_>) = devices.partition(|path| is_thermometer(&file_name(path)));
+        others.iter().for_each(|path| feed.skip(&file_name(path), "it is no thermometer"));
+        let within = TIMEOUT_EACH * thermometers.len() as u32;
+        let (values, silent) = reader.read(thermometers, within).await;
+        let reading = |(serial, value): (String, Result<f64, String>)| {
+            let reading = value.map_or_else(|why| bad(&why, feed.now()), |value| Reading::new(value, feed.now()));
+            let (unit, device) = (Some("°C".to_owned()), Some(sensor_id(&format!("w1/{serial}"))));
+            (channel_of(["w1", &serial, "temperature"]), Reading { unit, device, ..reading })
+        };
+        let readings: Readings = values.into_iter().map(reading).collect();
+        sysfs::send(feed, (readings, silent), "w1", config.none()).await;
+    }
+}
+
+/// Whether this is the serial number of a thermometer: its family, and twelve digits.
+pub fn is_thermometer(name: &str) -> bool {
+    let digits = THERMOMETERS.iter().find_map(|family| name.strip_prefix(family));
+    digits.is_some_and(|digits| digits.len() == 12 && digits.bytes().all(|byte| byte.is_ascii_hexdigit()))
+}
+
+fn read(device: &Path) -> Result<f64, String> {
+    celsius(&std::fs::read_to_string(device.join("w1_slave")).map_err(|error| error.to_string())?)
+}
+
+fn celsius(text: &str) -> Result<f64, String> {
+    let wrong = |what: &str| Err(format!("{what}; check its wiring and its power"));
+    let (first, second) = text.split_once('\n').unwrap_or_default();
+    let bytes: Vec<&str> = first.split(' ').take(9).collect();
+    match second.split_once("t=").and_then(|(_, number)| number.trim().parse::<i32>().ok()) {
+        None => wrong("the sensor does not answer"),
+        Some(_) if !first.trim_end().ends_with("YES") => wrong("the checksum of its answer is wrong"),
+        // A line that is held low has a right checksum.
+        Some(_) if bytes.iter().all(|byte| *byte == "00") => wrong("the sensor answers with zeros"),
+        // A measured 85 °C has 0x10 there.
+        Some(85_000) if bytes.get(6) == Some(&"0c") => wrong("the sensor has its power-on value, 85 °C"),
+        Some(127_937) => wrong("the sensor has too little power to measure"),
+        Some(millidegrees) => Ok(f64::from(millidegrees) / 1000.0),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn values_that_a_sensor_has_not_measured_are_errors() {
+        let read =
+            |bytes: &str, check: &str, value: i32| celsius(&format!("{bytes} : crc=00 {check}\n{bytes} t={value}\n"));
+        assert_eq!(read("5e ff 4b 46 7f ff 02 10 b6", "YES", -10_125), Ok(-10.125));
+        assert_eq!(read("50 05 4b 46 7f ff 10 10 bd", "YES", 85_000), Ok(85.0));
+        for (wrong, part) in [
+            (read("50 05 4b 46 7f ff 0c 10 1c", "YES", 85_000), "power-on"),
+            (read("72 01 4b 46 7f ff 0e 10 57", "NO", 23_125), "checksum"),
+            (read("00 00 00 00 00 00 00 00 00", "YES", 0), "zeros"),
+            (read("ff 07 4b 46 7f ff 01 10 2f", "YES", 127_937), "too little"),
+            (celsius(""), "does not answer"),
+        ] {
+            assert!(wrong.as_ref().is_err_and(|why| why.contains(part)), "{wrong:?}");
+        }
+    }
+}
