@@ -1,6 +1,6 @@
-"""Tries sources with the real programs that they read: a Modbus server, an exporter for Prometheus, and an MQTT broker.
+"""Tries sources with the real programs that they read: Modbus servers, an exporter for Prometheus, an MQTT broker and client.
 
-Installs pymodbus beside the build if this Python has none. The ports from PORT on, 28000 if unset, must be free. SENSORCTL
+Installs pymodbus and pyserial beside the build if this Python has none. The ports from PORT on, 28000 if unset, must be free. SENSORCTL
 names the program to test.
 """
 
@@ -8,32 +8,36 @@ import asyncio
 import json
 import logging
 import os
+import select
 import shutil
 import subprocess
 import sys
 import tempfile
 import threading
 import time
+import tty
 import venv
 from pathlib import Path
 
 from report import check, end
 
 try:
-    from pymodbus.server import ModbusTcpServer
+    import serial  # noqa: F401
+    from pymodbus import FramerType
+    from pymodbus.server import ModbusSerialServer, ModbusTcpServer
     from pymodbus.simulator import DataType, SimData, SimDevice
 except ImportError:
     own = Path(os.environ.get("CARGO_TARGET_DIR", "target")) / "devices"
     if Path(sys.prefix).resolve() == own.resolve():
         raise
     venv.create(own, with_pip=True)
-    if subprocess.run([own / "bin/pip", "install", "--quiet", "pymodbus>=3.12"]).returncode:
+    if subprocess.run([own / "bin/pip", "install", "--quiet", "pymodbus>=3.12", "pyserial"]).returncode:
         print("SKIPPED: tools/connect/devices.py needs pymodbus")
         sys.exit()
     os.execv(own / "bin/python", [own / "bin/python", *sys.argv])
 
 PORT = int(os.environ.get("PORT", "28000"))
-EXPORTER, BROKER, PLANT, MANY = PORT + 2, PORT + 3, PORT + 200, PORT + 201
+EXPORTER, BROKER, LISTENER, PLANT, MANY = PORT + 2, PORT + 3, PORT + 4, PORT + 200, PORT + 201
 SERVERS, DEAD = 100, 10
 logging.disable()  # pymodbus tells of each request that it refuses
 
@@ -46,6 +50,13 @@ def within(seconds, look):
             return found
         time.sleep(0.05)
     return None
+
+
+def example(text, instead):
+    """The example of the manual that has this text, with another in its place."""
+    manual = (Path(__file__).parents[2] / "src/docs/devices.md").read_text(encoding="utf-8")
+    examples = [rest.split("```")[0] for rest in manual.split("```toml\n")[1:]]
+    return next(one for one in examples if text in one).replace(text, instead)
 
 
 def device(number, holding, inputs, asked=None):
@@ -70,9 +81,14 @@ class Servers:
     def run(self, work):
         return asyncio.run_coroutine_threadsafe(work, self.loop).result(30)
 
-    def modbus(self, port, devices):
+    def modbus(self, port, devices, **options):
+        """`port` is a number, or the path of a serial port."""
+
         async def start():
-            server = ModbusTcpServer(devices, address=("127.0.0.1", port))
+            if isinstance(port, str):
+                server = ModbusSerialServer(devices, port=port, baudrate=9600)
+            else:
+                server = ModbusTcpServer(devices, address=("127.0.0.1", port), **options)
             await server.serve_forever(background=True)
             return server
 
@@ -110,20 +126,24 @@ def attempt(folder, sources):
 class Gateway:
     """One gateway with these sources."""
 
-    def __init__(self, folder, sources):
+    def __init__(self, folder, sources, data=":memory:"):
         file = folder / "gw-1.toml"
-        own = f'listen = "127.0.0.1:{PORT}"\napi = "127.0.0.1:{PORT + 1}"\ndata_dir = ":memory:"\n'
+        own = f'listen = "127.0.0.1:{PORT}"\napi = "127.0.0.1:{PORT + 1}"\ndata_dir = "{data}"\n'
         alone = '[cluster]\nbootstrap = []\n[cluster.voters]\nmain = ["gw-1"]\n'
-        file.write_text(f'[node]\nid = "gw-1"\n{own}{alone}[history]\nkeep = false\n{sources}')
+        history = "[history]\nkeep = false\n" if data == ":memory:" else ""
+        file.write_text(f'[node]\nid = "gw-1"\n{own}{alone}{history}{sources}')
         self.env = {"PATH": os.environ["PATH"], "HOME": str(folder), "SENSORCTL_HOME": str(folder)}
         command = [os.environ["SENSORCTL"], "node", "--config", file]
         self.log = open(folder / "log", "w")
         self.process = subprocess.Popen(command, env=self.env, stdin=subprocess.DEVNULL, stdout=self.log, stderr=self.log)
 
-    def readings(self):
-        command = [os.environ["SENSORCTL"], "get", "**", "-o", "json", "--node", f"127.0.0.1:{PORT + 1}"]
+    def ask(self, *words):
+        command = [os.environ["SENSORCTL"], *words, "-o", "ndjson", "--node", f"127.0.0.1:{PORT + 1}"]
         done = subprocess.run(command, env=self.env, stdin=subprocess.DEVNULL, capture_output=True, text=True)
-        return {row["channel"]: row for row in json.loads(done.stdout or "{}").get("readings", [])}
+        return [json.loads(line) for line in done.stdout.splitlines()]
+
+    def readings(self):
+        return {row["channel"]: row for row in self.ask("get", "**")}
 
     def stop(self):
         self.process.terminate()
@@ -186,6 +206,96 @@ def tried(servers, folder):
     servers.run(server.shutdown())
     [plant], code = attempt(folder, read)
     check("and says why nothing comes", code == 3 and "refused" in plant["error"], plant)
+
+
+def values(folder, sources):
+    """The values that `source try` gets of one source, or what it says is wrong."""
+    [one], code = attempt(folder, sources)
+    return {row["channel"]: row["value"] for row in one["readings"]} if code == 0 else one["error"]
+
+
+def null_modem():
+    """The paths of two pseudo-terminals that are wired to each other."""
+    (one, one_port), (other, other_port) = os.openpty(), os.openpty()
+    tty.setraw(one_port)
+    tty.setraw(other_port)
+
+    def carry():
+        while True:
+            for end in select.select([one, other], [], [])[0]:
+                os.write(other if end == one else one, os.read(end, 1000))
+
+    threading.Thread(target=carry, daemon=True).start()
+    return os.ttyname(one_port), os.ttyname(other_port)
+
+
+def modbus_examples(servers, folder):
+    words = lambda *numbers: (DataType.REGISTERS, [number & 0xFFFF for number in numbers])
+    boiler = device(1, {10: words(1250), 20: words(23456, -2, 8)}, {0: words(-55)})
+    meant = {"boiler/temp": -5.5, "boiler/power": 1250, "boiler/flow": 234.56, "boiler/burner": 1}
+    for framing in FramerType.SOCKET, FramerType.RTU:
+        server = servers.modbus(PLANT, [boiler], framer=framing)
+        rtu = 'framing = "rtu"\n' if framing == FramerType.RTU else ""
+        seen = values(folder, example("192.0.2.30", f"127.0.0.1:{PLANT}") + rtu)
+        check(f"the manual's boiler is read {'as RTU over TCP' if rtu else 'by Modbus TCP'}", seen == meant, seen)
+        servers.run(server.shutdown())
+
+    theirs, ours = null_modem()
+    volts = {0: (DataType.FLOAT32, 230.5)}
+    server = servers.modbus(theirs, [device(2, volts, volts)])
+    seen = values(folder, example("/dev/ttyUSB0", ours))
+    check("its meter is read on a serial port", seen == {"meter/voltage": 230.5}, seen)
+    servers.run(server.shutdown())
+
+    common, inverter = [0] * 48 + [0x3745, 0x3132, 0x3334, 0x3536] + [0] * 14, [0x8000] * 50
+    inverter[12:14], inverter[36] = [23456, -2], 4
+    models = {40000: words(0x5375, 0x6E53, 1, 66, *common, 103, 50, *inverter, 0xFFFF, 0)}
+    server = servers.modbus(PLANT, [device(1, models, volts)])
+    seen = values(folder, example("192.0.2.31", f"127.0.0.1:{PLANT}"))
+    check("its inverter is found by SunSpec", seen == {"roof/7E123456/inverter/W": 234.56, "roof/7E123456/inverter/St": 4}, seen)
+    servers.run(server.shutdown())
+
+
+def publish(port, topic, lines, *options):
+    """Publishes each line as a message, and says whether that has worked."""
+    command = ["mosquitto_pub", "-h", "127.0.0.1", "-p", str(port), "-t", topic, "-l", *options]
+    return subprocess.run(command, input="\n".join(lines), text=True, capture_output=True, timeout=60).returncode == 0
+
+
+def restart(folder):
+    """Messages of QoS 1 that are published while the gateway is down."""
+    if not (found("mosquitto", "mosquitto") and found("mosquitto_pub", "mosquitto-clients")):
+        return
+    broker = subprocess.Popen(["mosquitto", "-p", str(BROKER)], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+    settings = example("192.0.2.5", f"127.0.0.1:{BROKER}")
+    say = lambda numbers: publish(BROKER, "zigbee2mqtt/attic", [f'{{"count":{n}}}' for n in numbers], "-q", "1")
+    gateway = Gateway(folder, settings, folder / "data")
+    try:
+        within(60, lambda: say([0]) and gateway.readings())
+        say(range(1, 101))
+        gateway.stop()
+        say(range(101, 301))
+        gateway = Gateway(folder, settings, folder / "data")
+        missing = lambda: set(range(301)) - {row.get("value") for row in gateway.ask("get", "attic/count", "--since", "1h")}
+        check("messages of QoS 1 survive a restart", within(60, lambda: not missing()), sorted(missing()))
+    finally:
+        gateway.stop()
+        broker.terminate()
+        broker.wait()
+
+
+def listener(folder):
+    if not found("mosquitto_pub", "mosquitto-clients"):
+        return
+    gateway = Gateway(folder, example("0.0.0.0:1883", f"127.0.0.1:{LISTENER}"))
+    try:
+        for qos in range(3):
+            within(60, lambda qos=qos: publish(LISTENER, f"lobby/qos{qos}", ["21.5"], "-q", str(qos)))
+        meant = {f"lobby/qos{qos}": 21.5 for qos in range(3)}
+        seen = lambda: {name: row.get("value") for name, row in gateway.readings().items()}
+        check("Mosquitto's client publishes to the listener with each QoS", within(60, lambda: seen() == meant), seen())
+    finally:
+        gateway.stop()
 
 
 def exporter(folder):
@@ -277,8 +387,11 @@ def main():
     with tempfile.TemporaryDirectory() as folder:
         modbus(servers, Path(folder))
         tried(servers, Path(folder))
+        modbus_examples(servers, Path(folder))
         exporter(Path(folder))
         announced(Path(folder))
+        restart(Path(folder))
+        listener(Path(folder))
         many(servers, Path(folder))
     end()
 
