@@ -5,12 +5,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use crate::formats::conventions::{Family, is_identifier};
 use crate::formats::json::CLOCKS_SET;
 use crate::formats::names::{NAME_BYTES_MAX, channel_of, sensor_id, short, whole_part};
-use crate::formats::topics::Pick;
 use crate::formats::value::ParsedValue;
 use crate::formats::{columns, value};
 use sensorctl_core::id::Channel;
@@ -23,6 +23,18 @@ const DEPTH_MAX: usize = 8;
 const FIELDS_MAX: usize = 1000;
 /// Keys by which the entries of a list name themselves.
 const ID_KEYS: &[&str] = &["id", "Id", "ID", "serial", "mac", "address", "gatewayId", "name"];
+
+/// A number somewhere in JSON, and what it is called here.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Pick {
+    /// The keys that lead to it, with dots between them; empty for a message that is a number.
+    pub path: String,
+    /// The channel that it feeds. `{1}` is what the first `+` of the topic stands for.
+    pub channel: String,
+    /// Its unit.
+    pub unit: String,
+}
 
 /// Where a message comes from.
 #[derive(Clone, Debug, PartialEq)]
@@ -95,7 +107,7 @@ pub(crate) fn parse(text: &str) -> Result<Value, String> {
     }
 }
 
-/// Puts quotes around words that JSON does not have, and `null` where a value is missing.
+/// Puts quotes around words that JSON does not have and `null` where a value is missing, and drops a comma at the end.
 fn quote_bare_words(text: &str) -> String {
     let (mut json, mut word) = (String::with_capacity(text.len()), String::new());
     let (mut in_text, mut is_escaped) = (false, false);
@@ -109,6 +121,7 @@ fn quote_bare_words(text: &str) -> String {
         } else {
             match word.trim() {
                 "" if json.ends_with(':') && ",}".contains(c) => json.push_str("null"),
+                "" if json.ends_with(',') && "]}".contains(c) => _ = json.pop(),
                 bare if bare.is_empty() || serde_json::from_str::<Value>(bare).is_ok() => json.push_str(bare),
                 bare => json.push_str(&Value::from(bare).to_string()),
             }

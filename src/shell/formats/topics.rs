@@ -4,7 +4,6 @@
 
 use std::collections::BTreeSet;
 
-use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::formats::conventions::Family;
@@ -12,22 +11,12 @@ use crate::formats::payload::{Decoded, Origin};
 use crate::formats::{Readings, payload, value};
 use sensorctl_core::time::Wall;
 
+pub use crate::formats::payload::Pick;
+
 /// The topic below which zigbee2mqtt publishes unless it is told another.
 const ZIGBEE: &str = "zigbee2mqtt";
 /// Keys by which a device names itself in its messages. `id` is as often that of the message.
 const DEVICE_KEYS: &[&str] = &["device_id", "deviceId", "sensor_id", "sensorId", "devEui", "dev_eui", "mac", "serial"];
-
-/// A number somewhere in JSON, and what it is called here.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-pub struct Pick {
-    /// The keys that lead to it, with dots between them; empty for a message that is a number.
-    pub path: String,
-    /// The channel that it feeds. `{1}` is what the first `+` of the topic stands for.
-    pub channel: String,
-    /// Its unit.
-    pub unit: String,
-}
 
 /// What a message says.
 #[derive(Clone, Debug, PartialEq)]

@@ -127,7 +127,7 @@ impl Drop for Sources {
 }
 
 #[cfg(test)]
-mod examples;
+mod example_tests;
 #[cfg(test)]
 mod stand_ins;
 #[cfg(test)]

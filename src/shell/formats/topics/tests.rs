@@ -104,6 +104,7 @@ fn no_number_is_lost_or_gets_a_unit_that_nobody_gave_it() {
         ("m", r#"{"h":"41.5","p":"3 bar","serial":"1234","code":"12AB"}"#, "m/h 41.5, m/p 3bar"),
         ("m", r#"[{"id":"b","t":1},{"id":"a","t":2}]"#, "m/b/t 1, m/a/t 2"),
         ("pump/status", r#"{"flow":11.2}"#, "pump/status/flow 11.2"),
+        ("m", r#"{"a":,"b":[1,],"c":"x,}",}"#, "m/b/0 1"),
         ("m", "[INFO] started", ""),
         ("pump/status", "offline", "pump is gone"),
         ("m", r#"{"t":1"#, "m holds broken JSON: EOF while parsing an object at line 1 column 6"),

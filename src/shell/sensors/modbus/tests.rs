@@ -133,7 +133,7 @@ async fn requests_keep_the_pause_of_the_settings() {
     let config = settings(port, 1, "{ input = 0, channel = 'a' }, { holding = 0, channel = 'b' }");
     let pause = crate::config::Span::millis(30);
     let (device, mut plan) = planned(&ModbusSource { pause, connect_pause: pause, ..config });
-    let began = std::time::Instant::now();
+    let began = tokio::time::Instant::now();
     assert_eq!(plan.read(&device).await, Ok(vec![Ok(vec![0]); 2]));
     assert!(began.elapsed() >= 2 * pause.0);
 }
