@@ -58,7 +58,7 @@ const HTTP: Floors = &[
     &["auth", "body", "signature"],
     &["openapi", "stream_limit", "tls"],
     &["state"],
-    &["page", "remote"],
+    &["admission", "page", "remote"],
     &["relay"],
     &["router"],
     &["routes"],

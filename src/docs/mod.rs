@@ -12,6 +12,7 @@ macro_rules! pages {
             "[backup]: crate::docs::backup\n",
             "[connect]: crate::docs::connect\n",
             "[decisions]: crate::docs::decisions\n",
+            "[devices]: crate::docs::devices\n",
             "[fusion]: crate::docs::fusion\n",
             "[glossary]: crate::docs::glossary\n",
             "[guide]: crate::docs::guide\n",
@@ -41,6 +42,6 @@ macro_rules! pages {
 }
 
 pages! {
-    tutorial guide install sensors history regions sites alarms backup troubleshooting connect http access glossary
+    tutorial guide install sensors history regions sites alarms backup troubleshooting connect devices http access glossary
     architecture protocol wire decisions fusion scale measuring verification
 }

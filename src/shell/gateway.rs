@@ -193,9 +193,10 @@ impl Gateway {
         let stop = CancellationToken::new();
         let fuser = Fuser::new(node.clone(), config.fusion.smoothing);
         let diagnoser = Diagnoser::new(node.clone(), fuser.clone(), config.fusion.clone());
-        let intake = Intake::new(node.clone(), diagnoser);
+        let intake = Intake::new(node.clone(), diagnoser).with_units(config.units);
         let (out, sensed) = mpsc::channel(SENSED_MAX);
-        let sources = Arc::new(sensors::start_from(&positions, &config.sources, &name, clock, &out));
+        let (admit, admission) = tokio::sync::watch::channel(None);
+        let sources = Arc::new(sensors::start_guarded(&admission, &positions, &config.sources, &name, clock, &out));
         let (shown, why) = (sources.clone(), set_aside.as_ref().map(|(_, why)| why.clone()));
         let shown: SourcesStatus = Arc::new(move || shown.status());
         let troubles = Troubles::default();
@@ -214,6 +215,7 @@ impl Gateway {
             }
             let beginning = begun(node.clone());
             let api = Api::new(node, shown, health, fuser, intake, auth, events);
+            admit.send_replace(Some(crate::http::admission::of(&api)));
             let stop = stop.clone();
             serving = Some(task::spawn(async move {
                 beginning.await;

@@ -6,6 +6,7 @@ pub mod flat;
 pub mod order;
 pub mod output;
 pub mod progress;
+pub mod skipped;
 pub mod time;
 pub mod wrap;
 

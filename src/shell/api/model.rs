@@ -636,6 +636,20 @@ pub struct SourceStatus {
     pub channels: Vec<String>,
     /// Time since its last reading.
     pub last_reading_ms: Option<u64>,
+    /// What it has left out of its input.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub skipped: Vec<SkippedInput>,
+}
+
+/// A field, a topic or a line that a source leaves out.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct SkippedInput {
+    /// Its name.
+    pub what: String,
+    /// The last reason.
+    pub why: String,
+    /// How often so far.
+    pub count: u64,
 }
 
 /// `GET /v1/roster`: the gateways of a closed cluster.

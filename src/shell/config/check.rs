@@ -148,6 +148,7 @@ pub(super) fn node(mut raw: RawNode, at: &Locator<'_>, folders: Folders<'_>) -> 
     let (alarms, sends) =
         super::alarms::check(&raw, folder, |path, why| f.add_at(path, &super::alarms::name(path), &why));
     let outputs = super::outputs::check(&raw, folder, |path, why| f.add_at(path, &super::alarms::name(path), &why));
+    let units = super::units::check(&raw, |path, why| f.add_at(path, &format!("units.{}", path[2]), &why));
     if !f.found.is_empty() {
         // What was doubtful may be the reason.
         f.found.append(&mut f.doubts);
@@ -199,6 +200,7 @@ pub(super) fn node(mut raw: RawNode, at: &Locator<'_>, folders: Folders<'_>) -> 
         mqtt,
         outputs,
         sources,
+        units,
         doubts: f.doubts,
         said: ExplicitSettings::default(),
         raw,

@@ -12,6 +12,7 @@ pub mod outputs;
 pub mod paths;
 pub mod raw;
 pub mod sources;
+pub mod units;
 pub mod joined;
 
 mod access;
@@ -87,6 +88,9 @@ pub struct NodeConfig {
     pub outputs: Vec<OutputConfig>,
     /// Local sensors.
     pub sources: Vec<SourceConfig>,
+    /// Units for channels whose readings have none.
+    #[doc(hidden)]
+    pub units: units::UnitRules,
     /// What is allowed and probably not meant, each with its place.
     pub doubts: Vec<String>,
     said: ExplicitSettings,

@@ -49,6 +49,8 @@ pub struct RawNode {
     pub outputs: Vec<OutputConfig>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub sources: Vec<SourceConfig>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub units: Vec<super::units::RawUnitRule>,
 }
 
 impl RawNode {

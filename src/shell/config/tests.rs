@@ -106,6 +106,7 @@ fn every_field_is_documented_at_its_default() {
             ..Default::default()
         },
         sources: written.sources.clone(),
+        units: written.units.clone(),
         ..RawNode::default()
     };
     assert_eq!(written, defaults, "configs/node.toml shows something else than the defaults");

@@ -1,5 +1,6 @@
 //! Connections to programs of others that gateways send to or listen to, one file for each protocol.
 
+pub(crate) mod device_page;
 pub mod folder;
 pub mod http;
 pub mod login;

@@ -7,10 +7,13 @@
 //! | [`value`], [`times`], [`names`] | numbers with units, dates, and channel names as devices write them |
 //! | [`table`], [`logger`], [`columns`] | tables of spreadsheets and data loggers |
 //! | [`topics`], [`announced`] | MQTT messages, and the units that devices announce once |
+//! | `payload`, `conventions` | numbers in the JSON of devices, and the units of each device family |
+//! | `sunspec`, `weather` | SunSpec models, uploads of weather stations |
 //! | [`registers`], [`exposition`], [`line_protocol`] | Modbus registers, Prometheus exporters, InfluxDB lines |
 
 pub mod announced;
 pub mod columns;
+pub(crate) mod conventions;
 pub mod exposition;
 pub mod gunzip;
 pub mod json;
@@ -18,11 +21,14 @@ pub mod line_protocol;
 pub mod lines;
 pub mod logger;
 pub mod names;
+pub(crate) mod payload;
 pub mod registers;
+pub(crate) mod sunspec;
 pub mod table;
 pub mod times;
 pub mod topics;
 pub mod value;
+pub(crate) mod weather;
 
 use sensorctl_core::id::Channel;
 use sensorctl_core::reading::Reading;

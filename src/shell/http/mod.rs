@@ -3,6 +3,7 @@
 //! A request passes `server` (connections), `service`, `router` (access check and limits), and reaches its handler in
 //! `routes`. [`crate::api`] describes the JSON.
 
+pub(crate) mod admission;
 pub mod auth;
 pub mod page;
 pub mod server;

@@ -48,6 +48,7 @@ pub enum SourceQuery {
 pub struct Intake {
     node: NodeHandle,
     diagnoser: Diagnoser,
+    units: crate::config::units::UnitRules,
     /// When the last readings of the sources reached the node, and how long they took.
     last_sensed: Arc<Mutex<Option<(Mono, Duration)>>>,
 }
@@ -55,7 +56,12 @@ pub struct Intake {
 impl Intake {
     /// Takes readings into `node`, which `diagnoser` watches.
     pub fn new(node: NodeHandle, diagnoser: Diagnoser) -> Self {
-        Self { node, diagnoser, last_sensed: Arc::default() }
+        Self { node, diagnoser, units: Default::default(), last_sensed: Arc::default() }
+    }
+
+    /// The same intake, which gives readings without a unit that of their rule.
+    pub(crate) fn with_units(self, units: crate::config::units::UnitRules) -> Self {
+        Self { units, ..self }
     }
 
     /// Gives a client's readings to the node, after all that were given before. The answer comes once they are as safe as
@@ -64,6 +70,7 @@ impl Intake {
     /// # Errors
     /// [`AskError::Stopped`] if the node has stopped, or is about to.
     pub async fn put(&self, mut readings: Readings, ack: Ack) -> Result<oneshot::Receiver<Reply>, AskError> {
+        self.units.apply(&mut readings);
         self.diagnoser.mark(&mut readings);
         let answered = self.node.order(Command::Put { readings, ack }).await?;
         // Checked last: a put that was queued before the node left is written to disk.
@@ -73,6 +80,7 @@ impl Intake {
     /// Gives what the sources say to the node until it stops, or the last source does.
     pub async fn run(&self, mut sensed: mpsc::Receiver<Sensed>) {
         while let Some(Sensed { at, mut readings, question }) = sensed.recv().await {
+            self.units.apply(&mut readings);
             self.diagnoser.mark(&mut readings);
             if matches!(question, Some(SourceQuery::Past(_))) {
                 // The newest first: then the node tells others of that one alone, and keeps them all.
@@ -113,7 +121,7 @@ async fn reply(node: NodeHandle, question: SourceQuery) {
     // Whoever does not wait any more has stopped, as a node has that does not answer.
     match question {
         SourceQuery::Past(answer) => {
-            if node.inspect(|_, _| ()).await.is_ok() {
+            if node.inspect(|_, _| ()).await.is_ok() && !node.is_leaving() {
                 let _ = answer.send(());
             }
         }
