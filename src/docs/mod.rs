@@ -13,6 +13,7 @@ macro_rules! pages {
             "[calibration]: crate::docs::calibration\n",
             "[connect]: crate::docs::connect\n",
             "[decisions]: crate::docs::decisions\n",
+            "[devices]: crate::docs::devices\n",
             "[fusion]: crate::docs::fusion\n",
             "[glossary]: crate::docs::glossary\n",
             "[guide]: crate::docs::guide\n",
@@ -43,6 +44,6 @@ macro_rules! pages {
 }
 
 pages! {
-    tutorial guide install sensors history import regions sites alarms backup troubleshooting connect http access glossary
+    tutorial guide install sensors history import regions sites alarms backup troubleshooting connect devices http access glossary
     architecture protocol wire decisions fusion calibration scale measuring verification
 }
