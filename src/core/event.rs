@@ -1,5 +1,6 @@
 //! Everything that can happen to a node, as its driver reports it.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -7,6 +8,7 @@ use crate::alarm::post::Notification;
 use crate::hlc::Hlc;
 use crate::id::{Channel, Hash, LinkId, NodeId, PersistSeq, RegionId, RequestId, Voter};
 use crate::keeping::Block;
+use crate::ledger::rules::RuleSet;
 use crate::message::content::Content;
 use crate::message::{Message, QueryMessage};
 use crate::reading::Reading;
@@ -99,6 +101,12 @@ pub enum Command {
     Close { closed: Closed },
     /// Somebody has seen the alarm with this number (leader only).
     SeeAlarm { number: u64 },
+    /// Agree on the rules that follow the newest ones (leader of the top, or of a flat cluster, only).
+    ApplyRules { set: Arc<RuleSet> },
+    /// These receivers of this node get no new alarms at this time of day.
+    OffHours { receivers: BTreeSet<String> },
+    /// A test message has reached this receiver of this node.
+    ReceiverWorks { name: String },
 }
 
 /// When a write is acknowledged.
@@ -225,6 +233,12 @@ pub enum RefusedCommand {
     /// No alarm rings with this number.
     #[error("no alarm rings with the number {0}")]
     UnknownAlarm(u64),
+    /// The rules that were changed are not the newest.
+    #[error("somebody else has changed the rules meanwhile; nothing was applied")]
+    RulesChanged,
+    /// The leader cannot use these rules.
+    #[error("the rules are refused: {0}")]
+    Rules(String),
     /// This node stopped leading before it was done.
     #[error("this node stopped leading before it could answer; try again")]
     Deposed,

@@ -1,6 +1,7 @@
 //! What a node shows of itself and of the others: a copy of its state for status pages and tests, and single events for
 //! measurements.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::hard_state::{Fork, Position};
@@ -8,7 +9,7 @@ use crate::id::{ClusterId, GroupId, Hash, NodeId, RegionId, StoreId, Term, Voter
 use crate::ledger::document::Counts;
 use crate::message::Message;
 use crate::notice::Notice;
-use crate::state::entry::{Entry, Key};
+use crate::state::entry::{Entry, Key, Value};
 use crate::system::Addr;
 use crate::time::Wall;
 
@@ -42,6 +43,10 @@ pub struct View {
     pub converged: Option<f64>,
     /// How it is doing itself.
     pub condition: Condition,
+    /// The number of the newest agreed rules that it knows of.
+    pub rules: u64,
+    /// What each gateway reports of its rules (`@rules`).
+    pub rules_reports: BTreeMap<NodeId, Value>,
 }
 
 /// How a node is doing itself, whatever the others do.

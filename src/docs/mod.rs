@@ -21,6 +21,7 @@ macro_rules! pages {
             "[measuring]: crate::docs::measuring\n",
             "[protocol]: crate::docs::protocol\n",
             "[regions]: crate::docs::regions\n",
+            "[rules]: crate::docs::rules\n",
             "[scale]: crate::docs::scale\n",
             "[sensors]: crate::docs::sensors\n",
             "[sites]: crate::docs::sites\n",
@@ -41,6 +42,6 @@ macro_rules! pages {
 }
 
 pages! {
-    tutorial guide install sensors history regions sites alarms backup troubleshooting connect http access glossary
+    tutorial guide install sensors history regions sites alarms rules backup troubleshooting connect http access glossary
     architecture protocol wire decisions fusion scale measuring verification
 }

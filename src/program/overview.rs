@@ -46,6 +46,7 @@ const GROUPS: &[(&str, &[Example])] = &[
             ("setup", ""),
             ("node", "--config node.toml"),
             ("config", "check node.toml"),
+            ("rules", "apply rules.toml"),
             ("context", "use greenhouse"),
             ("token", "read"),
             ("secure", "links"),

@@ -86,6 +86,8 @@ pub struct Fuser {
 /// What is kept while following.
 struct Following {
     changes: Changes,
+    /// The rules that have made the groups.
+    rules: Arc<Rules>,
     groups: Groups,
     regions: Regions,
     /// Changes that are not filed yet.
@@ -175,7 +177,10 @@ impl Fuser {
     /// Files what has changed, or everything at first; the wall clock that the node believes.
     async fn catch_up(&self, state: &mut Option<Following>) -> Result<Wall, AskError> {
         let now = self.node.clock().now().mono;
-        if state.as_mut().is_none_or(|following| !following.drain() || !following.file(&self.node.params().region)) {
+        let rules = self.node.rules().get();
+        if state.as_mut().is_none_or(|following| {
+            !Arc::ptr_eq(&following.rules, &rules) || !following.drain() || !following.file(&self.node.params().region)
+        }) {
             let before = state.take();
             if before.is_none() {
                 self.stop_when_idle();
@@ -201,10 +206,12 @@ impl Fuser {
             (Regions::known_to(node), held.map(|(key, entry)| (key.to_key(), entry.clone())).collect::<Vec<_>>())
         };
         let (regions, readings) = self.node.inspect(readings).await?;
-        let groups = Groups::new(self.node.params().fusion.clone());
+        let rules = self.node.rules().get();
+        let groups = Groups::new((*rules).clone());
         let fresh = HashMap::new();
         let (forgets, looked_at, asked_at) = (false, now, now);
-        let mut following = Following { changes, groups, regions, fresh, forgets, looked_at, asked_at, smoothers };
+        let mut following =
+            Following { changes, rules, groups, regions, fresh, forgets, looked_at, asked_at, smoothers };
         let own = &self.node.params().region;
         readings.iter().for_each(|(key, entry)| following.put(key, entry, own));
         Ok(following)

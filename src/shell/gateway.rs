@@ -184,7 +184,7 @@ impl Gateway {
             opened,
             history,
             seed: entropy::seed(),
-            notifier: Some(Box::new(notifier)),
+            notifier: Some(Box::new(notifier.clone())),
             observer: None,
         });
         if let Some(old) = old_key {
@@ -199,6 +199,11 @@ impl Gateway {
         let (shown, why) = (sources.clone(), set_aside.as_ref().map(|(_, why)| why.clone()));
         let shown: SourcesStatus = Arc::new(move || shown.status());
         let troubles = Troubles::default();
+        let (noted, since) = (troubles.clone(), clock);
+        notifier.follow(&node, move |watcher, outcome| {
+            let watcher = format!("the heartbeat watcher {watcher:?}");
+            outcome.map_or_else(|why| noted.begin(&watcher, &why, since.now().mono), |()| noted.end(&watcher));
+        });
         let outputs = outputs::start(config.mqtt, config.outputs, &node, &fuser, &troubles);
         let health = Health::new(node.clone(), shown.clone(), intake.clone(), troubles, why);
         let door = if matches!(host, Host::OwnProcess) { Shutdown::of(Program::own()) } else { Shutdown::default() };
@@ -214,6 +219,7 @@ impl Gateway {
             }
             let beginning = begun(node.clone());
             let api = Api::new(node, shown, health, fuser, intake, auth, events);
+            api.use_notifier(notifier);
             let stop = stop.clone();
             serving = Some(task::spawn(async move {
                 beginning.await;

@@ -7,6 +7,7 @@ use std::thread;
 
 use serde_json::{Value, json};
 
+use crate::alone::Alone;
 use crate::harness::Cluster;
 
 /// Takes messages on a port of its own for as long as the test runs.
@@ -27,7 +28,7 @@ fn webhook() -> (String, Arc<Mutex<Vec<Value>>>) {
             }
             let mut body = vec![0; length];
             stream.read_exact(&mut body).unwrap();
-            held.lock().unwrap().push(serde_json::from_slice(&body).unwrap());
+            held.lock().unwrap().push(serde_json::from_slice(&body).unwrap_or_default());
             let answer = b"HTTP/1.1 204 No Content\r\nconnection: close\r\n\r\n";
             stream.get_mut().write_all(answer).unwrap();
         }
@@ -37,13 +38,17 @@ fn webhook() -> (String, Arc<Mutex<Vec<Value>>>) {
 
 /// Three gateways that tell of a cold store above 5 °C.
 fn watched(url: &str) -> Cluster {
+    watched_with(url, "")
+}
+
+fn watched_with(url: &str, more: &str) -> Cluster {
     let c = Cluster::prepare();
     let text = std::fs::read_to_string(c.file()).unwrap();
     let alarms = format!(
         "[[defaults.alarm]]\nname = \"too warm\"\nsensor = \"cold/temp\"\nabove = 5.0\nuntil = 4.5\nfor = \"300ms\"\n\
          [[defaults.send]]\nname = \"duty\"\nwebhook = \"{url}\"\n"
     );
-    std::fs::write(c.file(), format!("{text}{alarms}")).unwrap();
+    std::fs::write(c.file(), format!("{text}{alarms}{more}")).unwrap();
     c.ok(&["cluster", "start", "--detach", "--config", &c.file()]);
     c
 }
@@ -145,4 +150,44 @@ fn a_receiver_that_cannot_be_reached_fails_its_test_and_is_named_in_status() {
     c.until("status names it", || {
         String::from_utf8_lossy(&c.run(&["status"]).stdout).contains("cannot send alarms to \"duty\"").then_some(())
     });
+}
+
+#[test]
+fn a_watcher_gets_heartbeats_and_no_alarms_and_a_receiver_outside_its_hours_gets_nothing() {
+    let [(duty, told), (watcher, beats), (other_day, unwanted)] = [(); 3].map(|()| webhook());
+    let day = jiff::Timestamp::now().to_zoned(jiff::tz::TimeZone::UTC).weekday().wrapping_add(3);
+    let day = format!("{day:?}")[..3].to_lowercase();
+    let more = format!(
+        "[[defaults.send]]\nname = 'watcher'\nwebhook = '{watcher}'\nheartbeat = '1s'\n\
+         [[defaults.send]]\nname = 'other day'\nwebhook = '{other_day}'\ndays = ['{day}']\ntime_zone = 'UTC'\n"
+    );
+    let c = watched_with(&duty, &more);
+    c.until("heartbeats come", || (beats.lock().unwrap().len() > 3).then_some(()));
+    c.ok(&["put", "cold/temp", "6.5"]);
+    c.until("somebody is told", || (!told.lock().unwrap().is_empty()).then_some(()));
+    let list: Value = serde_json::from_slice(&c.run(&["alarms", "-o", "json"]).stdout).unwrap();
+    assert_eq!(list["alarms"][0]["told"].as_array().unwrap().len(), 1, "{list}");
+    assert!(unwanted.lock().unwrap().is_empty() && beats.lock().unwrap().iter().all(Value::is_null));
+}
+
+#[test]
+fn an_edit_keeps_the_other_keys_of_its_rule_and_a_stale_change_is_refused() {
+    let gateway = Alone::start("[[fusion.sensor]]\nsensors = 'door'\nsigma = 0.5\n");
+    let ask = |method: &str, body: Value| {
+        gateway.ask(method, "/v1/rules", &[("content-type", "application/json")], &body.to_string())
+    };
+    let edit = |table: &str, keys: Value| ask("PATCH", json!({ "table": table, "keys": keys }));
+    gateway.until("somebody leads", || {
+        (edit("fusion.sensor", json!({ "sensors": "door", "max": 9 })).0 == 200).then_some(())
+    });
+    assert_eq!(edit("alarm", json!({ "name": "open", "sensor": "door", "above": 1, "for": "90s" })).0, 200);
+    assert_eq!(edit("alarm", json!({ "name": "open", "above": 2, "for": null })).0, 200);
+    assert_eq!(edit("alarm", json!({ "name": "open", "below": 3 })).0, 400);
+    assert_eq!(edit("send", json!({ "name": "x", "command": ["sh"] })).0, 400);
+    assert_eq!(ask("PATCH", json!({ "table": "alarm", "keys": { "name": "open" }, "create": true })).0, 409);
+    assert_eq!(ask("PUT", json!({ "text": "", "base": 1 })).0, 409);
+    let shown: Value = serde_json::from_str(&gateway.ask("GET", "/v1/rules", &[], "").1).unwrap();
+    let expected = "[[fusion.sensor]]\nsensors = \"door\"\nmax = 9.0\nsigma = 0.5\n\n\
+                    [[alarm]]\nname = \"open\"\nsensor = \"door\"\nabove = 2.0\n";
+    assert_eq!((&shown["text"], &shown["number"]), (&json!(expected), &json!(3)));
 }

@@ -45,12 +45,12 @@ fn the_demo_has_a_day_of_history_and_names_its_drifting_sensor() {
 fn the_tutorial_leads_to_a_room_and_an_alarm() {
     let (c, _) = demo();
     let blocks: Vec<&str> = TUTORIAL.split("```toml\n").skip(1).filter_map(|rest| rest.split("```").next()).collect();
-    for (node, added) in [("gw-1", &blocks[..]), ("gw-2", &blocks[1..2]), ("gw-3", &blocks[1..2])] {
-        let file = c.dir(node).join("node.toml");
-        fs::write(&file, fs::read_to_string(&file).unwrap() + "\n" + &added.concat()).unwrap();
-    }
+    let (file, rules) = (c.dir("gw-1").join("node.toml"), c.dir("gw-1").join("rules.toml"));
+    fs::write(&file, fs::read_to_string(&file).unwrap() + "\n" + blocks[0]).unwrap();
+    fs::write(&rules, blocks[1..].concat()).unwrap();
     let lines = TUTORIAL.lines().filter_map(|line| line.strip_prefix("$ sensorctl "));
-    let commands: Vec<Vec<&str>> = lines.map(|line| line.split(' ').collect()).collect();
+    let word = |word| if word == "rules.toml" { rules.to_str().unwrap() } else { word };
+    let commands: Vec<Vec<&str>> = lines.map(|line| line.split(' ').map(word).collect()).collect();
     let (last, others) = commands.split_last().unwrap();
     others.iter().take_while(|words| words[0] != "fuse").for_each(|words| drop(c.ok(words)));
     let cellar = c.until("three sensors are fused", || temperature(&c, "cellar").filter(|estimate| estimate["n"] == 3));

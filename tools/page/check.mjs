@@ -170,6 +170,33 @@ await check('a limit is tried on what has been', async () => {
   await tab.sees('Would have rung once');
 });
 
+await check('a limit is saved as an alarm, and a room is made', async () => {
+  const tab = await browser.tab();
+  const type = (id, text) => tab.get(`{ const field = document.getElementById('${id}'); field.value = '${text}'; field.dispatchEvent(new Event('input', { bubbles: true })); }`);
+  const save = () => tab.get('document.querySelector("[data-save]").click()');
+  await tab.open(room);
+  await tab.sees('Try a limit on this history');
+  await type('limit-above', '99');
+  await save();
+  await tab.sees('Not saved: it needs a token');
+  const token = harvest.run('token', 'admin');
+  await type('admin-token', token);
+  await save();
+  await tab.sees('too high” rings above 99');
+  await tab.open(`${there}#/sensors`);
+  await tab.sees('Make a room');
+  await tab.get('document.querySelector("main details").open = true');
+  await type('admin-token', token);
+  await type('room-name', 'shelves');
+  await type('room-channels', 'cold-store/shelf-*/temp');
+  await save();
+  await tab.sees('Saved as rules 2.');
+  await save();
+  await tab.sees('Not saved: there is a fusion.group "shelves" already');
+  harvest.run('rules', 'undo');
+  harvest.run('rules', 'undo');
+});
+
 await check('a sensor has a chart, is compared with another, and is downloaded', async () => {
   await look('sensor', shelf, 'Compare with');
   const tab = await browser.tab();

@@ -20,6 +20,8 @@ pub mod plot;
 pub mod put;
 pub mod regions;
 pub mod restart;
+#[doc(hidden)]
+pub mod rules;
 pub mod secure;
 pub mod sensors;
 pub mod setup;
@@ -72,6 +74,8 @@ pub enum Verb {
     Import(import::ImportArgs),
     /// Show what rings, and try alarms on what was measured
     Alarms(alarms::AlarmsArgs),
+    /// Change groups, sensor settings and alarms on all gateways at once
+    Rules(rules::RulesArgs),
     /// Prove that nobody has changed what was measured
     History(history::HistoryArgs),
     /// Draw readings over time, from the ledger and live
@@ -131,6 +135,7 @@ pub fn run(cx: Context, verb: Verb) -> Result<(), CliError> {
         Verb::Watch(args) => wait_for(watch::run(&cx, args)),
         Verb::Import(args) => wait_for(import::run(&cx, args)),
         Verb::Alarms(args) => wait_for(alarms::run(&cx, args)),
+        Verb::Rules(args) => wait_for(rules::run(&cx, args)),
         Verb::History(args) => wait_for(history::run(&cx, args)),
         Verb::Plot(args) => wait_for(plot::run(&cx, args)),
         Verb::Put(args) => wait_for(put::run(&cx, args)),

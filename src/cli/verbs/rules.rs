@@ -68,8 +68,8 @@ pub async fn run(cx: &Context, args: RulesArgs) -> Result<(), CliError> {
 
 /// Sets keys of the agreed `[[fusion.sensor]]` whose `sensors` is this text, and waits until the running gateways use it.
 ///
-/// Null removes a key, and other keys stay. A new table stands first, and begins with the keys of the rule that was in effect
-/// for the sensor, if `sensors` is one `NODE:CHANNEL`.
+/// Null removes a key, and other keys stay. A new table stands first. It begins with the keys of the table in the gateway's
+/// file that has the same `sensors`, since it replaces that.
 ///
 /// # Errors
 /// If the rule is refused, the cluster cannot agree, or a running gateway is still behind after 15 s.
@@ -164,6 +164,9 @@ async fn wait_until_in_use(client: &Client, applied: &RulesApplied) -> Result<()
         }
         if now.behind.is_empty() {
             say(&format!("rules {number} are in use on all running gateways"));
+            if !now.offline.is_empty() {
+                say(&format!("offline, and catching up when they are back: {}", now.offline.join(", ")));
+            }
             return Ok(());
         }
         if Instant::now() > end {

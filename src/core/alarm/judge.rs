@@ -22,6 +22,9 @@ const RESERVED_PER_RULE: usize = 4;
 /// An alarm that is over is kept for at most this long while somebody is still to be told.
 pub const KEPT: Duration = Duration::from_secs(2 * 3600);
 
+/// One that has ended without a good value is kept this long in any case, so that the events of all gateways say how.
+const ENDING_SHOWN: Duration = Duration::from_secs(10);
+
 /// All alarms of a region, as its gateways have agreed on them.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
@@ -189,7 +192,8 @@ impl Alarms {
         self.alarms.retain_mut(|alarm| {
             if !alarm.is_on() {
                 let is_told = alarm.told.values().all(|told| told.news >= alarm.news);
-                return !is_told && alarm.over.is_some_and(|over| now < over + KEPT);
+                let shown = if alarm.ended.is_some() { ENDING_SHOWN } else { Duration::ZERO };
+                return alarm.over.is_some_and(|over| now < over + if is_told { shown } else { KEPT });
             }
             let Some(at) = places.get(alarm.rule.as_str()).copied() else {
                 return end(alarm, Some(Ending::RuleRemoved), now);

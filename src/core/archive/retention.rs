@@ -191,6 +191,7 @@ mod tests {
             removed: std::collections::BTreeSet::new(),
             history: Vec::new(),
             alarms: None,
+            rules: None,
             genesis: None,
         })
     }

@@ -83,6 +83,7 @@ pub(super) fn document(group: GroupId, index: u64, seconds: u64, body: Option<Ha
         removed: std::collections::BTreeSet::new(),
         history: Vec::new(),
         alarms: None,
+        rules: None,
         genesis: None,
     })
 }

@@ -1,6 +1,7 @@
 //! Checkpoints: a leader proposes a document, voters accept it, and all learn that it is committed (C4 to C6, C9).
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use crate::alarm::judge::Alarms;
 use crate::consensus::{AfterWrite, Documents, Fact, Group, Part};
@@ -10,6 +11,7 @@ use crate::hard_state::{Accepted, Position, Record};
 use crate::hlc::Stamp;
 use crate::id::{GroupId, Hash, Index, NodeId, RegionId, Voter};
 use crate::ledger::document::{Chain, Counts, Document, Header, RegionCheckpoint, TopOrigin};
+use crate::ledger::rules::RuleSet;
 use crate::message::AgreementMessage;
 use crate::message::agreement::{CheckpointAck, CheckpointPropose, Refusal};
 use crate::notice::{Notice, StepDown};
@@ -23,6 +25,8 @@ pub struct Snapshot {
     pub counts: Counts,
     /// The readings, or the checkpoints of regions.
     pub contents: Contents,
+    /// The agreed rules with which they were made.
+    pub rules: Option<Arc<RuleSet>>,
 }
 
 /// What a document is about. That differs between a region and the top.
@@ -87,6 +91,7 @@ impl Group {
             removed,
             history,
             alarms,
+            rules: snapshot.rules,
             genesis: None,
         });
         let accepted = Accepted { ballot: self.hard.term, index: document.header().index, hash: document.hash() };

@@ -219,7 +219,7 @@ impl Fixture {
             history: Vec::new(),
             alarms: None,
         };
-        let snapshot = Snapshot { taken_at, counts: Counts::default(), contents };
+        let snapshot = Snapshot { taken_at, counts: Counts::default(), contents, rules: None };
         self.with(|group, cx, shelf| group.propose(cx, shelf, snapshot));
     }
 }

@@ -11,11 +11,13 @@
 //! The other files pass facts between them: [`agreement`] those of groups and archive, [`spreading`] those of gossip,
 //! [`access`] those of the roster, [`history`] those of the past, [`alarms`] what people are told, [`alone`] the same while nobody
 //! leads, [`top`] those of the top level, [`turns`] who may restart. [`commands`] carries out what clients ask, [`queries`] routes
-//! requests for other gateways, and [`viewing`] makes what is shown.
+//! requests for other gateways, [`rules`] has the agreed rules, and [`viewing`] makes what is shown.
 
 mod access;
 mod alarms;
 mod alone;
+mod receivers;
+mod rules;
 mod sharing;
 mod region;
 mod clients;
@@ -65,6 +67,7 @@ use alarms::Alarming;
 use clients::Clients;
 use joining::Joining;
 use region::Region;
+use rules::Ruling;
 use sharing::Sharing;
 use turns::Turns;
 
@@ -91,6 +94,7 @@ pub struct Node {
     joining: Joining,
     clients: Clients,
     alarming: Alarming,
+    ruling: Ruling,
     turns: Turns,
     queries: Queries,
     /// `None` if the driver keeps no history.
@@ -128,6 +132,7 @@ impl Node {
             joining: Joining::default(),
             clients: Clients::default(),
             alarming: Alarming::default(),
+            ruling: Ruling::new(&params),
             turns: Turns::default(),
             queries: Queries::default(),
             history: recovered.history.map(|found| History::recover(&me, params.history.clone(), found)),
@@ -141,6 +146,7 @@ impl Node {
         if recovered.cluster.is_some() {
             node.resume(&mut cx, recovered.hard, documents);
         }
+        node.recover_rules();
         node.note_recovered_gaps(&cx, &recovered.ledger, &recovered.thinned);
         node.writes = writes;
         node
@@ -164,6 +170,8 @@ impl Node {
         for effect in &cx.fx[before..] {
             if let Effect::Send { link, .. } = effect {
                 self.sharing.on_sent(now.mono, *link);
+            } else if let Effect::Changed { key, entry } = effect {
+                self.alarming.on_changed(key, entry);
             }
         }
         (self.rng, self.writes) = (rng, writes);
@@ -315,6 +323,7 @@ impl Node {
                 history.begin(start);
             }
             self.say_chains(cx);
+            self.mind_rules(cx);
         }
         self.sharing.publish_unstamped(cx);
         self.finish_joining(cx);

@@ -30,6 +30,8 @@ impl Node {
             readings: self.replica().iter().filter(|(key, _)| !key.channel.is_system()).count(),
             converged: self.sharing.converged(),
             condition: self.condition(now),
+            rules: self.newest_rules().number,
+            rules_reports: self.rules_reports(),
         }
     }
 

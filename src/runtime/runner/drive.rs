@@ -15,11 +15,13 @@ use tokio::sync::mpsc;
 use tokio::time::Sleep;
 
 use crate::clock::{Clock, instant};
+use crate::runner::LiveRules;
 use crate::runner::lateness::Lateness;
 use crate::runner::perform::Performer;
 use crate::runner::{AskError, Input, StopError};
 use sensorctl_core::effect::{Effect, StopReason};
 use sensorctl_core::event::{Command, Event};
+use sensorctl_core::fusion::params::Rules;
 use sensorctl_core::message::{GossipMessage, Message, SessionMessage};
 use sensorctl_core::node::Node;
 use sensorctl_core::time::{Mono, Now};
@@ -33,6 +35,8 @@ const EFFECTS_KEPT: usize = 16;
 
 /// A node with everything that it needs to handle an input.
 pub(super) struct Driver {
+    /// The rules that other tasks see, and the same without a lock.
+    pub(super) rules: (LiveRules, Arc<Rules>),
     node: Node,
     performer: Performer,
     queues: Queues,
@@ -109,6 +113,7 @@ pub(super) async fn drive(driver: Arc<Mutex<Driver>>) -> Result<StopReason, Stop
 impl Driver {
     pub fn new(node: Node, performer: Performer, queues: Queues, clock: Clock) -> Self {
         Self {
+            rules: (LiveRules::new(node.fusion_rules().clone()), node.fusion_rules().clone()),
             node,
             performer,
             queues,
@@ -200,6 +205,10 @@ impl Driver {
             return;
         }
         self.node.handle(event, now, &mut self.fx);
+        if !Arc::ptr_eq(&self.rules.1, self.node.fusion_rules()) {
+            self.rules.1 = self.node.fusion_rules().clone();
+            self.rules.0.set(self.rules.1.clone());
+        }
         if !self.fx.is_empty() {
             self.end = self.performer.perform(&mut self.fx, now.wall).map(|reason| match reason {
                 StopReason::Left => Ok(StopReason::Left),

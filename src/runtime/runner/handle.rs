@@ -10,7 +10,7 @@ use tokio::sync::{mpsc, oneshot};
 use crate::clock::Clock;
 use crate::history::History;
 use crate::runner::queries::Queries;
-use crate::runner::{Changes, Dials, Driver, Input, Watchers, give};
+use crate::runner::{Changes, Dials, Driver, Input, LiveRules, Watchers, give};
 use crate::storage::Storage;
 use crate::telemetry::Metrics;
 use sensorctl_core::event::{Command, Event, Reply};
@@ -47,6 +47,7 @@ pub struct NodeHandle {
     pub(super) queries: Arc<Queries>,
     pub(super) clock: Clock,
     pub(super) params: Arc<Params>,
+    pub(super) rules: LiveRules,
     pub(super) leaving: Arc<AtomicBool>,
 }
 
@@ -177,6 +178,12 @@ impl NodeHandle {
     /// Its clock.
     pub fn clock(&self) -> Clock {
         self.clock
+    }
+
+    /// The fusion rules in effect: the agreed ones, and those of its file.
+    #[doc(hidden)]
+    pub fn rules(&self) -> &LiveRules {
+        &self.rules
     }
 
     /// What it was told before it started.

@@ -12,6 +12,7 @@ mod drive;
 mod handle;
 mod keep;
 mod lateness;
+mod live_rules;
 mod perform;
 mod queries;
 
@@ -53,6 +54,7 @@ pub use dials::Dials;
 use drive::{Driver, Queues, drive, give};
 pub use handle::{AskError, NodeHandle, answer};
 use keep::Keeper;
+pub use live_rules::LiveRules;
 use perform::Performer;
 use queries::Queries;
 pub use queries::QueryError;
@@ -97,7 +99,7 @@ pub struct Start {
 
 /// Delivers the notifications of alarms.
 pub trait Notify: Send + Sync {
-    /// Sends one notification, with retries. The error says why the receiver did not get it.
+    /// Sends one notification. The error says why the receiver did not get it; the node then asks again.
     fn notify<'a>(&'a self, notification: &'a Notification) -> BoxFuture<'a, Result<(), String>>;
 }
 
@@ -233,7 +235,9 @@ pub fn start(start: Start) -> (NodeHandle, JoinHandle<Result<StopReason, StopErr
     });
     let performer =
         Performer::new(shared.clone(), watchers.clone(), storage.clone(), keeper, params.node.clone(), observer);
-    let driver = Arc::new(Mutex::new(Driver::new(node, performer, Queues([peers, local]), clock)));
+    let driver = Driver::new(node, performer, Queues([peers, local]), clock);
+    let rules = driver.rules.0.clone();
+    let driver = Arc::new(Mutex::new(driver));
     let handle = NodeHandle {
         inputs: local_inputs,
         driver: shared.driver.get_or_init(|| Arc::downgrade(&driver)).clone(),
@@ -245,6 +249,7 @@ pub fn start(start: Start) -> (NodeHandle, JoinHandle<Result<StopReason, StopErr
         queries: shared.queries.clone(),
         clock,
         params: Arc::new(params),
+        rules,
         leaving: Arc::default(),
     };
     // These end the peer port and the links, also if the task is aborted.

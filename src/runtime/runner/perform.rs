@@ -269,7 +269,7 @@ impl Performer {
         });
     }
 
-    /// Tells somebody of an alarm, which may take an hour.
+    /// Tells somebody of an alarm, which may take minutes.
     #[inline(never)]
     fn notify(&self, notification: Box<Notification>) {
         let shared = self.shared.clone();

@@ -1,5 +1,7 @@
 //! What the core tells becomes logs and counters here, and nowhere else.
 
+#[doc(hidden)]
+pub mod alarms;
 mod logs;
 pub mod fusion;
 mod metrics;

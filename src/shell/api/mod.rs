@@ -4,6 +4,8 @@ pub mod alarms;
 pub mod events;
 pub mod model;
 pub mod overview;
+#[doc(hidden)]
+pub mod rules;
 
 use axum::http::HeaderName;
 use jiff::Timestamp;

@@ -19,6 +19,8 @@ pub struct AgreedRules {
     pub history: Vec<RuleChange>,
     /// The running gateways that do not use these rules yet.
     pub behind: Vec<String>,
+    /// The gateways that do not answer. They keep the rules that they have until they are back.
+    pub offline: Vec<String>,
 }
 
 /// One change of the agreed rules.

@@ -147,6 +147,7 @@ pub(super) fn node(mut raw: RawNode, at: &Locator<'_>, folders: Folders<'_>) -> 
     let folder = folders.sources.unwrap_or(Path::new(""));
     let (alarms, sends) =
         super::alarms::check(&raw, folder, |path, why| f.add_at(path, &super::alarms::name(path), &why));
+    super::alarms::doubts(&raw, &sends, |path, why| f.doubt(path, &super::alarms::name(path), &why));
     let outputs = super::outputs::check(&raw, folder, |path, why| f.add_at(path, &super::alarms::name(path), &why));
     if !f.found.is_empty() {
         // What was doubtful may be the reason.
@@ -175,7 +176,7 @@ pub(super) fn node(mut raw: RawNode, at: &Locator<'_>, folders: Folders<'_>) -> 
         versions: (lowest, highest),
         alarms: AlarmParams {
             rules: alarms.iter().map(|rule| rule.rule().clone()).collect(),
-            sends: raw.send.iter().map(|send| send.name.clone()).collect(),
+            sends: raw.send.iter().filter(|send| send.heartbeat.is_none()).map(|send| send.name.clone()).collect(),
         },
         ..Params::new(&raw.cluster.name, id, region, advertise.as_str().into())
     };

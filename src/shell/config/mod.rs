@@ -11,6 +11,10 @@ pub mod mqtt;
 pub mod outputs;
 pub mod paths;
 pub mod raw;
+#[doc(hidden)]
+pub mod receivers;
+#[doc(hidden)]
+pub mod rules;
 pub mod sources;
 pub mod joined;
 
@@ -19,6 +23,7 @@ mod check;
 mod duration;
 mod error;
 pub mod fusion;
+pub(crate) mod hours;
 mod level;
 mod overrides;
 mod locator;
@@ -172,6 +177,13 @@ impl NodeConfig {
     /// The effective configuration, as a file. It has no token.
     pub fn to_toml(&self) -> String {
         self.raw.to_toml()
+    }
+
+    /// The same without the secrets of receivers.
+    #[doc(hidden)]
+    pub fn to_toml_without_secrets(&self) -> String {
+        let send = self.raw.send.iter().cloned().map(SendConfig::without_secrets).collect();
+        RawNode { send, ..self.raw.clone() }.to_toml()
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use reqwest::header::{HeaderMap, RETRY_AFTER};
 use reqwest::{Client, Method, RequestBuilder, StatusCode, Url};
 
 use crate::config::outputs::{OutputConfig, OutputKind};
@@ -65,6 +66,16 @@ impl Target {
     }
 }
 
+/// The wait that an answer asks for, given in seconds or as a date.
+pub fn retry_after(headers: &HeaderMap) -> Option<Duration> {
+    let text = headers.get(RETRY_AFTER)?.to_str().ok()?.trim();
+    if let Ok(seconds) = text.parse() {
+        return Some(Duration::from_secs(seconds));
+    }
+    let until = jiff::fmt::rfc2822::DateTimeParser::new().parse_timestamp(text).ok()?;
+    Some(until.duration_since(jiff::Timestamp::now()).try_into().unwrap_or_default())
+}
+
 /// Sends a request, and judges the answer.
 pub async fn ask(request: Result<RequestBuilder, String>) -> Answer {
     let request = match request {
@@ -102,7 +113,6 @@ pub async fn ask(request: Result<RequestBuilder, String>) -> Answer {
 mod tests {
     use axum::Router;
     use axum::extract::Path as Asked;
-    use axum::http::HeaderMap;
     use tokio::net::TcpListener;
 
     use super::*;

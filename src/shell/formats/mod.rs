@@ -10,6 +10,7 @@
 //! | [`registers`], [`exposition`], [`line_protocol`] | Modbus registers, Prometheus exporters, InfluxDB lines |
 
 pub mod announced;
+pub(crate) mod body_template;
 pub mod columns;
 pub mod exposition;
 pub mod gunzip;

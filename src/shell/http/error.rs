@@ -98,9 +98,10 @@ impl From<ReadError> for Failure {
 impl From<RefusedCommand> for Failure {
     fn from(why: RefusedCommand) -> Self {
         let (status, kind) = match why {
-            RefusedCommand::Reading { .. } | RefusedCommand::SystemChannel(_) | RefusedCommand::Token(_) => {
-                (StatusCode::BAD_REQUEST, "bad_request")
-            }
+            RefusedCommand::Reading { .. }
+            | RefusedCommand::SystemChannel(_)
+            | RefusedCommand::Token(_)
+            | RefusedCommand::Rules(_) => (StatusCode::BAD_REQUEST, "bad_request"),
             RefusedCommand::NotAdmitted(_) => (StatusCode::FORBIDDEN, "forbidden"),
             RefusedCommand::UnknownNode(_) | RefusedCommand::UnknownChannel(_) | RefusedCommand::UnknownAlarm(_) => {
                 (StatusCode::NOT_FOUND, "not_found")
@@ -116,6 +117,7 @@ impl From<RefusedCommand> for Failure {
             | RefusedCommand::OutpostAsked
             | RefusedCommand::IsOutpost(_)
             | RefusedCommand::LinksOpen
+            | RefusedCommand::RulesChanged
             | RefusedCommand::KnownRegion(_)
             | RefusedCommand::NoVoters(_)
             | RefusedCommand::NotOfRegion(..)
@@ -139,6 +141,7 @@ fn remedy(why: &RefusedCommand) -> Option<String> {
     match why {
         RefusedCommand::NoLeader => Some("`sensorctl status` shows when there is a leader".to_owned()),
         RefusedCommand::IsVoter(node) => Some(format!("take it out first: sensorctl cluster remove-node {node}")),
+        RefusedCommand::RulesChanged => Some("`sensorctl rules history` shows who; then try again".to_owned()),
         RefusedCommand::UnknownAlarm(_) => Some("`sensorctl alarms` lists all alarms".to_owned()),
         RefusedCommand::UnknownNode(_) => Some("`sensorctl status` lists all nodes".to_owned()),
         RefusedCommand::UnknownChannel(key) => Some(format!("`sensorctl get '{}:*'` lists its channels", key.origin)),

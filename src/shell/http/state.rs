@@ -1,7 +1,7 @@
 //! What all handlers share.
 
 use std::ops::Deref;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use axum::body::Body;
@@ -9,6 +9,7 @@ use axum::http::header::EXPECT;
 use axum::http::request;
 use axum::response::Response;
 
+use crate::alarms::Notifier;
 use crate::config::AccessConfig;
 use crate::events::{Audit, Events};
 use crate::fusion::Fuser;
@@ -58,6 +59,8 @@ pub struct Parts {
     pub(super) past: ChartCache,
     pub(super) events: Events,
     pub(super) door: Shutdown,
+    /// Sends test messages.
+    pub(super) notifier: OnceLock<Notifier>,
     /// Asks gateways of older versions.
     pub(super) http: reqwest::Client,
 }
@@ -114,8 +117,14 @@ impl Api {
             past: ChartCache::default(),
             events,
             door,
+            notifier: OnceLock::new(),
             http,
         }))
+    }
+
+    /// Lets clients test the receivers of this notifier.
+    pub(crate) fn use_notifier(&self, notifier: Notifier) {
+        self.notifier.get_or_init(|| notifier);
     }
 
     /// The access check that every request passes: where it comes from, then the `role` of its route, if that has one.

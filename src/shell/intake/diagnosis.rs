@@ -16,6 +16,7 @@ use crate::offload::offload;
 use sensorctl_core::fusion::diagnosis::{Diagnosis, Limits, Observation, Peers, Verdict};
 use sensorctl_core::fusion::groups::quantity;
 use sensorctl_core::fusion::kind::Kind;
+use sensorctl_core::fusion::params::Rules;
 use sensorctl_core::id::Channel;
 use sensorctl_core::node::Node;
 use sensorctl_core::reading::{NOTE_BYTES_MAX, Quality, Reading};
@@ -44,6 +45,8 @@ struct Sensors {
     by_channel: BTreeMap<Channel, Sensor>,
     /// Whether a task estimates what the peers say.
     peers_are_asked: bool,
+    /// The rules by which the sensors were set up.
+    rules: Option<Arc<Rules>>,
 }
 
 struct Sensor {
@@ -57,7 +60,7 @@ struct Sensor {
     peers: Option<Peers>,
 }
 
-/// Kind and limits of a sensor. They are kept between readings, since they change only with its unit.
+/// Kind and limits of a sensor. They are kept between readings, since they change only with its unit and the rules.
 #[derive(Clone, Copy)]
 struct Setup {
     kind: Kind,
@@ -78,9 +81,15 @@ impl Diagnoser {
         if !self.0.config.diagnose {
             return;
         }
-        let excludes = |channel: &Channel| channel.is_system() || self.0.node.params().fusion.excludes(channel);
+        let rules = self.0.node.rules().get();
+        let excludes = |channel: &Channel| channel.is_system() || rules.excludes(channel);
         let now = self.0.node.clock().now();
         let mut sensors = self.0.sensors();
+        if sensors.rules.replace(rules.clone()).is_some_and(|before| !Arc::ptr_eq(&before, &rules)) {
+            for (channel, sensor) in &mut sensors.by_channel {
+                sensor.setup = self.0.setup(channel, sensor.diagnosis.unit());
+            }
+        }
         for (channel, reading) in readings {
             let Some(value) = reading.value.filter(|_| reading.quality.is_good() && !excludes(channel)) else {
                 continue;
@@ -205,18 +214,18 @@ impl Shared {
 
     #[inline(never)]
     fn setup(&self, channel: &Channel, unit: Option<&str>) -> Setup {
-        let params = self.node.params();
-        let known = params.fusion.sensor(&params.region, &params.node, channel);
+        let (params, rules) = (self.node.params(), self.node.rules().get());
+        let known = rules.sensor(&params.region, &params.node, channel);
         let limits = Limits {
             sigma: known.and_then(|rule| rule.sigma),
             spread: known.and_then(|rule| rule.spread).unwrap_or(0.0),
             min: known.and_then(|rule| rule.min),
             max: known.and_then(|rule| rule.max),
             drift_after_ms: self.config.drift_after.as_millis() as u64,
-            silent_after_ms: params.fusion.params().ttl_ms.saturating_mul(3),
+            silent_after_ms: rules.params().ttl_ms.saturating_mul(3),
         };
         let is_battery = self.config.battery_min > 0.0 && quantity(channel) == self.config.battery_quantity;
-        Setup { kind: params.fusion.kind(&params.region, &params.node, channel, unit), limits, is_battery }
+        Setup { kind: rules.kind(&params.region, &params.node, channel, unit), limits, is_battery }
     }
 }
 

@@ -5,4 +5,5 @@ pub mod readings;
 pub mod reasons;
 pub mod regions;
 pub mod rooms;
+pub(crate) mod rules;
 pub mod troubles;

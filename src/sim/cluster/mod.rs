@@ -292,6 +292,7 @@ impl Cluster {
         }
         self.fx = fx;
         self.judge_access(m);
+        self.judge_rules(m);
         if cut.is_some() {
             self.injected[Fault::CrashMidStep] += 1;
             self.crash_for_a_while(m, true);

@@ -330,7 +330,7 @@ impl ModelNode {
             },
             Machine::Top { .. } => Contents::Regions { regions: BTreeMap::new(), fused: None },
         };
-        Snapshot { taken_at, counts: Counts::default(), contents }
+        Snapshot { taken_at, counts: Counts::default(), contents, rules: None }
     }
 
     /// Proposes a checkpoint by which this voter does not vote any more. All voters count as having answered just

@@ -22,6 +22,8 @@ pub mod memory;
 pub mod written;
 pub mod history;
 pub mod alarms;
+#[doc(hidden)]
+pub mod rules;
 pub mod turns;
 
 use crate::disk::Store;
@@ -298,6 +300,7 @@ pub(crate) mod samples {
             removed: std::collections::BTreeSet::new(),
             history: Vec::new(),
             alarms: None,
+            rules: None,
             genesis: None,
         })
     }

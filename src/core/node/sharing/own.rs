@@ -196,7 +196,7 @@ impl Sharing {
                 true
             }
             // One gateway's rules count for all, and regions send each other's messages.
-            system::ALARMS | system::TOLD | system::TELL => true,
+            system::ALARMS | system::TOLD | system::TELL | crate::ledger::rules_report::CHANNEL => true,
             _ => system::is_forget(channel),
         };
         if needed { Scope::Global } else { self.params.scope }

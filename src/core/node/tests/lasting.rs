@@ -137,7 +137,10 @@ fn the_newest_summary_of_a_region_counts_and_what_it_is_of_is_said() {
         let (hash, taken_at, counts) = (Hash::of(b"x"), Hlc::ZERO, Counts::default());
         let named = RegionCheckpoint { index: Index(index), hash, taken_at, counts, stale_ms: None };
         let named = BTreeMap::from([(eu.clone(), named)]);
-        node.sharing.fuse_regions(&BTreeSet::from([eu.clone()]), &named, Wall::from_millis(WALL_MS)).unwrap().of
+        node.sharing
+            .fuse_regions(&BTreeSet::from([eu.clone()]), &named, node.fusion_rules(), Wall::from_millis(WALL_MS))
+            .unwrap()
+            .of
     };
     assert_eq!(of(7), BTreeMap::from([(eu.clone(), Some(Index(6)))]));
     assert!(of(6).is_empty(), "it is of the checkpoint that is named");

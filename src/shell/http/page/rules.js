@@ -8,6 +8,11 @@ import { make } from './dom.js';
  * @type {{ hash: string, text: string, isRefused: boolean } | null}
  */
 let last = null;
+/** Whether the gateway has refused a change for lack of the role `admin`. The session of a browser may only read. */
+let needsToken = false;
+
+/** @param {string} id */
+const typed = id => /** @type {HTMLInputElement | null} */ (document.getElementById(id))?.value.trim() ?? '';
 
 /**
  * A button that sends a change to `PATCH /v1/rules`, and what has come of it.
@@ -17,16 +22,21 @@ let last = null;
 export function saveButton(label, change) {
   const outcome = last?.hash === location.hash ? last : null;
   return make('p', {}, make('button', { type: 'button', 'data-save': change && JSON.stringify(change), disabled: !change }, label), ' ',
-    make('span', { 'aria-live': 'polite', class: outcome?.isRefused ? 'bad' : 'soft' }, outcome?.text));
+    make('span', { 'aria-live': 'polite', class: outcome?.isRefused ? 'bad' : 'soft' }, outcome?.text), ' ',
+    needsToken && isSecureContext && make('label', {}, 'Admin token ', make('input', { id: 'admin-token', type: 'password', autocomplete: 'off' })));
 }
 
 /** @param {string} body The change of a button. */
 export async function save(body) {
   const { hash } = location;
   try {
-    const answer = await fetch('v1/rules', { method: 'PATCH', headers: { 'content-type': 'application/json' }, body });
-    const isRefused = !answer.ok;
-    last = { hash, isRefused, text: isRefused ? `Not saved: ${(await refusal(answer)).message}` : `Saved as rules ${(await answer.json()).number}.` };
+    const token = typed('admin-token');
+    const headers = { 'content-type': 'application/json', ...(token && { authorization: `Bearer ${encodeURI(token)}` }) };
+    const answer = await fetch('v1/rules', { method: 'PATCH', headers, body });
+    const [isRefused, isDenied] = [!answer.ok, [401, 403].includes(answer.status)];
+    needsToken ||= isDenied;
+    const why = async () => (isDenied && !token ? `it needs a token of “sensorctl token admin”${isSecureContext ? '' : ', and https'}.` : (await refusal(answer)).message);
+    last = { hash, isRefused, text: isRefused ? `Not saved: ${await why()}` : `Saved as rules ${(await answer.json()).number}.` };
   } catch {
     last = { hash, isRefused: true, text: 'The gateway does not answer. It may have saved the change.' };
   }
@@ -34,8 +44,6 @@ export async function save(body) {
 
 /** A form that makes a room of some channels. */
 export function newRoom() {
-  /** @param {string} id */
-  const typed = id => /** @type {HTMLInputElement | null} */ (document.getElementById(id))?.value.trim() ?? '';
   const [name, channels] = [typed('room-name'), typed('room-channels').split(',').map(text => text.trim()).filter(Boolean)];
   return make('details', {}, make('summary', {}, 'Make a room'), make('form', { class: 'try' },
     make('p', { class: 'fields' }, make('label', {}, 'Name ', make('input', { id: 'room-name', placeholder: 'cold-store' })), ' ',

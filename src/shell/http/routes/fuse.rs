@@ -141,7 +141,7 @@ fn at_checkpoint(
 
 /// The row of an estimate, with what people call its group today.
 fn labelled(api: &Api, shown: EstimateView, now: Wall) -> EstimateRow {
-    let label = shown.label(&api.node.params().fusion);
+    let label = shown.label(&api.node.rules().get());
     EstimateRow { label, ..row(shown, now) }
 }
 

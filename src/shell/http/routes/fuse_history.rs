@@ -98,7 +98,7 @@ pub(super) async fn band(
         }
     }
     let (regions, newest) = newest(&api, sensors).await?;
-    let (rules, home) = (api.node.params().fusion.clone(), api.node.params().region.clone());
+    let (rules, home) = ((*api.node.rules().get()).clone(), api.node.params().region.clone());
     let estimate = move |(time, rows): (Wall, Vec<(Sensor, HistoryRow)>)| {
         let end = Wall::from_millis(time.as_millis() + every);
         let readings = rows.iter().map(|(sensor, row)| {
@@ -141,7 +141,7 @@ async fn sensors_abroad(
 ) -> (BTreeMap<Sensor, RegionId>, BTreeSet<String>) {
     let (mut sensors, mut silent) = (BTreeMap::new(), BTreeSet::new());
     // Only groups that a rule makes span regions.
-    if wanted.region.is_some() || api.node.params().fusion.params().groups.is_empty() {
+    if wanted.region.is_some() || api.node.rules().get().params().groups.is_empty() {
         return (sensors, silent);
     }
     let of_any_group = EstimateFilter { group: None, ..wanted.clone() };

@@ -16,11 +16,15 @@ mod login;
 mod metrics;
 mod overview;
 pub(super) mod readings;
+mod receivers;
 mod rekey;
 mod remote_history;
 mod restart;
 mod roster;
 mod rows;
+mod rule_changes;
+mod rules;
+mod silences;
 mod status;
 mod stream;
 mod tokens;
@@ -63,6 +67,7 @@ pub(super) fn all() -> Routes {
         .read("/v1/checkpoints/{index}/body", checkpoints::body_at)
         .read("/v1/documents/{hash}", checkpoints::document)
         .read("/v1/alarms", alarms::list)
+        .read("/v1/rules", rules::show)
         .write("/v1/readings", readings::push)
         .open("/ping", influx::ping)
         .open("/health", influx::health)
@@ -79,6 +84,12 @@ pub(super) fn all() -> Routes {
         .admin(Method::DELETE, "/v1/tokens/{*name}", tokens::remove)
         .admin(Method::DELETE, "/v1/gateways/{node}", tokens::keep_out)
         .write("/v1/alarms/{id}/seen", alarms::seen)
+        .admin(Method::PUT, "/v1/rules", rules::replace)
+        .admin(Method::PATCH, "/v1/rules", rules::edit)
+        .admin(Method::POST, "/v1/rules/undo", rules::undo)
+        .admin(Method::POST, "/v1/silences", silences::begin)
+        .admin(Method::DELETE, "/v1/silences/{id}", silences::end)
+        .admin(Method::POST, "/v1/receivers/{name}/test", receivers::test)
         .admin(Method::POST, "/v1/forget/{*what}", commands::forget)
         .admin(Method::DELETE, "/v1/voters/{node}", commands::remove_voter)
         .admin(Method::PUT, "/v1/voters/{node}", commands::allow_voter)

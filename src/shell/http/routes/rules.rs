@@ -17,22 +17,24 @@ use crate::http::state::Api;
 use crate::status::rules::Reports;
 use sensorctl_core::alarm::post::AlarmConfig;
 use sensorctl_core::event::RefusedCommand;
-use sensorctl_core::id::{Channel, NodeId};
 use sensorctl_core::ledger::rules::{ALARM, GROUP, RuleSet, SENSOR, Table};
 use sensorctl_core::node::Node;
 use sensorctl_core::roster::Role;
 use sensorctl_core::system;
+use sensorctl_core::view::Liveness;
 
 pub(super) async fn show(State(api): State<Api>) -> Result<Json<AgreedRules>, Failure> {
     let (set, view) = api.node.inspect(|node, now| (node.newest_rules().clone(), node.view(now))).await?;
     let history = set.history.iter().rev().cloned();
     let history = history.map(|it| RuleChange { number: it.number, time: rfc3339(it.at), by: it.by, what: it.what });
+    let offline = view.members.iter().filter(|member| matches!(member.liveness, Liveness::Dead | Liveness::Suspect));
     Ok(Json(AgreedRules {
         schema: "sensorctl/rules/v1".into(),
         answered_by: api.node.params().node.to_string(),
         number: set.number,
         text: rules::render(&set.tables),
         history: history.collect(),
+        offline: offline.map(|member| member.node.to_string()).collect(),
         behind: Reports::of(&view).behind().into_iter().map(ToString::to_string).collect(),
     }))
 }
@@ -143,24 +145,12 @@ pub(super) async fn edit(
     apply(&api, &change, ReplaceRules { text, base: Some(change.base.number), dry_run: false }).await.map(Json)
 }
 
-/// The keys of the rule that a new agreed one takes the place of: one of a file with its name, or whichever is in effect for
-/// the one sensor that it names.
+/// The keys of the rule of the same name that a new agreed one takes the place of.
 async fn in_effect(api: &Api, wanted: &Table) -> Result<Option<Map<String, Value>>, Failure> {
     let (fusion, name) = (api.node.rules().get(), wanted.name());
     let keys = match wanted.kind.as_str() {
         GROUP => fusion.params().groups.iter().find(|rule| rule.name == name).map(serde_json::to_value),
-        SENSOR => {
-            let view = api.node.view().await?;
-            let of_one = || {
-                let (origin, channel) = name.split_once(':')?;
-                let node = NodeId::new(origin.rsplit('/').next()?).ok()?;
-                let region = &view.members.iter().find(|member| member.node == node)?.region;
-                fusion.sensor(region, &node, &Channel::new(channel).ok()?)
-            };
-            of_one()
-                .or_else(|| fusion.params().sensors.iter().find(|rule| rule.sensors == name))
-                .map(serde_json::to_value)
-        }
+        SENSOR => fusion.params().sensors.iter().find(|rule| rule.sensors == name).map(serde_json::to_value),
         _ => {
             let alarms = api.node.inspect(|node, _| node.alarm_rules()).await?;
             alarms.iter().find(|rule| rule.rule().name == name).map(|rule| serde_json::to_value(rule.rule()))

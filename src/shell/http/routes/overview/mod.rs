@@ -99,10 +99,10 @@ pub(super) async fn overview(
         let subjects: Vec<&Subject> = rooms.iter().map(|room| &room.estimate.subject).collect();
         api.past.prepare(&api, window, &subjects, now.wall).await;
     }
-    let alarms = api.node.inspect(|node, _| node.alarms().map(|alarms| alarms.rules()).unwrap_or_default()).await?;
+    let alarms = api.node.inspect(|node, _| node.alarm_rules()).await?;
     let row = |room: EstimateView| {
         let past = has_history.then(|| api.past.line(window, &room.estimate));
-        let label = room.label(&api.node.params().fusion);
+        let label = room.label(&api.node.rules().get());
         let limits = rooms::limits(&alarms, &room.estimate.subject);
         RoomRow { label, limits, ..rooms::row(room, past, until) }
     };

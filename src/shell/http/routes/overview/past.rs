@@ -109,12 +109,13 @@ impl ChartCache {
             let mut all = self.lines.lock().expect("no holder panics");
             all.get_mut(&window.step).and_then(|lines| lines.front.take()).filter(|(slot, _)| *slot == from)
         };
+        let front = front.filter(|(_, groups)| *groups.rules() == *api.node.rules().get());
         let since = match &front {
             Some(_) => window.start(from),
             None => Wall::from_millis((from * window.step).saturating_sub(LEAD_MS)),
         };
         let said = said(api, since, window.start(to + 1), window.step).await?;
-        let mut groups = front.map_or_else(|| Groups::new(api.node.params().fusion.clone()), |(_, groups)| groups);
+        let mut groups = front.map_or_else(|| Groups::new((*api.node.rules().get()).clone()), |(_, groups)| groups);
         let past = self.clone();
         let compute = move || {
             let mut found = Vec::new();

@@ -25,7 +25,7 @@ const LEAD_MS: u64 = 300_000;
 pub(super) async fn estimates(api: &Api, at: Wall) -> Result<Vec<EstimateView>, Failure> {
     let start = Wall::from_millis(at.as_millis().saturating_sub(LEAD_MS));
     let said = said(api, start, at, EVERY_MS).await?;
-    let mut groups = Groups::new(api.node.params().fusion.clone());
+    let mut groups = Groups::new((*api.node.rules().get()).clone());
     let estimate = move || {
         said.into_values().for_each(|said| said.put(&mut groups));
         let explain = |(key, region): (_, Option<_>)| {
