@@ -37,6 +37,7 @@ const CORE_EXCEPTIONS: &[(&str, &str)] = &[
 const RUNTIME: Floors = &[
     &["clock", "entropy", "file", "task", "waiting"],
     &["access", "backoff", "storage", "telemetry"],
+    &["live_rules"],
     &["history", "transport"],
     &["runner"],
 ];

@@ -24,6 +24,7 @@ macro_rules! pages {
             "[measuring]: crate::docs::measuring\n",
             "[protocol]: crate::docs::protocol\n",
             "[regions]: crate::docs::regions\n",
+            "[rules]: crate::docs::rules\n",
             "[scale]: crate::docs::scale\n",
             "[sensors]: crate::docs::sensors\n",
             "[sites]: crate::docs::sites\n",
@@ -44,6 +45,6 @@ macro_rules! pages {
 }
 
 pages! {
-    tutorial guide install sensors history import regions sites alarms backup troubleshooting connect devices http access glossary
-    architecture protocol wire decisions fusion calibration scale measuring verification
+    tutorial guide install sensors history import regions sites alarms rules backup troubleshooting connect devices http access
+    glossary architecture protocol wire decisions fusion calibration scale measuring verification
 }

@@ -47,6 +47,7 @@ const GROUPS: &[(&str, &[Example])] = &[
             ("setup", ""),
             ("node", "--config node.toml"),
             ("config", "check node.toml"),
+            ("rules", "apply rules.toml"),
             ("context", "use greenhouse"),
             ("token", "read"),
             ("secure", "links"),

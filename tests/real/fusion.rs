@@ -167,7 +167,8 @@ fn records_that_are_fitted_against_a_reference_correct_the_estimate_and_checkpoi
     let args = |more: &[&'static str]| [&["calibrate"], more, &period].concat();
     let against = args(&["hall", "--against", "lab/heat"]);
     let fit = c.until("all readings are fitted", || {
-        let fit: Value = serde_json::from_slice(&c.run(&[&against[..], &["-o", "json"]].concat()).stdout).ok()?;
+        let fit: Value =
+            serde_json::from_slice(&c.run(&[&against[..], &["--dry-run", "-o", "json"]].concat()).stdout).ok()?;
         (0..3).all(|i| fit["sensors"][i]["spans"] == 40).then_some(fit)
     });
     let number = |value: &Value| value.as_f64().unwrap();
@@ -176,12 +177,17 @@ fn records_that_are_fitted_against_a_reference_correct_the_estimate_and_checkpoi
     assert!(c.fails(1, &args(&["hall", "--against", "lab/none"])).contains("has no good reading in that time"));
     assert!(c.fails(2, &args(&["hall", "--against", "hall/*/heat"])).contains("matches both"));
     assert!(c.fails(1, &args(&["attic"])).contains("no group or channel attic"));
-    assert!(!c.ok(&args(&["hall", "--dry-run"])).contains("[[fusion.sensor]]"));
+    assert!(c.ok(&args(&["hall", "--dry-run"])).contains("[[fusion.sensor]]"));
+    assert_eq!(c.json(&["rules"])["number"], 0);
 
-    let said = c.ok(&against);
-    let tables = &said[said.find("[[fusion.sensor]]").unwrap()..];
-    drop(c);
-    let c = with(&format!("{HALL}{}", tables.replace("[[fusion.", "[[defaults.fusion.")));
+    // Nothing of the first records stays, and each run is one change.
+    c.ok(&args(&["hall"]));
+    c.ok(&against);
+    let agreed = c.json(&["--node", "gw-3", "rules"]);
+    assert_eq!(
+        (&agreed["number"], agreed["text"].as_str().unwrap().matches("[[fusion.sensor]]").count()),
+        (&json!(2), 3)
+    );
     post(&c, &all(20.0));
     c.ok(&["--node", "gw-1", "put", "lab/heat", "20.0", "--unit", "°C", "--ack", "checkpoint"]);
     let index = c.json(&["--node", "gw-1", "checkpoint", "latest"])["checkpoint"]["index"].to_string();

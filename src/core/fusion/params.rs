@@ -414,6 +414,14 @@ impl Rules {
         own.or_else(of_groups).map_or(self.params.ttl_ms, Ttl::as_millis)
     }
 
+    /// The longest time for which any reading counts, in milliseconds.
+    #[doc(hidden)]
+    pub fn longest_ttl_ms(&self) -> u64 {
+        let (groups, sensors) = (self.params.groups.iter(), self.params.sensors.iter());
+        let stated = groups.filter_map(|rule| rule.ttl).chain(sensors.filter_map(|rule| rule.ttl));
+        stated.map(Ttl::as_millis).fold(self.params.ttl_ms, u64::max)
+    }
+
     /// The derived values.
     pub(super) fn derived(&self) -> &[Derived] {
         &self.derived

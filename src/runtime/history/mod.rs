@@ -36,7 +36,6 @@ use std::sync::{Arc, Mutex, MutexGuard, RwLock};
 use tracing::{info, warn};
 
 use crate::storage::disk_bytes;
-use sensorctl_core::fusion::params::Rules;
 use sensorctl_core::id::{RegionId, Voter};
 use sensorctl_core::keeping::{Block, Keep};
 use sensorctl_core::series::{Kind, has_details};
@@ -74,7 +73,7 @@ struct Inner {
     /// Held by whoever writes.
     tails: Mutex<Tails>,
     /// The rules that say how each channel is summed up, and the region that they are applied to.
-    profiles: RwLock<Option<(Rules, RegionId)>>,
+    profiles: RwLock<Option<(crate::live_rules::LiveRules, RegionId)>>,
 }
 
 #[derive(Default)]

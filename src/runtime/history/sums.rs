@@ -8,7 +8,7 @@ use crate::history::History;
 use crate::history::index::{Entry, Index};
 use crate::history::read::SeriesFilter;
 use crate::history::unsealed::Unsealed;
-use sensorctl_core::fusion::params::Rules;
+use crate::live_rules::LiveRules;
 use sensorctl_core::id::{RegionId, Voter};
 use sensorctl_core::keeping::Block;
 use sensorctl_core::series;
@@ -53,9 +53,8 @@ impl Stretch {
 }
 
 impl History {
-    /// From now on channels are summed up by these rules, as they apply to this region.
-    #[doc(hidden)]
-    pub fn follow(&self, rules: Rules, region: RegionId) {
+    /// From now on channels are summed up by the rules in effect, as they apply to this region.
+    pub(crate) fn follow(&self, rules: LiveRules, region: RegionId) {
         *self.0.profiles.write().expect("no holder panics") = Some((rules, region));
     }
 
@@ -63,9 +62,9 @@ impl History {
     #[doc(hidden)]
     pub fn profile(&self, (node, channel): &Source, unit: Option<&str>) -> Profile {
         let profiles = self.0.profiles.read().expect("no holder panics");
-        let of = |(rules, region): &(Rules, RegionId)| Profile {
-            ttl_ms: rules.params().ttl_ms,
-            kind: rules.kind(region, node, channel, unit),
+        let of = |(rules, region): &(LiveRules, RegionId)| {
+            let rules = rules.get();
+            Profile { ttl_ms: rules.ttl_ms(region, node, channel), kind: rules.kind(region, node, channel, unit) }
         };
         profiles.as_ref().map(of).unwrap_or_default()
     }

@@ -10,6 +10,8 @@ pub mod events;
 pub mod history_csv;
 pub mod model;
 pub mod overview;
+#[doc(hidden)]
+pub mod rules;
 
 use axum::http::HeaderName;
 use jiff::Timestamp;

@@ -13,6 +13,7 @@
 
 pub mod announced;
 pub mod arrival;
+pub(crate) mod body_template;
 pub mod columns;
 pub(crate) mod conventions;
 pub mod exposition;

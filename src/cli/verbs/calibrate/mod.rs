@@ -10,6 +10,7 @@ use std::time::Duration;
 use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
 use jiff::Timestamp;
+use serde_json::{Map, Value};
 
 use crate::client::Client;
 use crate::complete;
@@ -19,6 +20,7 @@ use crate::print::output::say;
 use crate::print::time;
 use crate::verbs::calibrate::report::{Errors, Report, SensorRow};
 use crate::verbs::calibrate::series::{Period, Series, between};
+use crate::verbs::rules;
 use sensorctl_core::fusion::calibration::Record;
 use sensorctl_core::fusion::calibration::fit::{Fitted, Table, fit};
 use sensorctl_core::fusion::kind::{Kind, Measure};
@@ -59,7 +61,7 @@ pub struct CalibrateArgs {
     /// Calibrate only the sensors of this region
     #[arg(long)]
     region: Option<String>,
-    /// Only show the fit
+    /// Only show the fit, and print the records as tables for a file of rules
     #[arg(long)]
     dry_run: bool,
 }
@@ -112,18 +114,27 @@ pub async fn run(cx: &Context, args: CalibrateArgs) -> Result<(), CliError> {
         let hint = "choose a time in which all of them measured; if they report rarely, add --every 1h";
         return Err(CliError::failed("no sensor could be calibrated").hint(hint));
     }
-    if args.dry_run { Ok(()) } else { apply(cx, &tables) }
+    if args.dry_run {
+        return print_tables(cx, &tables);
+    }
+    rules::set_sensor_keys(&client, tables.iter().map(record_keys)).await
 }
 
-/// Hands on the new `[[fusion.sensor]]` tables. Each holds only a record, and takes the place of an earlier one with the
-/// same `sensors`; the first table with a record that names a sensor counts.
-fn apply(cx: &Context, tables: &[SensorRule]) -> Result<(), CliError> {
+/// The records as `[[fusion.sensor]]` tables, for those who keep their rules in files.
+fn print_tables(cx: &Context, tables: &[SensorRule]) -> Result<(), CliError> {
     if cx.format.is_for_people() {
         let file = BTreeMap::from([("fusion", BTreeMap::from([("sensor", tables)]))]);
         writeln!(std::io::stdout().lock(), "\n{}", toml::to_string(&file).expect("rules are TOML"))?;
-        say("put these tables into the file of every gateway, before or in place of earlier records");
+        say("nothing was changed");
     }
     Ok(())
+}
+
+/// All keys of a record, null for those that it lacks, so that nothing of an earlier record stays.
+fn record_keys(table: &SensorRule) -> Map<String, Value> {
+    let keys = ["sensors", "offset", "gain", "scatter", "shared_sigma", "range", "date", "origin"];
+    let table = serde_json::to_value(table).expect("rules are JSON");
+    keys.into_iter().map(|key| (key.to_owned(), table[key].clone())).collect()
 }
 
 fn period(args: &CalibrateArgs) -> Result<Period, CliError> {

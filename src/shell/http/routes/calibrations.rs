@@ -42,7 +42,7 @@ pub(super) async fn own(api: &Api) -> Vec<CalibrationRow> {
 /// With `here`, other regions are not asked.
 async fn matching(api: &Api, pattern: Option<&str>, here: bool) -> Result<Vec<CalibrationRow>, Failure> {
     readings::parse_pattern(pattern)?;
-    let rules = api.node.params().fusion.clone();
+    let rules = api.node.rules().get();
     if !rules.params().sensors.iter().any(SensorRule::has_record) {
         return Ok(Vec::new());
     }

@@ -79,9 +79,9 @@ pub(super) async fn band(
     let times = format!("since={}&until={}{}", rfc3339(since), rfc3339(until), spans.query());
     let path = |region: &RegionId| format!("/v1/fuse/history?{}&{times}", of_region(&wanted, region));
     let theirs = regions::ask::<PastEstimates>(&api, others, REGION_TIMEOUT, path).await;
-    let rules = api.node.params().fusion.clone();
+    let rules = (*api.node.rules().get()).clone();
     let first = spans.around(since).0;
-    let from = Wall::from_millis(first.as_millis().saturating_sub(rules.params().ttl_ms));
+    let from = Wall::from_millis(first.as_millis().saturating_sub(rules.longest_ttl_ms()));
     let mut past = Past { members: BTreeMap::new(), rows: BTreeMap::new(), silent: BTreeSet::new() };
     past.read(&api, &rules, &wanted, &spans, (from, until)).await?;
     let mut silent = std::mem::take(&mut past.silent);
