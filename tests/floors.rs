@@ -18,6 +18,7 @@ const CORE: Floors = &[
     &["consensus", "archive", "access", "session", "gossip", "liveness", "history", "queries"],
     &["hierarchy"],
     &["node"],
+    &["delivery"],
     &["released"],
 ];
 
@@ -36,6 +37,7 @@ const CORE_EXCEPTIONS: &[(&str, &str)] = &[
 const RUNTIME: Floors = &[
     &["clock", "entropy", "file", "task", "waiting"],
     &["access", "backoff", "storage", "telemetry"],
+    &["live_rules"],
     &["history", "transport"],
     &["runner"],
 ];
@@ -44,7 +46,7 @@ const SHELL: Floors = &[
     &["text", "offload", "ports", "regions", "new_regions", "rekey"],
     &["formats", "tls", "process"],
     &["api", "config", "fusion"],
-    &["connect", "intake"],
+    &["connect", "intake", "spans"],
     &["alarms", "status"],
     &["events", "manager", "outputs", "sensors"],
     &["http"],
@@ -58,7 +60,7 @@ const HTTP: Floors = &[
     &["auth", "body", "signature"],
     &["openapi", "stream_limit", "tls"],
     &["state"],
-    &["page", "remote"],
+    &["admission", "page", "remote"],
     &["relay"],
     &["router"],
     &["routes"],

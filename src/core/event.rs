@@ -1,5 +1,6 @@
 //! Everything that can happen to a node, as its driver reports it.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -7,11 +8,12 @@ use crate::alarm::post::Notification;
 use crate::hlc::Hlc;
 use crate::id::{Channel, Hash, LinkId, NodeId, PersistSeq, RegionId, RequestId, Voter};
 use crate::keeping::Block;
+use crate::ledger::rules::RuleSet;
 use crate::message::content::Content;
 use crate::message::{Message, QueryMessage};
 use crate::reading::Reading;
 use crate::roster::{Closed, Grant, Newcomer, NotAdmitted, Welcome};
-use crate::series::Sealed;
+use crate::series::{Sample, Sealed};
 use crate::state::entry::Key;
 use crate::system::{Addr, Serving};
 use crate::work::Done;
@@ -69,6 +71,8 @@ pub enum Event {
 pub enum Command {
     /// Write readings, and answer when they are as safe as `ack` says.
     Put { readings: Vec<(Channel, Reading)>, ack: Ack },
+    /// Write samples of this node's channels into the history alone, and answer when they are [mirrored](Ack::Mirrored).
+    Correct { samples: Vec<(Channel, Vec<Sample>)> },
     /// The newest committed checkpoint of the node's region, or with `top` the newest global one.
     Latest { linearizable: bool, top: bool },
     /// Drop the entries of a dead node on all nodes.
@@ -99,6 +103,12 @@ pub enum Command {
     Close { closed: Closed },
     /// Somebody has seen the alarm with this number (leader only).
     SeeAlarm { number: u64 },
+    /// Agree on the rules that follow the newest ones (leader of the top, or of a flat cluster, only).
+    ApplyRules { set: Arc<RuleSet> },
+    /// These receivers of this node get no new alarms at this time of day.
+    OffHours { receivers: BTreeSet<String> },
+    /// A test message has reached this receiver of this node.
+    ReceiverWorks { name: String },
 }
 
 /// When a write is acknowledged.
@@ -113,6 +123,9 @@ pub enum Ack {
     Peers(u32),
     /// When a committed checkpoint contains it. It survives the loss of any minority of voters.
     Checkpoint,
+    /// When it is on this node's disk, and in the history on the disk of one keeper. The history survives the loss of any one
+    /// disk, and no leader is needed.
+    Mirrored,
 }
 
 /// The answer to a [`Command`].
@@ -144,6 +157,9 @@ pub enum RefusedCommand {
     /// No stamp could be issued, since the disk is too slow.
     #[error("the disk has not answered in time; nothing was written")]
     DiskBehind,
+    /// The readings are the latest ones, and are not safe in the history.
+    #[error("the readings are not safely stored in the history, so write them again: {0}")]
+    NotStored(String),
     /// The clock was set back, and the entries got new stamps.
     #[error(
         "this node's clock had run ahead and was set back before the write was as safe as asked for; write it again"
@@ -225,6 +241,12 @@ pub enum RefusedCommand {
     /// No alarm rings with this number.
     #[error("no alarm rings with the number {0}")]
     UnknownAlarm(u64),
+    /// The rules that were changed are not the newest.
+    #[error("somebody else has changed the rules meanwhile; nothing was applied")]
+    RulesChanged,
+    /// The leader cannot use these rules.
+    #[error("the rules are refused: {0}")]
+    Rules(String),
     /// This node stopped leading before it was done.
     #[error("this node stopped leading before it could answer; try again")]
     Deposed,

@@ -10,17 +10,21 @@ macro_rules! pages {
             "[alarms]: crate::docs::alarms\n",
             "[architecture]: crate::docs::architecture\n",
             "[backup]: crate::docs::backup\n",
+            "[calibration]: crate::docs::calibration\n",
             "[connect]: crate::docs::connect\n",
             "[decisions]: crate::docs::decisions\n",
+            "[devices]: crate::docs::devices\n",
             "[fusion]: crate::docs::fusion\n",
             "[glossary]: crate::docs::glossary\n",
             "[guide]: crate::docs::guide\n",
             "[history]: crate::docs::history\n",
             "[http]: crate::docs::http\n",
+            "[import]: crate::docs::import\n",
             "[install]: crate::docs::install\n",
             "[measuring]: crate::docs::measuring\n",
             "[protocol]: crate::docs::protocol\n",
             "[regions]: crate::docs::regions\n",
+            "[rules]: crate::docs::rules\n",
             "[scale]: crate::docs::scale\n",
             "[sensors]: crate::docs::sensors\n",
             "[sites]: crate::docs::sites\n",
@@ -41,6 +45,6 @@ macro_rules! pages {
 }
 
 pages! {
-    tutorial guide install sensors history regions sites alarms backup troubleshooting connect http access glossary
-    architecture protocol wire decisions fusion scale measuring verification
+    tutorial guide install sensors history import regions sites alarms rules backup troubleshooting connect devices http access
+    glossary architecture protocol wire decisions fusion calibration scale measuring verification
 }

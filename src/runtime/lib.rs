@@ -9,6 +9,7 @@ pub mod entropy;
 pub mod clock;
 pub mod file;
 pub mod history;
+mod live_rules;
 pub mod runner;
 pub mod storage;
 pub mod task;

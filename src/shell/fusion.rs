@@ -86,6 +86,8 @@ pub struct Fuser {
 /// What is kept while following.
 struct Following {
     changes: Changes,
+    /// The rules that have made the groups.
+    rules: Arc<Rules>,
     groups: Groups,
     regions: Regions,
     /// Changes that are not filed yet.
@@ -162,7 +164,8 @@ impl Fuser {
         let peers = sensors.iter().map(|(channel, unit)| {
             let places = groups.of(&Sensor { node: node.clone(), channel: channel.clone() });
             // What a rule puts together belongs together more surely than what has the same name.
-            places.iter().rev().find_map(|(key, region)| {
+            let is_derived = |key: &GroupKey| key.rule.as_deref().is_some_and(|name| groups.rules().is_derived(name));
+            places.iter().rev().filter(|(key, _)| !is_derived(key)).find_map(|(key, region)| {
                 let estimate = estimated.entry(key).or_insert_with(|| groups.estimate(key, Some(region), now));
                 // The faulty one of three is compared with the two that agree.
                 let is_enough = estimate.status == Status::Ok && estimate.n >= PEERS_MIN && estimate.used >= 2;
@@ -172,10 +175,20 @@ impl Fuser {
         Ok(peers.collect())
     }
 
+    /// What `look` makes of the groups, and of the wall clock that the node believes.
+    pub(crate) async fn with_groups<T>(&self, look: impl FnOnce(&Groups, Wall) -> T) -> Result<T, AskError> {
+        let mut state = self.state.lock().await;
+        let now = self.catch_up(&mut state).await?;
+        Ok(look(&state.as_ref().expect("it has just caught up").groups, now))
+    }
+
     /// Files what has changed, or everything at first; the wall clock that the node believes.
     async fn catch_up(&self, state: &mut Option<Following>) -> Result<Wall, AskError> {
         let now = self.node.clock().now().mono;
-        if state.as_mut().is_none_or(|following| !following.drain() || !following.file(&self.node.params().region)) {
+        let rules = self.node.rules().get();
+        if state.as_mut().is_none_or(|following| {
+            !Arc::ptr_eq(&following.rules, &rules) || !following.drain() || !following.file(&self.node.params().region)
+        }) {
             let before = state.take();
             if before.is_none() {
                 self.stop_when_idle();
@@ -201,10 +214,12 @@ impl Fuser {
             (Regions::known_to(node), held.map(|(key, entry)| (key.to_key(), entry.clone())).collect::<Vec<_>>())
         };
         let (regions, readings) = self.node.inspect(readings).await?;
-        let groups = Groups::new(self.node.params().fusion.clone());
+        let rules = self.node.rules().get();
+        let groups = Groups::new((*rules).clone());
         let fresh = HashMap::new();
         let (forgets, looked_at, asked_at) = (false, now, now);
-        let mut following = Following { changes, groups, regions, fresh, forgets, looked_at, asked_at, smoothers };
+        let mut following =
+            Following { changes, rules, groups, regions, fresh, forgets, looked_at, asked_at, smoothers };
         let own = &self.node.params().region;
         readings.iter().for_each(|(key, entry)| following.put(key, entry, own));
         Ok(following)

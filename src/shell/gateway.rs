@@ -184,7 +184,7 @@ impl Gateway {
             opened,
             history,
             seed: entropy::seed(),
-            notifier: Some(Box::new(notifier)),
+            notifier: Some(Box::new(notifier.clone())),
             observer: None,
         });
         if let Some(old) = old_key {
@@ -192,13 +192,19 @@ impl Gateway {
         }
         let stop = CancellationToken::new();
         let fuser = Fuser::new(node.clone(), config.fusion.smoothing);
-        let diagnoser = Diagnoser::new(node.clone(), fuser.clone(), config.fusion.clone());
-        let intake = Intake::new(node.clone(), diagnoser);
+        let diagnoser = Diagnoser::open(node.clone(), fuser.clone(), config.fusion.clone(), config.data_dir.as_deref());
+        let intake = Intake::new(node.clone(), diagnoser).with_units(config.units);
         let (out, sensed) = mpsc::channel(SENSED_MAX);
-        let sources = Arc::new(sensors::start_from(&positions, &config.sources, &name, clock, &out));
+        let (admit, admission) = tokio::sync::watch::channel(None);
+        let sources = Arc::new(sensors::start_guarded(&admission, &positions, &config.sources, &name, clock, &out));
         let (shown, why) = (sources.clone(), set_aside.as_ref().map(|(_, why)| why.clone()));
         let shown: SourcesStatus = Arc::new(move || shown.status());
         let troubles = Troubles::default();
+        let (noted, since) = (troubles.clone(), clock);
+        notifier.follow(&node, move |watcher, outcome| {
+            let watcher = format!("the heartbeat watcher {watcher:?}");
+            outcome.map_or_else(|why| noted.begin(&watcher, &why, since.now().mono), |()| noted.end(&watcher));
+        });
         let outputs = outputs::start(config.mqtt, config.outputs, &node, &fuser, &troubles);
         let health = Health::new(node.clone(), shown.clone(), intake.clone(), troubles, why);
         let door = if matches!(host, Host::OwnProcess) { Shutdown::of(Program::own()) } else { Shutdown::default() };
@@ -214,6 +220,8 @@ impl Gateway {
             }
             let beginning = begun(node.clone());
             let api = Api::new(node, shown, health, fuser, intake, auth, events);
+            api.use_notifier(notifier);
+            admit.send_replace(Some(crate::http::admission::of(&api)));
             let stop = stop.clone();
             serving = Some(task::spawn(async move {
                 beginning.await;
@@ -269,6 +277,7 @@ impl Gateway {
     pub async fn run(&mut self) -> Result<StopReason, StopError> {
         let outcome = (&mut self.task).await;
         self.stop.cancel();
+        self.intake.save_learned().await;
         outcome.unwrap_or(Ok(StopReason::Left))
     }
 

@@ -2,6 +2,7 @@
 
 pub mod alarms;
 pub mod backup;
+pub mod calibrate;
 pub mod checkpoint;
 pub mod cluster;
 pub mod config;
@@ -20,6 +21,8 @@ pub mod plot;
 pub mod put;
 pub mod regions;
 pub mod restart;
+#[doc(hidden)]
+pub mod rules;
 pub mod secure;
 pub mod sensors;
 pub mod setup;
@@ -72,6 +75,8 @@ pub enum Verb {
     Import(import::ImportArgs),
     /// Show what rings, and try alarms on what was measured
     Alarms(alarms::AlarmsArgs),
+    /// Change groups, sensor settings and alarms on all gateways at once
+    Rules(rules::RulesArgs),
     /// Prove that nobody has changed what was measured
     History(history::HistoryArgs),
     /// Draw readings over time, from the ledger and live
@@ -80,6 +85,8 @@ pub enum Verb {
     Put(put::PutArgs),
     /// Fuse the sensors of a quantity into one answer, and say how sure it is
     Fuse(fuse::FuseArgs),
+    /// Fit offset and gain for the sensors of a group, against a reference or against each other
+    Calibrate(calibrate::CalibrateArgs),
     /// Show the sources of one gateway, and what fails
     Sensors(sensors::SensorsArgs),
     /// Try sources without starting a gateway
@@ -131,10 +138,12 @@ pub fn run(cx: Context, verb: Verb) -> Result<(), CliError> {
         Verb::Watch(args) => wait_for(watch::run(&cx, args)),
         Verb::Import(args) => wait_for(import::run(&cx, args)),
         Verb::Alarms(args) => wait_for(alarms::run(&cx, args)),
+        Verb::Rules(args) => wait_for(rules::run(&cx, args)),
         Verb::History(args) => wait_for(history::run(&cx, args)),
         Verb::Plot(args) => wait_for(plot::run(&cx, args)),
         Verb::Put(args) => wait_for(put::run(&cx, args)),
         Verb::Fuse(args) => wait_for(fuse::run(&cx, args)),
+        Verb::Calibrate(args) => wait_for(calibrate::run(&cx, args)),
         Verb::Sensors(args) => wait_for(sensors::run(&cx, args)),
         Verb::Source(args) => wait_for(source::run(&cx, args)),
         Verb::Checkpoint(args) => wait_for(checkpoint::run(&cx, args)),

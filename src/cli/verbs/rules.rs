@@ -66,23 +66,22 @@ pub async fn run(cx: &Context, args: RulesArgs) -> Result<(), CliError> {
     }
 }
 
-/// Sets keys of the agreed `[[fusion.sensor]]` whose `sensors` is this text, and waits until the running gateways use it.
+/// Sets keys of the agreed `[[fusion.sensor]]` tables with the same `sensors`, and waits until the running gateways use them.
 ///
 /// Null removes a key, and other keys stay. A new table stands first. It begins with the keys of the table in the gateway's
-/// file that has the same `sensors`, since it replaces that.
+/// file that has the same `sensors`, since it replaces that. All tables are one change, which one `rules undo` takes back.
 ///
 /// # Errors
-/// If the rule is refused, the cluster cannot agree, or a running gateway is still behind after 15 s.
+/// If a rule is refused, the cluster cannot agree, or a running gateway is still behind after 15 s.
 pub async fn set_sensor_keys(
     client: &Client,
-    sensors: &str,
-    mut keys: Map<String, Value>,
-) -> Result<RulesApplied, CliError> {
-    keys.insert("sensors".to_owned(), sensors.into());
-    let edit = EditRule { table: SENSOR.to_owned(), keys, create: false };
+    mut tables: impl Iterator<Item = Map<String, Value>>,
+) -> Result<(), CliError> {
+    let Some(keys) = tables.next() else { return Ok(()) };
+    agreed(client).await?;
+    let edit = EditRule { table: SENSOR.to_owned(), keys, more: tables.collect(), create: false };
     let applied = client.command(Method::PATCH, PATH, Some(&edit), TIMEOUT).await?;
-    wait_until_in_use(client, &applied).await?;
-    Ok(applied)
+    wait_until_in_use(client, &applied).await
 }
 
 /// The agreed rules as a gateway knows them.

@@ -11,11 +11,13 @@
 //! The other files pass facts between them: [`agreement`] those of groups and archive, [`spreading`] those of gossip,
 //! [`access`] those of the roster, [`history`] those of the past, [`alarms`] what people are told, [`alone`] the same while nobody
 //! leads, [`top`] those of the top level, [`turns`] who may restart. [`commands`] carries out what clients ask, [`queries`] routes
-//! requests for other gateways, and [`viewing`] makes what is shown.
+//! requests for other gateways, [`rules`] has the agreed rules, and [`viewing`] makes what is shown.
 
 mod access;
 mod alarms;
 mod alone;
+mod receivers;
+mod rules;
 mod sharing;
 mod region;
 mod clients;
@@ -27,6 +29,7 @@ mod top;
 mod turns;
 mod upgrade;
 mod commands;
+mod delivery;
 mod history;
 mod queries;
 mod viewing;
@@ -47,6 +50,7 @@ use crate::hard_state::{Position, Recovered, StoreIdentity};
 use crate::hierarchy::Hierarchy;
 use crate::history::History;
 use crate::hlc::Hlc;
+use crate::id::Channel;
 use crate::id::{ClusterId, GroupId, LinkId, NodeId, PersistSeq, Voter};
 use crate::message::{Message, SessionMessage};
 use crate::notice::Notice;
@@ -56,7 +60,7 @@ use crate::replica::Replica;
 use crate::rng::Rng;
 use crate::roster::Roster;
 use crate::session::Sessions;
-use crate::state::entry::Value;
+use crate::system::Serving;
 use crate::time::{Mono, Now};
 use crate::vec_map::VecMap;
 use crate::writes::Writes;
@@ -65,6 +69,7 @@ use alarms::Alarming;
 use clients::Clients;
 use joining::Joining;
 use region::Region;
+use rules::Ruling;
 use sharing::Sharing;
 use turns::Turns;
 
@@ -91,8 +96,11 @@ pub struct Node {
     joining: Joining,
     clients: Clients,
     alarming: Alarming,
+    ruling: Ruling,
     turns: Turns,
     queries: Queries,
+    /// What this node has last published of each target of outputs. Unlike the entries, it does not expire.
+    deliveries: VecMap<Channel, Serving>,
     /// `None` if the driver keeps no history.
     history: Option<History>,
     /// When the node stops, once it leaves.
@@ -128,8 +136,10 @@ impl Node {
             joining: Joining::default(),
             clients: Clients::default(),
             alarming: Alarming::default(),
+            ruling: Ruling::new(&params),
             turns: Turns::default(),
             queries: Queries::default(),
+            deliveries: VecMap::new(),
             history: recovered.history.map(|found| History::recover(&me, params.history.clone(), found)),
             leave_due: Mono::NEVER,
             me,
@@ -137,10 +147,13 @@ impl Node {
         };
         let (mut writes, mut fx) = (Writes::default(), Vec::new());
         let mut cx = Cx { now, raw_wall: now.wall, rng: &mut rng, writes: &mut writes, fx: &mut fx };
+        node.sharing.keeps_history = node.history.is_some();
+        node.recall_deliveries(&recovered.own);
         node.sharing.restore(&cx, recovered.own, bodies);
         if recovered.cluster.is_some() {
             node.resume(&mut cx, recovered.hard, documents);
         }
+        node.recover_rules();
         node.note_recovered_gaps(&cx, &recovered.ledger, &recovered.thinned);
         node.writes = writes;
         node
@@ -164,6 +177,8 @@ impl Node {
         for effect in &cx.fx[before..] {
             if let Effect::Send { link, .. } = effect {
                 self.sharing.on_sent(now.mono, *link);
+            } else if let Effect::Changed { key, entry } = effect {
+                self.alarming.on_changed(key, entry);
             }
         }
         (self.rng, self.writes) = (rng, writes);
@@ -197,7 +212,11 @@ impl Node {
             Event::Received { link, message } => self.on_message(cx, link, *message),
             Event::Persisted { seq } => self.on_persisted(cx, seq),
             Event::Loaded { content, hash, bytes } => self.archive.on_loaded(cx, content, hash, bytes),
-            Event::Kept { seq, outcome } => self.on_kept(cx, seq, outcome),
+            Event::Kept { seq, outcome } => {
+                if let Some(history) = &mut self.history {
+                    history.on_kept(cx, seq, outcome);
+                }
+            }
             Event::BlockRead { chain, number, block } => {
                 if let Some(history) = &mut self.history {
                     history.on_block_read(chain, number, block);
@@ -220,7 +239,7 @@ impl Node {
                 self.sharing.on_sensed(cx, readings);
             }
             Event::Ailing { reasons } => self.sharing.say_health(cx, reasons),
-            Event::Serving { channel, serving } => self.sharing.publish(cx, channel, Value::of(&serving)),
+            Event::Serving { channel, serving } => self.on_serving(cx, channel, serving),
             Event::Asked { request, command } => self.on_asked(cx, request, command),
             Event::Query { message } => self.on_own_query(cx, *message),
             Event::Leave => self.on_leave(cx),
@@ -315,6 +334,7 @@ impl Node {
                 history.begin(start);
             }
             self.say_chains(cx);
+            self.mind_rules(cx);
         }
         self.sharing.publish_unstamped(cx);
         self.finish_joining(cx);

@@ -46,6 +46,7 @@ use sensorctl_core::system::Addr;
 use sensorctl_core::time::Now;
 use sensorctl_core::view::Activity;
 
+pub use crate::live_rules::LiveRules;
 use changes::Watchers;
 pub use changes::{Change, Changes, Missed};
 use common::Common;
@@ -97,7 +98,7 @@ pub struct Start {
 
 /// Delivers the notifications of alarms.
 pub trait Notify: Send + Sync {
-    /// Sends one notification, with retries. The error says why the receiver did not get it.
+    /// Sends one notification. The error says why the receiver did not get it; the node then asks again.
     fn notify<'a>(&'a self, notification: &'a Notification) -> BoxFuture<'a, Result<(), String>>;
 }
 
@@ -233,7 +234,12 @@ pub fn start(start: Start) -> (NodeHandle, JoinHandle<Result<StopReason, StopErr
     });
     let performer =
         Performer::new(shared.clone(), watchers.clone(), storage.clone(), keeper, params.node.clone(), observer);
-    let driver = Arc::new(Mutex::new(Driver::new(node, performer, Queues([peers, local]), clock)));
+    let driver = Driver::new(node, performer, Queues([peers, local]), clock);
+    let rules = driver.rules.0.clone();
+    if let Some(history) = &history {
+        history.follow(rules.clone(), params.region.clone());
+    }
+    let driver = Arc::new(Mutex::new(driver));
     let handle = NodeHandle {
         inputs: local_inputs,
         driver: shared.driver.get_or_init(|| Arc::downgrade(&driver)).clone(),
@@ -245,6 +251,7 @@ pub fn start(start: Start) -> (NodeHandle, JoinHandle<Result<StopReason, StopErr
         queries: shared.queries.clone(),
         clock,
         params: Arc::new(params),
+        rules,
         leaving: Arc::default(),
     };
     // These end the peer port and the links, also if the task is aborted.

@@ -1,9 +1,17 @@
 //! The JSON of the HTTP API and of `-o json`.
 
 pub mod alarms;
+#[doc(hidden)]
+pub mod calibrations;
+#[doc(hidden)]
+pub mod corrections;
 pub mod events;
+#[doc(hidden)]
+pub mod history_csv;
 pub mod model;
 pub mod overview;
+#[doc(hidden)]
+pub mod rules;
 
 use axum::http::HeaderName;
 use jiff::Timestamp;

@@ -7,6 +7,7 @@ use serde_json::{Map, Value};
 
 use sensorctl_core::id::Hash;
 use sensorctl_core::ledger::document::Chain;
+use sensorctl_core::message::history::HistoryReturn;
 use sensorctl_core::series::Header;
 
 /// `GET /v1/status`, and `sensorctl status -o json` after asking every node for its own part.
@@ -295,7 +296,7 @@ pub struct HistoryRow {
     pub region: String,
     /// The sensor.
     pub channel: String,
-    /// The value, or the mean of all values.
+    /// The value, or what `summary` says of all values.
     pub value: Option<f64>,
     /// Unit of all values.
     pub unit: Option<String>,
@@ -315,9 +316,19 @@ pub struct HistoryRow {
     /// The last value.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last: Option<f64>,
-    /// The number of readings.
+    /// The number of good readings.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub count: Option<u64>,
+    /// The number of readings that are left out: not good, or in a unit that cannot be converted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub excluded: Option<u64>,
+    /// What `value` is: the `mean` by time, the mean `direction`, the `increase` of a counter, or the `share` of the time in
+    /// which a switch was on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub summary: Option<String>,
+    /// Until when the last value holds if no reading follows.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub valid_until: Option<String>,
 }
 
 /// Answer to `GET /v1/history/blocks`: the chains of sealed readings of a region.
@@ -330,6 +341,29 @@ pub struct BlockChains {
     /// Each with its newest block.
     #[schemars(with = "Vec<Map<String, Value>>")]
     pub chains: Vec<Chain>,
+    /// Blocks that the disk of the node that was asked has lost.
+    #[serde(default)]
+    pub damaged: Vec<DamagedBlock>,
+}
+
+/// A block that a gateway's disk has lost.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[doc(hidden)]
+pub struct DamagedBlock {
+    pub node: String,
+    pub store: String,
+    pub number: u64,
+}
+
+/// Answer to `GET /v1/history/tails`: the readings that are in no block yet, as far as one gateway holds them.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[doc(hidden)]
+pub struct Tails {
+    /// `sensorctl/history-tails/v1`.
+    pub schema: String,
+    /// For each chain its pieces, as in the message `HISTORY_RETURN`.
+    #[schemars(with = "Vec<Map<String, Value>>")]
+    pub tails: Vec<HistoryReturn>,
 }
 
 /// Answer to `GET /v1/history/blocks/{node}/{store}`: headers of a chain.
@@ -442,6 +476,9 @@ pub struct Sources {
     /// Its own sensors that are faulty, by channel.
     #[serde(default)]
     pub faults: Vec<FaultRow>,
+    /// The calibration records of its own sensors.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub calibrations: Vec<crate::api::calibrations::CalibrationRow>,
 }
 
 /// A faulty sensor.
@@ -557,6 +594,15 @@ pub struct EstimateRow {
     /// The sensor whose value it is, if it is that of one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub from: Option<FromRow>,
+    /// The part of `sigma` that the sensors have in common. Without it or a reference, `sigma` only tells how well they agree.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub shared_sigma: Option<f64>,
+    /// True if it is the value of reference instruments.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub reference: bool,
+    /// The operation of a derived value: `sum`, `difference`, `minimum`, `maximum` or `dew-point`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub derived: Option<String>,
     /// The part of each sensor, if asked for.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub contributions: Vec<ContributionRow>,
@@ -636,6 +682,20 @@ pub struct SourceStatus {
     pub channels: Vec<String>,
     /// Time since its last reading.
     pub last_reading_ms: Option<u64>,
+    /// What it has left out of its input.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub skipped: Vec<SkippedInput>,
+}
+
+/// A field, a topic or a line that a source leaves out.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct SkippedInput {
+    /// Its name.
+    pub what: String,
+    /// The last reason.
+    pub why: String,
+    /// How often so far.
+    pub count: u64,
 }
 
 /// `GET /v1/roster`: the gateways of a closed cluster.

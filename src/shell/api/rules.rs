@@ -57,6 +57,9 @@ pub struct EditRule {
     /// As in a file. `name`, or `sensors`, and `regions` say which rule is meant; it is made if there is none. Null removes a
     /// key, and other keys stay.
     pub keys: Map<String, Value>,
+    /// The keys of further rules of this kind, which are set in the same change.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub more: Vec<Map<String, Value>>,
     /// Refuse the change if there is a rule of that name.
     #[serde(default)]
     pub create: bool,

@@ -11,7 +11,12 @@ pub mod mqtt;
 pub mod outputs;
 pub mod paths;
 pub mod raw;
+#[doc(hidden)]
+pub mod receivers;
+#[doc(hidden)]
+pub mod rules;
 pub mod sources;
+pub mod units;
 pub mod joined;
 
 mod access;
@@ -19,6 +24,7 @@ mod check;
 mod duration;
 mod error;
 pub mod fusion;
+pub(crate) mod hours;
 mod level;
 mod overrides;
 mod locator;
@@ -87,6 +93,9 @@ pub struct NodeConfig {
     pub outputs: Vec<OutputConfig>,
     /// Local sensors.
     pub sources: Vec<SourceConfig>,
+    /// Units for channels whose readings have none.
+    #[doc(hidden)]
+    pub units: units::UnitRules,
     /// What is allowed and probably not meant, each with its place.
     pub doubts: Vec<String>,
     said: ExplicitSettings,
@@ -172,6 +181,13 @@ impl NodeConfig {
     /// The effective configuration, as a file. It has no token.
     pub fn to_toml(&self) -> String {
         self.raw.to_toml()
+    }
+
+    /// The same without the secrets of receivers.
+    #[doc(hidden)]
+    pub fn to_toml_without_secrets(&self) -> String {
+        let send = self.raw.send.iter().cloned().map(SendConfig::without_secrets).collect();
+        RawNode { send, ..self.raw.clone() }.to_toml()
     }
 }
 

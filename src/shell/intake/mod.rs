@@ -11,10 +11,10 @@ use std::time::Duration;
 
 use tokio::sync::{mpsc, oneshot};
 
-use crate::formats::Readings;
+use crate::formats::{Readings, arrival};
 use crate::intake::diagnosis::Diagnoser;
 use sensorctl_core::event::{Ack, Command, Reply};
-use sensorctl_core::time::Mono;
+use sensorctl_core::time::{Mono, Wall};
 use sensorctl_runtime::runner::{AskError, NodeHandle};
 use sensorctl_runtime::task;
 use sensorctl_runtime::telemetry::fusion::StandingFault;
@@ -48,6 +48,7 @@ pub enum SourceQuery {
 pub struct Intake {
     node: NodeHandle,
     diagnoser: Diagnoser,
+    units: crate::config::units::UnitRules,
     /// When the last readings of the sources reached the node, and how long they took.
     last_sensed: Arc<Mutex<Option<(Mono, Duration)>>>,
 }
@@ -55,7 +56,12 @@ pub struct Intake {
 impl Intake {
     /// Takes readings into `node`, which `diagnoser` watches.
     pub fn new(node: NodeHandle, diagnoser: Diagnoser) -> Self {
-        Self { node, diagnoser, last_sensed: Arc::default() }
+        Self { node, diagnoser, units: Default::default(), last_sensed: Arc::default() }
+    }
+
+    /// The same intake, which gives readings without a unit that of their rule.
+    pub(crate) fn with_units(self, units: crate::config::units::UnitRules) -> Self {
+        Self { units, ..self }
     }
 
     /// Gives a client's readings to the node, after all that were given before. The answer comes once they are as safe as
@@ -64,15 +70,26 @@ impl Intake {
     /// # Errors
     /// [`AskError::Stopped`] if the node has stopped, or is about to.
     pub async fn put(&self, mut readings: Readings, ack: Ack) -> Result<oneshot::Receiver<Reply>, AskError> {
+        self.units.apply(&mut readings);
         self.diagnoser.mark(&mut readings);
         let answered = self.node.order(Command::Put { readings, ack }).await?;
         // Checked last: a put that was queued before the node left is written to disk.
         if self.node.is_leaving() { Err(AskError::Stopped) } else { Ok(answered) }
     }
 
+    /// Moves readings apart that arrived together at `now`, and after the `previous` ones of their sender: see
+    /// [`arrival::spread`]. Waits while that takes them into the future.
+    pub(crate) async fn spread(&self, readings: &mut Readings, now: Wall, previous: &mut Wall) {
+        *previous = arrival::spread(readings, now, (*previous).min(now));
+        if *previous > now {
+            tokio::time::sleep(Duration::from_millis(previous.millis_after(now).unsigned_abs())).await;
+        }
+    }
+
     /// Gives what the sources say to the node until it stops, or the last source does.
     pub async fn run(&self, mut sensed: mpsc::Receiver<Sensed>) {
         while let Some(Sensed { at, mut readings, question }) = sensed.recv().await {
+            self.units.apply(&mut readings);
             self.diagnoser.mark(&mut readings);
             if matches!(question, Some(SourceQuery::Past(_))) {
                 // The newest first: then the node tells others of that one alone, and keeps them all.
@@ -102,6 +119,11 @@ impl Intake {
         self.diagnoser.drop_gone().await;
     }
 
+    /// Writes down what was learned of the own sensors.
+    pub(crate) async fn save_learned(&self) {
+        self.diagnoser.save().await;
+    }
+
     /// The faults of own sensors that stand, by channel.
     pub fn standing_faults(&self) -> Vec<StandingFault> {
         self.diagnoser.standing()
@@ -113,7 +135,7 @@ async fn reply(node: NodeHandle, question: SourceQuery) {
     // Whoever does not wait any more has stopped, as a node has that does not answer.
     match question {
         SourceQuery::Past(answer) => {
-            if node.inspect(|_, _| ()).await.is_ok() {
+            if node.inspect(|_, _| ()).await.is_ok() && !node.is_leaving() {
                 let _ = answer.send(());
             }
         }
@@ -131,6 +153,5 @@ async fn is_kept(node: &NodeHandle) -> Result<bool, AskError> {
     }
     let nothing = Command::Put { readings: Readings::new(), ack: Ack::Disk };
     let reply = node.ask(nothing, DISK_TIMEOUT).await?;
-    let has_trouble = node.inspect(|node, _| node.history().is_some_and(|history| history.trouble().is_some())).await?;
-    Ok(matches!(reply, Reply::Put { .. }) && !has_trouble)
+    Ok(matches!(reply, Reply::Put { .. }))
 }

@@ -185,7 +185,7 @@ impl<'a> Past<'a> {
     ) -> Result<(), CliError> {
         let time = |wall: Wall| Timestamp::from_millisecond(wall.as_millis() as i64).unwrap_or_default();
         let every = by_minutes.then(|| Span(MINUTE).to_string());
-        let past = PastArgs { since: Some(time(period.start)), until: Some(time(period.end)), every };
+        let past = PastArgs { begin: Some(time(period.start).into()), until: Some(time(period.end)), every };
         let patterns: BTreeSet<Option<&str>> = self.rules.iter().map(|rule| rule.rule().sensor.as_deref()).collect();
         let pattern = patterns.first().copied().flatten().filter(|_| patterns.len() == 1).unwrap_or("**");
         let mut pages = Pages::new(self.client, pattern, &past, time(period.start));

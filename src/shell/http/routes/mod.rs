@@ -3,24 +3,31 @@
 mod access_mode;
 mod alarms;
 mod blocks;
+mod calibrations;
 mod checkpoints;
 mod commands;
+mod corrections;
 mod disk;
 mod events;
 mod fuse;
 mod fuse_history;
 mod history;
+mod history_rows;
 pub(super) mod influx;
 mod local_history;
 mod login;
 mod metrics;
 mod overview;
 pub(super) mod readings;
+mod receivers;
 mod rekey;
 mod remote_history;
 mod restart;
 mod roster;
 mod rows;
+mod rule_changes;
+mod rules;
+mod silences;
 mod status;
 mod stream;
 mod tokens;
@@ -45,11 +52,13 @@ pub(super) fn all() -> Routes {
         .read("/v1/node", status::node)
         .read("/v1/tokens", tokens::list)
         .read("/v1/sensors", status::sensors)
+        .read("/v1/calibrations", calibrations::list)
         .read("/v1/roster", roster::roster)
         .read("/v1/access", access_mode::show)
         .read("/v1/disk", disk::disk)
         .read("/v1/readings", readings::list)
         .read("/v1/history", history::history)
+        .read("/v1/history/tails", blocks::tails)
         .read("/v1/history/blocks", blocks::chains)
         .read("/v1/history/blocks/{node}/{store}", blocks::headers)
         .read("/v1/history/blocks/{node}/{store}/{number}", blocks::payload)
@@ -63,6 +72,7 @@ pub(super) fn all() -> Routes {
         .read("/v1/checkpoints/{index}/body", checkpoints::body_at)
         .read("/v1/documents/{hash}", checkpoints::document)
         .read("/v1/alarms", alarms::list)
+        .read("/v1/rules", rules::show)
         .write("/v1/readings", readings::push)
         .open("/ping", influx::ping)
         .open("/health", influx::health)
@@ -79,9 +89,16 @@ pub(super) fn all() -> Routes {
         .admin(Method::DELETE, "/v1/tokens/{*name}", tokens::remove)
         .admin(Method::DELETE, "/v1/gateways/{node}", tokens::keep_out)
         .write("/v1/alarms/{id}/seen", alarms::seen)
+        .admin(Method::PUT, "/v1/rules", rules::replace)
+        .admin(Method::PATCH, "/v1/rules", rules::edit)
+        .admin(Method::POST, "/v1/rules/undo", rules::undo)
+        .admin(Method::POST, "/v1/silences", silences::begin)
+        .admin(Method::DELETE, "/v1/silences/{id}", silences::end)
+        .admin(Method::POST, "/v1/receivers/{name}/test", receivers::test)
         .admin(Method::POST, "/v1/forget/{*what}", commands::forget)
         .admin(Method::DELETE, "/v1/voters/{node}", commands::remove_voter)
         .admin(Method::PUT, "/v1/voters/{node}", commands::allow_voter)
+        .admin(Method::POST, "/v1/history/corrections", corrections::correct)
         .admin(Method::POST, "/v1/rekey", rekey::rekey)
         .admin(Method::POST, "/v1/restart", restart::restart)
         .admin(Method::POST, "/v1/turn", restart::turn)

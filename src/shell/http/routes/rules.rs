@@ -23,6 +23,9 @@ use sensorctl_core::roster::Role;
 use sensorctl_core::system;
 use sensorctl_core::view::Liveness;
 
+/// Further rules of one `PATCH`: more records than these exceed the size of the agreed rules.
+const EDITS_MAX: usize = 1000;
+
 pub(super) async fn show(State(api): State<Api>) -> Result<Json<AgreedRules>, Failure> {
     let (set, view) = api.node.inspect(|node, now| (node.newest_rules().clone(), node.view(now))).await?;
     let history = set.history.iter().rev().cloned();
@@ -118,29 +121,34 @@ pub(super) async fn edit(
     body: Result<Json<EditRule>, JsonRejection>,
 ) -> Result<Json<RulesApplied>, Failure> {
     let Query(query) = query.map_err(|error| Failure::bad_request(error.body_text()))?;
-    let Json(EditRule { table: kind, keys, create }) = body.map_err(|error| Failure::bad_request(error.body_text()))?;
+    let Json(EditRule { table: kind, keys, more, create }) =
+        body.map_err(|error| Failure::bad_request(error.body_text()))?;
     if ![GROUP, SENSOR, ALARM].contains(&kind.as_str()) {
         return Err(Failure::bad_request(format!("`table` is {kind:?}; it must be {GROUP}, {SENSOR} or {ALARM}")));
     }
-    let change = Change::begin(&api, &caller, query).await?;
-    let wanted = Table { kind, regions: Default::default(), keys };
-    let mut all: Vec<_> = change.base.tables.iter().map(|table| (table.kind.as_str(), rules::keys_of(table))).collect();
-    let is_named = |table: &Table| table.kind == wanted.kind && table.name() == wanted.name();
-    let is_meant =
-        |at: &usize| is_named(&change.base.tables[*at]) && all[*at].1.get("regions") == wanted.keys.get("regions");
-    let place = (0..all.len()).find(is_meant);
-    let in_effect = in_effect(&api, &wanted).await?;
-    if create && (in_effect.is_some() || change.base.tables.iter().any(is_named)) {
-        let why = format!("there is a {} {:?} already; choose another name", wanted.kind, wanted.name());
-        return Err(Failure::new(StatusCode::CONFLICT, "refused", why));
+    if more.len() > EDITS_MAX {
+        return Err(Failure::bad_request(format!("`more` has {} rules; at most {EDITS_MAX} fit", more.len())));
     }
-    let place = place.unwrap_or_else(|| {
-        // The first rule that names a sensor counts.
-        let place = if wanted.kind == SENSOR { 0 } else { all.len() };
-        all.insert(place, (&wanted.kind, in_effect.unwrap_or_default()));
-        place
-    });
-    all[place].1.extend(wanted.keys.clone());
+    let change = Change::begin(&api, &caller, query).await?;
+    let mut all: Vec<_> = change.base.tables.iter().map(|table| (table.kind.as_str(), rules::keys_of(table))).collect();
+    for keys in [keys].into_iter().chain(more) {
+        let wanted = Table { kind: kind.clone(), regions: Default::default(), keys };
+        let key = wanted.name_key();
+        let is_named = |(of, keys): &(&str, Map<String, Value>)| *of == kind && keys.get(key) == wanted.keys.get(key);
+        let place = all.iter().position(|it| is_named(it) && it.1.get("regions") == wanted.keys.get("regions"));
+        let in_effect = in_effect(&api, &wanted).await?;
+        if create && (in_effect.is_some() || all.iter().any(is_named)) {
+            let why = format!("there is a {kind} {:?} already; choose another name", wanted.name());
+            return Err(Failure::new(StatusCode::CONFLICT, "refused", why));
+        }
+        let place = place.unwrap_or_else(|| {
+            // The first rule that names a sensor counts.
+            let place = if kind == SENSOR { 0 } else { all.len() };
+            all.insert(place, (&kind, in_effect.unwrap_or_default()));
+            place
+        });
+        all[place].1.extend(wanted.keys);
+    }
     let text = all.iter().map(|(kind, keys)| rules::render_keys(kind, keys)).collect();
     apply(&api, &change, ReplaceRules { text, base: Some(change.base.number), dry_run: false }).await.map(Json)
 }

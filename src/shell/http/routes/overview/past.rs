@@ -19,6 +19,7 @@ use crate::http::routes::readings::parse_pattern;
 use crate::http::state::Api;
 use crate::offload::offload;
 use crate::regions::Regions;
+use crate::spans::Spans;
 use crate::status::rooms::rounded;
 use sensorctl_core::fusion::estimate::{Estimate, Status, Subject};
 use sensorctl_core::fusion::groups::Groups;
@@ -109,12 +110,13 @@ impl ChartCache {
             let mut all = self.lines.lock().expect("no holder panics");
             all.get_mut(&window.step).and_then(|lines| lines.front.take()).filter(|(slot, _)| *slot == from)
         };
+        let front = front.filter(|(_, groups)| *groups.rules() == *api.node.rules().get());
         let since = match &front {
             Some(_) => window.start(from),
             None => Wall::from_millis((from * window.step).saturating_sub(LEAD_MS)),
         };
         let said = said(api, since, window.start(to + 1), window.step).await?;
-        let mut groups = front.map_or_else(|| Groups::new(api.node.params().fusion.clone()), |(_, groups)| groups);
+        let mut groups = front.map_or_else(|| Groups::new((*api.node.rules().get()).clone()), |(_, groups)| groups);
         let past = self.clone();
         let compute = move || {
             let mut found = Vec::new();
@@ -204,7 +206,7 @@ pub(super) async fn said(api: &Api, since: Wall, until: Wall, every: u64) -> Res
     let mut from = since;
     while from < until {
         let pattern = parse_pattern(None)?;
-        let asked = HistoryRequest { pattern, since: from, until, every: Some(every), limit: LIMIT_MAX };
+        let asked = HistoryRequest { pattern, since: from, until, every: Some(Spans::fixed(every)), limit: LIMIT_MAX };
         let page = page(api, asked, false).await?;
         for row in page.rows {
             let Some(time) = moment(&row.time, until) else { continue };
