@@ -334,7 +334,9 @@ impl Checked {
             Of::Sensors(pattern) => pattern.matches(region.as_str(), key.origin.as_str(), &key.channel.written()),
             Of::Groups(names) => {
                 let mut groups = fusion.groups_of(&key.origin, &key.channel);
-                names.one.as_deref() == Some(region.as_str()) || groups.any(|(name, _)| names.matches(&name))
+                fusion.params().derived.iter().any(|rule| names.matches(&rule.name))
+                    || names.one.as_deref() == Some(region.as_str())
+                    || groups.any(|(name, _)| names.matches(&name))
             }
             Of::Gateways(_) | Of::Regions(_) => false,
         }

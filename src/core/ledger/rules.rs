@@ -13,6 +13,7 @@ use serde_json::{Map, Value};
 
 use crate::alarm::rule::Rule;
 use crate::alarm::silence::Silence;
+use crate::fusion::derived::DerivedRule;
 use crate::fusion::params::{GroupRule, Rules, SensorRule};
 use crate::id::{NodeId, RegionId};
 use crate::pattern::{OPTIONS, Pattern};
@@ -21,6 +22,7 @@ use crate::time::Wall;
 /// Kinds of tables, as files name them.
 pub const GROUP: &str = "fusion.group";
 pub const SENSOR: &str = "fusion.sensor";
+pub const DERIVED: &str = "fusion.derived";
 pub const ALARM: &str = "alarm";
 
 /// The history has at most this many changes, and the newest ones that fit into these bytes.
@@ -48,7 +50,7 @@ pub struct Table {
     /// Where it applies; everywhere if empty.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub regions: BTreeSet<RegionId>,
-    /// A [`GroupRule`], a [`SensorRule`] or a [`Rule`].
+    /// A [`GroupRule`], a [`SensorRule`], a [`DerivedRule`] or a [`Rule`].
     pub keys: Map<String, Value>,
 }
 
@@ -158,10 +160,15 @@ impl RuleSet {
     /// If a table is of a newer version, or the rules are refused.
     pub fn fusion(&self, local: &Rules, members: &[(NodeId, RegionId)]) -> Result<Rules, String> {
         let (mut groups, mut sensors) = (Vec::<GroupRule>::new(), Vec::<SensorRule>::new());
+        let mut derived = Vec::<DerivedRule>::new();
         for table in &self.tables {
             match table.kind.as_str() {
                 GROUP => groups.push(narrowed_group(table.read()?, &table.regions, members)),
                 SENSOR => sensors.extend(narrowed_sensors(table.read()?, &table.regions)),
+                DERIVED if table.regions.is_empty() => derived.push(table.read()?),
+                DERIVED => {
+                    return Err(format!("{DERIVED} {:?} cannot have regions; give them to its groups", table.name()));
+                }
                 ALARM => {}
                 other => return Err(format!("this version knows no [[{other}]]")),
             }
@@ -169,6 +176,8 @@ impl RuleSet {
         let mut params = local.params().clone();
         params.groups.retain(|own| groups.iter().all(|agreed| agreed.name != own.name));
         params.sensors.retain(|own| sensors.iter().all(|agreed| agreed.sensors != own.sensors));
+        params.derived.retain(|own| derived.iter().all(|agreed| agreed.name != own.name));
+        params.derived.splice(..0, derived);
         params.groups.splice(..0, groups);
         params.sensors.splice(..0, sensors);
         Rules::new(params).map_err(|error| error.to_string())
@@ -246,6 +255,16 @@ mod tests {
         assert_eq!(set.history.len(), 1);
         assert_eq!(set.undo(Wall::default(), String::new()).unwrap().tables, [large(7)]);
         assert_eq!((0..50).fold(RuleSet::default(), |set, _| next(&set, &[])).history.len(), CHANGES_MAX);
+    }
+
+    #[test]
+    fn a_derived_value_is_agreed_for_all_regions_or_refused() {
+        let keys = json!({ "name": "total", "operation": "sum", "of": ["*/power"] });
+        let fusion = |regions| {
+            next(&RuleSet::default(), &[table(DERIVED, regions, keys.clone())]).fusion(&Rules::default(), &[])
+        };
+        assert_eq!(fusion(&[]).unwrap().params().derived[0].name, "total");
+        assert!(fusion(&["eu"]).unwrap_err().contains("cannot have regions"));
     }
 
     #[test]

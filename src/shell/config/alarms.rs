@@ -165,7 +165,8 @@ pub(super) fn doubts(raw: &RawNode, sends: &[SendConfig], mut add: impl FnMut(&[
 
 /// Why an alarm on this group may match nothing.
 fn unknown_group(group: &str, raw: &RawNode) -> Option<String> {
-    let known: Vec<&str> = raw.fusion.group.iter().map(|rule| rule.name.as_str()).collect();
+    let derived = raw.fusion.derived.iter().map(|rule| rule.name.as_str());
+    let known: Vec<&str> = raw.fusion.group.iter().map(|rule| rule.name.as_str()).chain(derived).collect();
     let is_templated =
         |name: &&str| name.contains('{') || group.strip_prefix(*name).is_some_and(|it| it.starts_with('/'));
     let is_region = group == raw.node.region || raw.cluster.voters.contains_key(group);

@@ -261,7 +261,8 @@ impl<'a> Session<'a> {
                     key.channel,
                     reading.unit.as_deref(),
                 );
-                let is_stale = now.wall.millis_after(reading.time) > rules.params().ttl_ms as i64;
+                let ttl_ms = rules.ttl_ms(regions.get(key.origin).unwrap_or(&own), key.origin, key.channel);
+                let is_stale = now.wall.millis_after(reading.time) > ttl_ms as i64;
                 Some(single(&prefix, key, reading, kind, is_stale))
             };
             wanted.filter_map(topic).collect()
@@ -299,7 +300,7 @@ impl<'a> Session<'a> {
     }
 }
 
-/// The topic of one sensor. One that has been silent for longer than `fusion.ttl` has no value.
+/// The topic of one sensor. One that has been silent for longer than its `ttl` has no value.
 fn single(prefix: &str, key: KeyRef<'_>, reading: Reading, kind: Kind, is_stale: bool) -> Topic {
     let (gateway, channel) = (key.origin.as_str(), key.channel.written());
     let topic = format!("{prefix}/sensor/{gateway}/{}", topic_part(&channel));
