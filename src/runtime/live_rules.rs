@@ -5,7 +5,7 @@ use std::sync::{Arc, PoisonError, RwLock};
 use sensorctl_core::fusion::params::Rules;
 
 /// Follows the fusion rules of a node. Cheap to clone, and keeps nothing of the node alive.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 #[doc(hidden)]
 pub struct LiveRules(Arc<RwLock<Arc<Rules>>>);
 

@@ -62,6 +62,25 @@ fn readings_are_struck_out_written_again_and_moved_and_each_correction_is_listed
 }
 
 #[test]
+fn a_gateway_that_once_took_readings_over_does_not_show_them_after_they_are_struck_out() {
+    let (c, nodes) = (Cluster::of(5), ["gw-1", "gw-2", "gw-3", "gw-4", "gw-5"]);
+    let everywhere = |wanted: &[f64]| {
+        c.until("all agree", || nodes.iter().all(|node| values(&c, node, "gw-3:temp", &[]) == wanted).then_some(()));
+    };
+    c.ok(&["cluster", "start", "--detach", "--config", &c.file()]);
+    import(&c, "gw-3", &[4.0, 40.0], &[]);
+    everywhere(&[4.0, 40.0]);
+    // Its keepers take its readings into their own history, which their keepers hold too.
+    c.ok(&["cluster", "stop"]);
+    fs::remove_dir_all(c.dir("gw-3").join("data/history")).unwrap();
+    c.ok(&["cluster", "start", "--detach"]);
+    everywhere(&[4.0, 40.0]);
+    c.ok(&["history", "strike", "gw-3:temp", "--since", "2024-01-01T00:01Z", "--until", "2024-01-01T00:02Z"]);
+    everywhere(&[4.0]);
+    nodes.iter().for_each(|node| assert_eq!(values(&c, node, "gw-3:temp", &["--every", "1d"]), [4.0], "{node}"));
+}
+
+#[test]
 fn a_backup_restores_the_history_of_all_gateways_onto_empty_disks() {
     let c = Cluster::start();
     import(&c, "gw-2", &[1.0, 2.0, 3.0], &[]);

@@ -46,13 +46,18 @@ impl Cluster {
 
     /// Written down, not yet started.
     pub fn prepare() -> Self {
+        Self::of(3)
+    }
+
+    /// The same with so many gateways.
+    pub fn of(count: usize) -> Self {
         let home = tempfile::tempdir().unwrap();
-        let addrs = free(6);
-        let (peers, apis) = (addrs[..3].to_vec(), addrs[3..].to_vec());
+        let addrs = free(2 * count);
+        let (peers, apis) = (addrs[..count].to_vec(), addrs[count..].to_vec());
         let mut text = "name = \"test\"\n[defaults.consensus]\ncheckpoint_interval = \"300ms\"\n\
                         voter_replace_after = \"2s\"\n"
             .to_owned();
-        for i in 0..3 {
+        for i in 0..count {
             let (id, listen, api) = (i + 1, &peers[i], &apis[i]);
             write!(text, "[[nodes]]\nid = \"gw-{id}\"\nlisten = \"{listen}\"\napi = \"{api}\"\n").unwrap();
             write!(text, "[[nodes.sources]]\nkind = \"simulated\"\ninterval = \"100ms\"\nseed = {id}\n").unwrap();

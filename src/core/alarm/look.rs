@@ -145,7 +145,11 @@ pub fn excursions(rules: &[Checked], before: &Scene<'_>, changes: &[(Key, Readin
         for (at, rule) in rules.iter().enumerate().filter(|(_, rule)| rule.is_instant()) {
             let Of::Sensors(pattern) = &rule.of else { continue };
             if pattern.matches(before.region.as_str(), key.origin.as_str(), &key.channel.written()) {
-                add(at, &About { sensor: Some(key.to_string()), ..About::default() }, of_sensor(rule, reading, before));
+                add(
+                    at,
+                    &About { sensor: Some(key.to_string()), ..About::default() },
+                    of_sensor(rule, key, reading, before),
+                );
             }
         }
         let Some(groups) = groups.as_mut().filter(|_| estimates < EXCURSION_ESTIMATES_MAX) else { continue };

@@ -35,6 +35,7 @@ use std::sync::{Arc, Mutex, MutexGuard, RwLock};
 
 use tracing::{info, warn};
 
+use crate::live_rules::LiveRules;
 use crate::storage::disk_bytes;
 use sensorctl_core::id::{RegionId, Voter};
 use sensorctl_core::keeping::{Block, Keep};
@@ -73,7 +74,7 @@ struct Inner {
     /// Held by whoever writes.
     tails: Mutex<Tails>,
     /// The rules that say how each channel is summed up, and the region that they are applied to.
-    profiles: RwLock<Option<(crate::live_rules::LiveRules, RegionId)>>,
+    profiles: RwLock<Option<(LiveRules, RegionId)>>,
 }
 
 #[derive(Default)]

@@ -54,7 +54,8 @@ impl Stretch {
 
 impl History {
     /// From now on channels are summed up by the rules in effect, as they apply to this region.
-    pub(crate) fn follow(&self, rules: LiveRules, region: RegionId) {
+    #[doc(hidden)]
+    pub fn follow(&self, rules: LiveRules, region: RegionId) {
         *self.0.profiles.write().expect("no holder panics") = Some((rules, region));
     }
 

@@ -58,7 +58,7 @@ impl Period {
         mut take: impl FnMut(HistoryRow),
     ) -> Result<bool, CliError> {
         let every = is_summed.then(|| format!("{}ms", self.every_ms));
-        let past = PastArgs { since: Some(self.since), until: Some(self.until), every };
+        let past = PastArgs { begin: Some(self.since.into()), until: Some(self.until), every };
         let mut pages = Pages::new(client, pattern, &past, self.since);
         let mut are_good = None;
         while let Some(page) = pages.next().await? {

@@ -23,7 +23,7 @@ use crate::config::Span;
 use crate::http::error::Failure;
 use crate::http::routes::local_history::{HistoryRequest, read};
 use crate::http::routes::readings::parse_pattern;
-use crate::http::routes::remote_history;
+use crate::http::routes::remote_history::{self, Answers};
 use crate::http::signature::JsonOrCsv;
 use crate::http::state::Api;
 use crate::regions::Regions;
@@ -132,8 +132,9 @@ pub(super) async fn page(api: &Api, asked: HistoryRequest, here: bool) -> Result
         asked.every.is_some() || row.count.is_none() || !damaged.iter().any(|it| it.as_str() == row.node)
     });
     let mut silent: Vec<String> = damaged.iter().filter(|_| here).map(ToString::to_string).collect();
-    let answers = if here { Vec::new() } else { remote_history::ask(api, &asked, sources, &damaged).await? };
-    for answer in answers {
+    let answers = if here { Answers::default() } else { remote_history::ask(api, &asked, sources, &damaged).await? };
+    rows.retain(|(_, row)| !answers.superseded.contains(&row.node));
+    for answer in answers.pages {
         match answer {
             Ok((theirs, their_next)) => {
                 rows.extend(theirs);

@@ -40,6 +40,18 @@ pub(super) struct Source {
     /// True if this gateway holds its history, as far as it knows.
     is_held: bool,
     is_alive: bool,
+    /// True if this gateway is one of its keepers.
+    is_kept: bool,
+}
+
+/// What others have answered.
+#[derive(Default)]
+pub(super) struct Answers {
+    /// An error names the gateway or region whose readings are missing.
+    pub pages: Vec<Result<Page, String>>,
+    /// Gateways that have answered for themselves, and whose corrections do not come here. What is left here of their past,
+    /// from a time as their keeper, may have been struck out since.
+    pub superseded: BTreeSet<String>,
 }
 
 /// The gateways of this region whose past the pattern can match, also if they have no current reading.
@@ -63,24 +75,30 @@ pub(super) fn sources(node: &Node, regions: &Regions, pattern: &Pattern) -> Vec<
             }
         }
         let (is_held, is_alive) = (history.holds(&origin), history.members().any(|member| *member == origin));
-        Source { started: info_of(node, &origin).map(|info| info.start.wall()), origin, keepers, is_held, is_alive }
+        let is_kept = history.keepers_of(&origin).any(|keeper| keeper == me);
+        let started = info_of(node, &origin).map(|info| info.start.wall());
+        Source { started, origin, keepers, is_held, is_alive, is_kept }
     };
     origins.into_iter().filter(is_wanted).map(source).collect()
 }
 
-/// The pages of all others. An error names the gateway or region whose readings are missing. Of the gateways in `damaged`
-/// this one has lost something.
+/// Asks all others. Of the gateways in `damaged` this one has lost something.
 pub(super) async fn ask(
     api: &Api,
     asked: &HistoryRequest,
     mut sources: Vec<Source>,
     damaged: &BTreeSet<NodeId>,
-) -> Result<Vec<Result<Page, String>>, Failure> {
+) -> Result<Answers, Failure> {
     sources.iter_mut().for_each(|source| source.is_held &= !damaged.contains(&source.origin));
-    let near = stream::iter(sources).map(|source| ask_source(api, asked, source)).buffered(AT_ONCE).concat();
+    let near = stream::iter(sources).map(|source| ask_source(api, asked, source)).buffered(AT_ONCE).collect::<Vec<_>>();
     let others = regions::matching(api, Some(&asked.pattern)).await?;
     let of_region = |region: &RegionId| path(asked, &asked.pattern.for_region(region.as_str()), asked.until);
-    let (mut pages, far) = tokio::join!(near, regions::ask::<HistoryPage>(api, others, REGION_TIMEOUT, of_region));
+    let (near, far) = tokio::join!(near, regions::ask::<HistoryPage>(api, others, REGION_TIMEOUT, of_region));
+    let Answers { mut pages, mut superseded } = Answers::default();
+    for answers in near {
+        pages.extend(answers.pages);
+        superseded.extend(answers.superseded);
+    }
     for (region, answer) in far {
         match answer {
             Ok((_, mut page)) => {
@@ -90,14 +108,14 @@ pub(super) async fn ask(
             Err(_) => pages.push(Err(format!("region {region}"))),
         }
     }
-    Ok(pages)
+    Ok(Answers { pages, superseded })
 }
 
-async fn ask_source(api: &Api, asked: &HistoryRequest, source: Source) -> Vec<Result<Page, String>> {
-    let Source { origin, keepers, started, is_held, is_alive } = source;
+async fn ask_source(api: &Api, asked: &HistoryRequest, source: Source) -> Answers {
+    let Source { origin, keepers, started, is_held, is_alive, is_kept } = source;
     let is_own = origin == api.node.params().node;
     if is_held && is_alive && !is_own {
-        return Vec::new();
+        return Answers::default();
     }
     let pattern = asked.pattern.for_node(origin.as_str());
     let mut pages = Vec::new();
@@ -123,7 +141,8 @@ async fn ask_source(api: &Api, asked: &HistoryRequest, source: Source) -> Vec<Re
     if !is_whole {
         pages.push(Err(origin.to_string()));
     }
-    pages
+    let superseded = (has_origin && !is_own && !is_kept).then(|| origin.to_string());
+    Answers { pages, superseded: superseded.into_iter().collect() }
 }
 
 fn path(asked: &HistoryRequest, pattern: &str, until: Wall) -> String {

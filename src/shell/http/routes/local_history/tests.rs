@@ -5,6 +5,7 @@ use sensorctl_core::id::{Hash, RegionId, StoreId, Voter};
 use sensorctl_core::keeping::{Block, Keep, Piece, TailPosition};
 use sensorctl_core::reading::Quality;
 use sensorctl_core::series::{Header, Sample, Sealed, pack};
+use sensorctl_runtime::runner::LiveRules;
 use sensorctl_runtime::storage::Depth;
 
 /// Midnight in UTC.
@@ -29,7 +30,7 @@ impl Past {
     fn new() -> Self {
         let chain = Voter { node: "gw-1".parse().unwrap(), store: StoreId(1) };
         let (store, _) = History::open(None, &chain, 1 << 30, Depth::System);
-        store.follow(Default::default(), RegionId::new("main").unwrap());
+        store.follow(LiveRules::default(), RegionId::new("main").unwrap());
         Self { store, chain, blocks: 0, tail: Vec::new() }
     }
 
