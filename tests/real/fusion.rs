@@ -142,14 +142,6 @@ fn post(c: &Cluster, readings: &[Value]) {
     assert_eq!(answer.unwrap().0, 200);
 }
 
-/// Stops the cluster, and starts it with these rules added.
-fn restart(c: &Cluster, rules: &str) {
-    c.ok(&["cluster", "stop"]);
-    let text = std::fs::read_to_string(c.file()).unwrap();
-    std::fs::write(c.file(), text.replacen("[[nodes]]", &format!("{rules}\n[[nodes]]"), 1)).unwrap();
-    c.ok(&["cluster", "start", "--detach", "--config", &c.file()]);
-}
-
 const HALL: &str = "[[defaults.fusion.group]]\nname = \"hall\"\nchannels = [\"hall/*/heat\"]\n";
 
 #[test]
@@ -188,7 +180,8 @@ fn records_that_are_fitted_against_a_reference_correct_the_estimate_and_checkpoi
 
     let said = c.ok(&against);
     let tables = &said[said.find("[[fusion.sensor]]").unwrap()..];
-    restart(&c, &tables.replace("[[fusion.", "[[defaults.fusion."));
+    drop(c);
+    let c = with(&format!("{HALL}{}", tables.replace("[[fusion.", "[[defaults.fusion.")));
     post(&c, &all(20.0));
     c.ok(&["--node", "gw-1", "put", "lab/heat", "20.0", "--unit", "°C", "--ack", "checkpoint"]);
     let index = c.json(&["--node", "gw-1", "checkpoint", "latest"])["checkpoint"]["index"].to_string();
@@ -232,7 +225,8 @@ fn a_stuck_sensor_is_still_marked_after_a_restart() {
         c.json(&["--node", "gw-1", "get", "hall/a/heat"])["readings"][0]["note"].as_str().map(str::to_owned)
     };
     c.until("it is marked", || note().filter(|note| note.starts_with("stuck")));
-    restart(&c, "");
+    c.ok(&["cluster", "stop"]);
+    c.ok(&["cluster", "start", "--detach", "--config", &c.file()]);
     assert!(note().is_some_and(|note| note.starts_with("stuck: has said 20 °C")));
 }
 

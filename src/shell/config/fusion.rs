@@ -86,7 +86,8 @@ pub(super) fn doubts(raw: &RawNode, rules: &Rules) -> Vec<(Vec<String>, String)>
             found.push((at(&["sensor", &place.to_string(), "sensors"]), why));
         }
     }
-    for (place, rule) in r.derived.iter().enumerate() {
+    // Rules that were refused have no groups to look for.
+    for (place, rule) in r.derived.iter().enumerate().filter(|(_, rule)| rules.is_derived(&rule.name)) {
         let groups = rule.of.iter().filter_map(|input| Some(input.rsplit_once(':')?.0));
         for group in groups.filter(|group| !group.contains(['*', '?', '[']) && rules.rule_of(group).is_none()) {
             let why =

@@ -64,7 +64,7 @@ pub struct Errors {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unfit {
     /// It has too few values at the times of the reference or of its peers.
-    #[error("it has {0} values to compare, and {ROWS_MIN} are needed")]
+    #[error("too few values to compare: {0} of the {ROWS_MIN} that are needed")]
     TooFew(usize),
     /// It is stuck, or measures something else.
     #[error("it does not follow the values that it is compared with")]
