@@ -258,3 +258,21 @@ fn a_derived_value_is_shown_has_a_past_and_rings() {
         Some(c.run(&["alarms"]).stdout).filter(|said| String::from_utf8_lossy(said).contains("1623"))
     });
 }
+
+#[test]
+fn agreed_derived_values_have_no_past_value_while_an_input_is_silent() {
+    let c = with("");
+    let file = c.dir("gw-1").with_extension("rules.toml");
+    let rules = "[[fusion.derived]]\nname = \"loop\"\noperation = \"difference\"\nof = [\"pipe/flow\", \"pipe/back\"]\n\
+                 [[fusion.derived]]\nname = \"all\"\noperation = \"sum\"\nof = [\"pipe/*\"]\nquantity = \"flow\"\n";
+    std::fs::write(&file, rules).unwrap();
+    c.ok(&["rules", "apply", file.to_str().unwrap()]);
+    let reading = |channel: &str, value: f64, hour: u32| json!({"channel": channel, "value": value, "unit": "W", "time": format!("2026-01-01T{hour}:00:00Z")});
+    post(&c, &[reading("pipe/flow", 50.0, 10), reading("pipe/back", 30.0, 10), reading("pipe/flow", 55.0, 12)]);
+    let period = ["--node", "gw-1", "--since", "2026-01-01T10:00Z", "--until", "2026-01-01T13:00Z", "--every", "1h"];
+    for (name, value) in [("loop", 20.0), ("all", 80.0)] {
+        let past = c.json(&[&["fuse", "flow", "--group", name][..], &period].concat());
+        let values: Vec<_> = past["estimates"].as_array().unwrap().iter().map(|it| it["value"].as_f64()).collect();
+        assert_eq!(values, [Some(value), None], "{past}");
+    }
+}

@@ -13,6 +13,7 @@ use serde_json::{Map, Value};
 
 use crate::alarm::rule::Rule;
 use crate::alarm::silence::Silence;
+use crate::fusion::derived::DerivedRule;
 use crate::fusion::params::{GroupRule, Rules, SensorRule};
 use crate::id::{NodeId, RegionId};
 use crate::pattern::{OPTIONS, Pattern};
@@ -20,6 +21,7 @@ use crate::time::Wall;
 
 /// Kinds of tables, as files name them.
 pub const GROUP: &str = "fusion.group";
+pub const DERIVED: &str = "fusion.derived";
 pub const SENSOR: &str = "fusion.sensor";
 pub const ALARM: &str = "alarm";
 
@@ -158,8 +160,16 @@ impl RuleSet {
     /// If a table is of a newer version, or the rules are refused.
     pub fn fusion(&self, local: &Rules, members: &[(NodeId, RegionId)]) -> Result<Rules, String> {
         let (mut groups, mut sensors) = (Vec::<GroupRule>::new(), Vec::<SensorRule>::new());
+        let mut derived = Vec::<DerivedRule>::new();
         for table in &self.tables {
             match table.kind.as_str() {
+                DERIVED if table.regions.is_empty() => derived.push(table.read()?),
+                DERIVED => {
+                    return Err(format!(
+                        "derived {:?}: it is computed in every region; remove `regions`",
+                        table.name()
+                    ));
+                }
                 GROUP => groups.push(narrowed_group(table.read()?, &table.regions, members)),
                 SENSOR => sensors.extend(narrowed_sensors(table.read()?, &table.regions)),
                 ALARM => {}
@@ -169,6 +179,8 @@ impl RuleSet {
         let mut params = local.params().clone();
         params.groups.retain(|own| groups.iter().all(|agreed| agreed.name != own.name));
         params.sensors.retain(|own| sensors.iter().all(|agreed| agreed.sensors != own.sensors));
+        params.derived.retain(|own| derived.iter().all(|agreed| agreed.name != own.name));
+        params.derived.splice(..0, derived);
         params.groups.splice(..0, groups);
         params.sensors.splice(..0, sensors);
         Rules::new(params).map_err(|error| error.to_string())
@@ -256,6 +268,7 @@ mod tests {
         let tables = [
             table(GROUP, &["eu"], json!({ "name": "cold", "channels": ["new/*"] })),
             table(SENSOR, &["us"], json!({ "sensors": "new/*", "sigma": 0.5 })),
+            table(DERIVED, &[], json!({ "name": "all", "operation": "sum", "of": ["new/*"] })),
         ];
         let members = [("a", "eu"), ("b", "us")].map(|(n, r)| (NodeId::new(n).unwrap(), RegionId::new(r).unwrap()));
         let rules = next(&RuleSet::default(), &tables).fusion(&local.unwrap(), &members).unwrap();
@@ -267,5 +280,6 @@ mod tests {
         assert_eq!(of(0, "new/temp"), ("cold".to_owned(), None));
         assert_eq!(of(1, "new/temp"), (String::new(), Some(0.5)));
         assert_eq!(of(0, "old/temp").0, "own");
+        assert!(rules.is_derived("all"));
     }
 }

@@ -8,7 +8,7 @@ use crate::alarm::post::ReceiverStates;
 use crate::alarm::rule::{NAME_BYTES_MAX, Rule};
 use crate::fusion::params::{FusionParams, Rules};
 use crate::id::{Hash, RegionId};
-use crate::ledger::rules::{ALARM, GROUP, RuleSet, SENSOR};
+use crate::ledger::rules::{ALARM, DERIVED, GROUP, RuleSet, SENSOR};
 
 /// The channel of [`RulesReport`].
 pub const CHANNEL: &str = "@rules";
@@ -63,7 +63,8 @@ pub fn digests(fusion: &Rules, alarms: &[Rule], agreed: &RuleSet, region: &Regio
     let params = fusion.params();
     let groups = params.groups.iter().map(|rule| (GROUP, &rule.name, digest(rule)));
     let sensors = params.sensors.iter().map(|rule| (SENSOR, &rule.sensors, digest(rule)));
-    let all = alarms.iter().map(|rule| (ALARM, &rule.name, digest(rule))).chain(groups).chain(sensors);
+    let derived = params.derived.iter().map(|rule| (DERIVED, &rule.name, digest(rule)));
+    let all = alarms.iter().map(|rule| (ALARM, &rule.name, digest(rule))).chain(groups).chain(derived).chain(sensors);
     let mut counting = all.filter(|(kind, name, _)| !agreed.has(kind, name, region));
     let short =
         |name: &str| name.char_indices().take_while(|(at, _)| *at < NAME_BYTES_MAX).map(|(_, c)| c).collect::<String>();
@@ -71,7 +72,7 @@ pub fn digests(fusion: &Rules, alarms: &[Rule], agreed: &RuleSet, region: &Regio
         counting.by_ref().take(LISTED_MAX).map(|(kind, name, digest)| (format!("{kind} {}", short(name)), digest));
     let mut digests: BTreeMap<String, String> = listed.collect();
     let others: Vec<_> = counting.collect();
-    let settings = FusionParams { groups: Vec::new(), sensors: Vec::new(), ..params.clone() };
+    let settings = FusionParams { groups: Vec::new(), sensors: Vec::new(), derived: Vec::new(), ..params.clone() };
     if settings != FusionParams::default() || !others.is_empty() {
         digests.insert(SETTINGS.to_owned(), digest(&(settings, others)));
     }

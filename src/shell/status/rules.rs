@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use sensorctl_core::id::{NodeId, RegionId};
-use sensorctl_core::ledger::rules::{ALARM, GROUP};
+use sensorctl_core::ledger::rules::{ALARM, DERIVED, GROUP};
 use sensorctl_core::ledger::rules_report::{Flaws, RulesReport};
 use sensorctl_core::view::{Liveness, View};
 
@@ -152,7 +152,11 @@ impl Reports {
                     format!("{}{}", if digest.is_some() { "" } else { "not on " }, named(nodes))
                 };
                 let sides: Vec<String> = versions.iter().take(NAMED_MAX).map(side).collect();
-                let list = if is_alarm || name.starts_with(GROUP) { &mut reasons } else { &mut notes };
+                let list = if is_alarm || [GROUP, DERIVED].iter().any(|kind| name.starts_with(kind)) {
+                    &mut reasons
+                } else {
+                    &mut notes
+                };
                 list.push(format!("the files of gateways differ in the rule `{name}` ({})", sides.join(" | ")));
             }
         }

@@ -2,8 +2,8 @@ use tempfile::NamedTempFile;
 
 use super::conflicts::Conflicts;
 use super::*;
-use crate::print::{fields, flat};
 use sensorctl_core::reading::{Quality, Reading};
+use sensorctl_shell::api::history_csv;
 use sensorctl_shell::api::model::HistoryRow;
 use sensorctl_shell::formats::json::read_line;
 
@@ -61,7 +61,7 @@ fn what_get_writes_as_csv_reaches_the_gateway_unchanged() {
         ("42", Reading { quality: Quality::Bad, note: text("'quoted'"), unit: text("C"), ..of(1.5e300) }),
     ];
     let rows: String = readings.iter().map(|(channel, reading)| exported("gw-1", channel, reading, None)).collect();
-    let (_file, source) = opened(&format!("{}\n{rows}", fields::PAST.join(",")), &[]);
+    let (_file, source) = opened(&format!("{}\n{rows}", history_csv::HEADER.trim_end()), &[]);
     let mut source = source.unwrap();
 
     let now = Wall::from_millis(1_700_000_000_000);
@@ -73,7 +73,7 @@ fn what_get_writes_as_csv_reaches_the_gateway_unchanged() {
 #[test]
 fn an_export_of_two_gateways_or_of_summaries_is_not_taken_for_one_sensor() {
     let of = |ms| Reading::new(1.0, Wall::from_millis(ms));
-    let header = fields::PAST.join(",");
+    let header = history_csv::HEADER.trim_end();
     let two =
         format!("{header}\n{}{}", exported("gw-1", "a/t", &of(1000), None), exported("gw-2", "a/t", &of(2000), None));
     assert!(checked(&two, &[]).unwrap_err().contains("--sensor-column \"node\""));
@@ -130,5 +130,7 @@ fn exported(node: &str, channel: &str, reading: &Reading, count: Option<u64>) ->
         "time": rfc3339(reading.time), "node": node, "region": "main", "channel": channel, "value": reading.value,
         "unit": reading.unit, "sigma": reading.sigma, "quality": reading.quality, "note": reading.note, "count": count,
     });
-    flat::csv_row(fields::PAST, &serde_json::from_value::<HistoryRow>(row).unwrap())
+    let mut line = Vec::new();
+    history_csv::write(&[serde_json::from_value::<HistoryRow>(row).unwrap()], &mut line);
+    String::from_utf8(line).unwrap()
 }

@@ -2,7 +2,7 @@
 
 import { ask } from './ask.js';
 
-/** @typedef {{ time: string, node: string, region: string, channel: string, value: number | null, unit: string | null, sigma: number | null, quality: string, note: string | null }} Row */
+/** @typedef {{ time: string, node: string, region: string, channel: string, value: number | null, unit: string | null, sigma: number | null, quality: string, note: string | null, summary?: string, last?: number }} Row */
 /** @typedef {{ from: number, to: number }} Period */
 
 /** Most rows of a download. The browser holds all of them in memory. */
@@ -24,7 +24,8 @@ export async function askHistory(sensor, { from, to }, step) {
   const found = { rows: [], isPartial: false };
   for (let since = new Date(from).toISOString(); since;) {
     const page = await ask(`v1/history?${new URLSearchParams({ ...query, since })}`);
-    found.rows.push(...page.rows);
+    // A chart shows what a counter reads, as the estimates beside it do.
+    found.rows.push(...page.rows.map((/** @type {Row} */ row) => (row.summary === 'increase' ? { ...row, value: row.last ?? null } : row)));
     found.isPartial ||= page.silent.length > 0;
     if (found.rows.length > ROWS_MAX) throw new Error('There are too many readings. Choose a shorter period, or run sensorctl get --since.');
     since = page.next;

@@ -5,6 +5,7 @@
 //! counts until its `ttl` is over.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use axum::Json;
 use axum::extract::rejection::QueryRejection;
@@ -33,7 +34,6 @@ use sensorctl_core::reading::{Quality, Reading};
 use sensorctl_core::state::entry::Key;
 use sensorctl_core::time::Wall;
 use sensorctl_runtime::task;
-use std::time::Duration;
 
 /// Times that a question is divided into unless it says otherwise, and at most.
 const TIMES: u64 = 300;
@@ -175,21 +175,28 @@ impl Past {
         newest: &BTreeMap<Sensor, Reading>,
     ) -> Vec<PastEstimate> {
         let (mut estimates, mut known) = (Vec::new(), BTreeMap::<Sensor, HistoryRow>::new());
+        let mut stale = BTreeMap::<Sensor, HistoryRow>::new();
         let mut at = self.rows.keys().next().copied().unwrap_or(until);
         while at < until {
             let (start, end) = spans.around(at);
-            known.retain(|_, row| {
-                row.valid_until.as_deref().and_then(|time| moment(time, until)).is_some_and(|time| time > start)
-            });
+            let has_ended = |_: &Sensor, row: &mut HistoryRow| {
+                row.valid_until.as_deref().and_then(|time| moment(time, until)).is_none_or(|time| time <= start)
+            };
+            let ended: Vec<_> = known.extract_if(.., has_ended).collect();
+            // A sum has to know of an input that has fallen silent.
+            stale.extend(ended.into_iter().filter(|_| !rules.params().derived.is_empty()));
             for row in known.values_mut() {
                 (row.value, row.quality) = (row.last, Quality::Good.as_str().to_owned());
             }
             known.extend(self.rows.extract_if(..end, |_, _| true).flat_map(|(_, rows)| rows));
-            let readings = known.iter().filter_map(|(sensor, row)| {
-                Some((self.members.get(sensor)?.as_ref()?, sensor, reading(row, newest.get(sensor), end)))
+            stale.retain(|sensor, _| !known.contains_key(sensor));
+            let timed = known.iter().map(|it| (it, end)).chain(stale.iter().map(|it| (it, Wall::default())));
+            let readings = timed.filter_map(|((sensor, row), time)| {
+                Some((self.members.get(sensor)?.as_ref()?, sensor, reading(row, newest.get(sensor), time)))
             });
             if start >= first {
                 let fused = fuse(readings, rules.clone(), wanted, end).into_iter();
+                let fused = fused.filter(|shown| shown.estimate.n > 0 || shown.estimate.stale == 0);
                 estimates.extend(fused.map(|shown| PastEstimate { time: rfc3339(start), estimate: row(shown, end) }));
             }
             at = if known.is_empty() { self.rows.keys().next().copied().unwrap_or(until) } else { end };
@@ -207,7 +214,11 @@ fn patterns(rules: &Rules, wanted: &EstimateFilter) -> BTreeSet<String> {
         rule.channels.iter().map(glob).collect()
     };
     let all = &rules.params().groups;
+    let may_be_derived =
+        !rules.params().derived.is_empty() && wanted.group.as_ref().is_none_or(|it| rules.is_derived(it));
     let found: BTreeSet<String> = match (&wanted.quantity, &wanted.group) {
+        // Its inputs may be of any quantity.
+        _ if may_be_derived => BTreeSet::new(),
         // A quantity is the end of its channels, unless a rule names it.
         (Some(quantity), _) => {
             let naming = all.iter().filter(|rule| rule.quantity.is_some());

@@ -90,6 +90,7 @@ async fn unknown_names(api: &Api, tables: &[Table]) -> Result<Vec<String>, Failu
     let is_group = |name: &str| {
         name.contains(['*', '?', '['])
             || fusion.rule_of(name).is_some()
+            || fusion.is_derived(name)
             || regions.iter().any(|it| it.id.as_str() == name)
     };
     let mut warnings = Vec::new();
