@@ -21,8 +21,8 @@ use crate::time::Wall;
 
 /// Kinds of tables, as files name them.
 pub const GROUP: &str = "fusion.group";
-pub const SENSOR: &str = "fusion.sensor";
 pub const DERIVED: &str = "fusion.derived";
+pub const SENSOR: &str = "fusion.sensor";
 pub const ALARM: &str = "alarm";
 
 /// The history has at most this many changes, and the newest ones that fit into these bytes.
@@ -50,7 +50,7 @@ pub struct Table {
     /// Where it applies; everywhere if empty.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub regions: BTreeSet<RegionId>,
-    /// A [`GroupRule`], a [`SensorRule`], a [`DerivedRule`] or a [`Rule`].
+    /// A [`GroupRule`], a [`SensorRule`] or a [`Rule`].
     pub keys: Map<String, Value>,
 }
 
@@ -163,12 +163,15 @@ impl RuleSet {
         let mut derived = Vec::<DerivedRule>::new();
         for table in &self.tables {
             match table.kind.as_str() {
-                GROUP => groups.push(narrowed_group(table.read()?, &table.regions, members)),
-                SENSOR => sensors.extend(narrowed_sensors(table.read()?, &table.regions)),
                 DERIVED if table.regions.is_empty() => derived.push(table.read()?),
                 DERIVED => {
-                    return Err(format!("{DERIVED} {:?} cannot have regions; give them to its groups", table.name()));
+                    return Err(format!(
+                        "derived {:?}: it is computed in every region; remove `regions`",
+                        table.name()
+                    ));
                 }
+                GROUP => groups.push(narrowed_group(table.read()?, &table.regions, members)),
+                SENSOR => sensors.extend(narrowed_sensors(table.read()?, &table.regions)),
                 ALARM => {}
                 other => return Err(format!("this version knows no [[{other}]]")),
             }
@@ -258,16 +261,6 @@ mod tests {
     }
 
     #[test]
-    fn a_derived_value_is_agreed_for_all_regions_or_refused() {
-        let keys = json!({ "name": "total", "operation": "sum", "of": ["*/power"] });
-        let fusion = |regions| {
-            next(&RuleSet::default(), &[table(DERIVED, regions, keys.clone())]).fusion(&Rules::default(), &[])
-        };
-        assert_eq!(fusion(&[]).unwrap().params().derived[0].name, "total");
-        assert!(fusion(&["eu"]).unwrap_err().contains("cannot have regions"));
-    }
-
-    #[test]
     fn agreed_rules_replace_those_of_a_file_and_keep_to_their_regions() {
         let group =
             |name: &str| GroupRule { name: name.into(), channels: vec!["old/*".into()], ..GroupRule::default() };
@@ -275,6 +268,7 @@ mod tests {
         let tables = [
             table(GROUP, &["eu"], json!({ "name": "cold", "channels": ["new/*"] })),
             table(SENSOR, &["us"], json!({ "sensors": "new/*", "sigma": 0.5 })),
+            table(DERIVED, &[], json!({ "name": "all", "operation": "sum", "of": ["new/*"] })),
         ];
         let members = [("a", "eu"), ("b", "us")].map(|(n, r)| (NodeId::new(n).unwrap(), RegionId::new(r).unwrap()));
         let rules = next(&RuleSet::default(), &tables).fusion(&local.unwrap(), &members).unwrap();
@@ -286,5 +280,6 @@ mod tests {
         assert_eq!(of(0, "new/temp"), ("cold".to_owned(), None));
         assert_eq!(of(1, "new/temp"), (String::new(), Some(0.5)));
         assert_eq!(of(0, "old/temp").0, "own");
+        assert!(rules.is_derived("all"));
     }
 }

@@ -63,8 +63,8 @@ pub fn digests(fusion: &Rules, alarms: &[Rule], agreed: &RuleSet, region: &Regio
     let params = fusion.params();
     let groups = params.groups.iter().map(|rule| (GROUP, &rule.name, digest(rule)));
     let sensors = params.sensors.iter().map(|rule| (SENSOR, &rule.sensors, digest(rule)));
-    let all = alarms.iter().map(|rule| (ALARM, &rule.name, digest(rule))).chain(groups).chain(sensors);
-    let all = all.chain(params.derived.iter().map(|rule| (DERIVED, &rule.name, digest(rule))));
+    let derived = params.derived.iter().map(|rule| (DERIVED, &rule.name, digest(rule)));
+    let all = alarms.iter().map(|rule| (ALARM, &rule.name, digest(rule))).chain(groups).chain(derived).chain(sensors);
     let mut counting = all.filter(|(kind, name, _)| !agreed.has(kind, name, region));
     let short =
         |name: &str| name.char_indices().take_while(|(at, _)| *at < NAME_BYTES_MAX).map(|(_, c)| c).collect::<String>();
