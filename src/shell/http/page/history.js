@@ -49,7 +49,7 @@ export function onGrid({ from, to, step }, rows, read) {
 
 /**
  * A field of CSV. Text that a spreadsheet would take for a formula gets an apostrophe first.
- * @param {string | number | null} value
+ * @param {string | number | null | undefined} value
  */
 function field(value) {
   if (typeof value !== 'string') return value ?? '';
