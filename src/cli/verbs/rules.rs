@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use reqwest::Method;
+use serde::Serialize;
 use serde_json::{Map, Value};
 use tokio::time::{Instant, sleep};
 
@@ -14,12 +15,14 @@ use crate::context::Context;
 use crate::error::{CliError, Kind};
 use crate::print::output::{Column, number, say, text};
 use crate::print::{output, time};
+use sensorctl_core::event::RefusedCommand;
 use sensorctl_core::ledger::rules::SENSOR;
 use sensorctl_shell::api::rules::{AgreedRules, EditRule, ReplaceRules, RuleChange, RuleDifference, RulesApplied};
 use sensorctl_shell::config::rules;
 
 const PATH: &str = "/v1/rules";
 const TIMEOUT: Duration = Duration::from_secs(45);
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a change waits for all running gateways to use it, and how often it looks.
 const SPREAD_TIMEOUT: Duration = Duration::from_secs(15);
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
@@ -80,8 +83,19 @@ pub async fn set_sensor_keys(
     let Some(keys) = tables.next() else { return Ok(()) };
     agreed(client).await?;
     let edit = EditRule { table: SENSOR.to_owned(), keys, more: tables.collect(), create: false };
-    let applied = client.command(Method::PATCH, PATH, Some(&edit), TIMEOUT).await?;
+    let applied = change(client, Method::PATCH, &edit).await?;
     wait_until_in_use(client, &applied).await
+}
+
+/// Sends a change that does no harm if it is made twice, and waits out an election.
+async fn change(client: &Client, method: Method, body: &(impl Serialize + Sync)) -> Result<RulesApplied, CliError> {
+    let (no_leader, end) = (RefusedCommand::NoLeader.to_string(), Instant::now() + ELECTION_TIMEOUT);
+    loop {
+        match client.command(method.clone(), PATH, Some(body), TIMEOUT).await {
+            Err(error) if error.message == no_leader && Instant::now() < end => sleep(LOOK_INTERVAL).await,
+            outcome => return outcome,
+        }
+    }
 }
 
 /// The agreed rules as a gateway knows them.
@@ -128,7 +142,7 @@ async fn replace(cx: &Context, file: &Path, dry_run: bool) -> Result<(), CliErro
     let client = cx.client()?;
     agreed(&client).await?;
     let wanted = ReplaceRules { text: rules::render(&read.tables), base: None, dry_run };
-    let applied: RulesApplied = client.command(Method::PUT, PATH, Some(&wanted), TIMEOUT).await?;
+    let applied = change(&client, Method::PUT, &wanted).await?;
     print_differences(cx, &applied)?;
     // The doubts that are said above have their lines in the file.
     applied.warnings.iter().skip(read.doubts.len()).for_each(|warning| say(warning));
