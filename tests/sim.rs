@@ -115,7 +115,9 @@ fn rules_hold_between_regions_under_a_storm_of_faults() {
 fn an_oracle_ends_a_run_that_does_not_reach_its_goal() {
     // There is one checkpoint per hour: when everything works again, the next commit comes too late.
     let timing = Timing { checkpoint_ms: 3_600_000, ..Timing::default() };
-    let late = Scenario { timing, duration_s: 8.0, swarm: false, ..Scenario::default() };
+    // A write that waits for a checkpoint would bring one about.
+    let load = Load { puts_per_s: 0.0, ..Load::default() };
+    let late = Scenario { timing, load, duration_s: 8.0, swarm: false, ..Scenario::default() };
     let violation = |seed| go(&late, seed).violation.expect("the goal is not reached");
     let all: Vec<_> = (1..=24).map(violation).collect();
     // If the leader stays the same, the quorum has nothing to commit either: that run ends one phase earlier.

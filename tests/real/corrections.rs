@@ -16,7 +16,7 @@ fn import(c: &Cluster, node: &str, values: &[f64], more: &[&str]) {
     let file = c.dir("gw-1").with_extension("csv");
     let rows: String =
         values.iter().enumerate().map(|(at, value)| format!("2024-01-01T00:0{at}:00Z,{value}\n")).collect();
-    fs::write(&file, format!("time,temp\n{rows}")).unwrap();
+    fs::write(&file, format!("time,level\n{rows}")).unwrap();
     c.ok(&[&["import", file.to_str().unwrap(), "--node", node], more].concat());
 }
 
@@ -29,24 +29,33 @@ fn readings_are_struck_out_written_again_and_moved_and_each_correction_is_listed
         });
     };
     import(&c, "gw-1", &[4.0, 40.0, 4.0], &[]);
-    let strike =
-        ["history", "strike", "temp", "--since", "2024-01-01T00:01Z", "--until", "2024-01-01T00:02Z", "--node", "gw-2"];
+    let strike = [
+        "history",
+        "strike",
+        "level",
+        "--since",
+        "2024-01-01T00:01Z",
+        "--until",
+        "2024-01-01T00:02Z",
+        "--node",
+        "gw-2",
+    ];
     assert_eq!(c.json(&[&strike[..], &["--dry-run"]].concat())["channels"][0]["readings"], 1);
-    everywhere("temp", &[4.0, 40.0, 4.0]);
+    everywhere("level", &[4.0, 40.0, 4.0]);
     c.ok(&[&strike[..], &["--reason", "lay outside"]].concat());
-    everywhere("temp", &[4.0, 4.0]);
-    assert_eq!(values(&c, "gw-1", "temp", &["--every", "1d"]), [4.0]);
+    everywhere("level", &[4.0, 4.0]);
+    assert_eq!(values(&c, "gw-1", "level", &["--every", "1d"]), [4.0]);
     assert!(c.fails(1, &strike).contains("nothing was changed"));
 
     import(&c, "gw-1", &[4.0, 5.0], &[]);
     import(&c, "gw-3", &[9.0], &["--prefix", "taken/"]);
-    everywhere("taken/temp", &[9.0]);
-    assert!(c.fails(1, &["history", "rename", "gw-1:temp", "gw-3:taken/temp"]).contains("has another reading"));
-    c.ok(&["history", "rename", "gw-1:temp", "gw-3:fridge/temp", "--node", "gw-1"]);
-    everywhere("gw-3:fridge/temp", &[4.0, 5.0, 4.0]);
-    everywhere("gw-1:temp", &[]);
+    everywhere("taken/level", &[9.0]);
+    assert!(c.fails(1, &["history", "rename", "gw-1:level", "gw-3:taken/level"]).contains("has another reading"));
+    c.ok(&["history", "rename", "gw-1:level", "gw-3:fridge/level", "--node", "gw-1"]);
+    everywhere("gw-3:fridge/level", &[4.0, 5.0, 4.0]);
+    everywhere("gw-1:level", &[]);
     import(&c, "gw-3", &[9.0], &["--prefix", "taken/", "--undo"]);
-    everywhere("taken/temp", &[]);
+    everywhere("taken/level", &[]);
 
     let listed = c.json(&["history", "verify"])["corrections"].clone();
     let said = |it: &Value| it["what"].as_str().unwrap().split(' ').next().unwrap().to_owned();
@@ -56,16 +65,16 @@ fn readings_are_struck_out_written_again_and_moved_and_each_correction_is_listed
     );
     assert!(listed[0]["what"].as_str().unwrap().ends_with(": lay outside") && listed[0]["by"] != json!(""), "{listed}");
 
-    let path = "/v1/history?pattern=fridge/temp&since=2020-01-01T00:00:00Z&format=csv&limit=1";
+    let path = "/v1/history?pattern=fridge/level&since=2020-01-01T00:00:00Z&format=csv&limit=1";
     let (status, csv) = crate::alone::ask(&c.apis[2], "GET", path, &[("Host", "localhost")], "").unwrap();
-    assert_eq!((status, csv.matches(",gw-3,main,fridge/temp,").count()), (200, 3), "{csv}");
+    assert_eq!((status, csv.matches(",gw-3,main,fridge/level,").count()), (200, 3), "{csv}");
 }
 
 #[test]
 fn a_gateway_that_once_took_readings_over_does_not_show_them_after_they_are_struck_out() {
     let (c, nodes) = (Cluster::of(5), ["gw-1", "gw-2", "gw-3", "gw-4", "gw-5"]);
     let everywhere = |wanted: &[f64]| {
-        c.until("all agree", || nodes.iter().all(|node| values(&c, node, "gw-3:temp", &[]) == wanted).then_some(()));
+        c.until("all agree", || nodes.iter().all(|node| values(&c, node, "gw-3:level", &[]) == wanted).then_some(()));
     };
     c.ok(&["cluster", "start", "--detach", "--config", &c.file()]);
     import(&c, "gw-3", &[4.0, 40.0], &[]);
@@ -73,11 +82,11 @@ fn a_gateway_that_once_took_readings_over_does_not_show_them_after_they_are_stru
     // Its keepers take its readings into their own history, which their keepers hold too.
     c.ok(&["cluster", "stop"]);
     fs::remove_dir_all(c.dir("gw-3").join("data/history")).unwrap();
-    c.ok(&["cluster", "start", "--detach"]);
+    c.ok(&["cluster", "start", "--detach", "--config", &c.file()]);
     everywhere(&[4.0, 40.0]);
-    c.ok(&["history", "strike", "gw-3:temp", "--since", "2024-01-01T00:01Z", "--until", "2024-01-01T00:02Z"]);
+    c.ok(&["history", "strike", "gw-3:level", "--since", "2024-01-01T00:01Z", "--until", "2024-01-01T00:02Z"]);
     everywhere(&[4.0]);
-    nodes.iter().for_each(|node| assert_eq!(values(&c, node, "gw-3:temp", &["--every", "1d"]), [4.0], "{node}"));
+    nodes.iter().for_each(|node| assert_eq!(values(&c, node, "gw-3:level", &["--every", "1d"]), [4.0], "{node}"));
 }
 
 #[test]
@@ -92,8 +101,8 @@ fn a_backup_restores_the_history_of_all_gateways_onto_empty_disks() {
         fs::remove_dir_all(c.dir(node).join("data")).unwrap();
     }
     c.ok(&["restore", &file]);
-    c.ok(&["cluster", "start", "--detach"]);
+    c.ok(&["cluster", "start", "--detach", "--config", &c.file()]);
     for node in ["gw-1", "gw-2", "gw-3"] {
-        c.until("the past is back", || (values(&c, node, "gw-2:temp", &[]) == [1.0, 2.0, 3.0]).then_some(()));
+        c.until("the past is back", || (values(&c, node, "gw-2:level", &[]) == [1.0, 2.0, 3.0]).then_some(()));
     }
 }

@@ -108,7 +108,7 @@ fn estimates_have_a_past_of_what_came_late_too() {
     let c = Cluster::start();
     for (node, values) in c.apis.iter().zip([[20.0, 22.0], [20.2, 22.2], [20.1, 90.0]]) {
         for (minute, value) in values.iter().enumerate() {
-            let time = format!("2026-01-01T10:0{minute}:30Z");
+            let time = format!("2026-01-01T10:0{minute}:00Z");
             let reading = serde_json::json!({
                 "channel": "lobby/temp", "value": value, "unit": "°C", "sigma": 0.1, "time": time });
             let answer =
@@ -117,7 +117,7 @@ fn estimates_have_a_past_of_what_came_late_too() {
         }
     }
     let asked =
-        ["fuse", "lobby/temp", "--since", "2026-01-01T10:00:00Z", "--until", "2026-01-01T11:00:00Z", "--every", "1m"];
+        ["fuse", "lobby/temp", "--since", "2026-01-01T10:00:00Z", "--until", "2026-01-01T10:02:00Z", "--every", "1m"];
     let found = c.until("all three gateways' readings are there", || {
         let found = c.json(&asked);
         let estimates = found["estimates"].as_array().unwrap();

@@ -122,9 +122,9 @@ fn every_source_in_the_guide_reads_the_right_value() {
     }
     // The program itself lists its kinds when it is asked for another one.
     let known = toml::from_str::<SourceConfig>("kind = \"?\"").unwrap_err().to_string();
-    // These need a server: tools/connect/run tries them with one.
-    let known =
-        known.split('`').skip(3).step_by(2).filter(|kind| !["mqtt", "modbus", "scrape", "opcua"].contains(kind));
+    // These need a device, and have their examples in the page Devices, which has tests of its own.
+    let devices = ["mqtt", "mqtt-listener", "modbus", "scrape", "opcua", "http", "weather", "w1", "iio"];
+    let known = known.split('`').skip(3).step_by(2).filter(|kind| !devices.contains(kind));
     let known: BTreeSet<String> = known.map(ToOwned::to_owned).collect();
     assert_eq!(kinds, known, "each kind has an example");
 }

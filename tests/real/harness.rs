@@ -54,9 +54,12 @@ impl Cluster {
         let home = tempfile::tempdir().unwrap();
         let addrs = free(2 * count);
         let (peers, apis) = (addrs[..count].to_vec(), addrs[count..].to_vec());
-        let mut text = "name = \"test\"\n[defaults.consensus]\ncheckpoint_interval = \"300ms\"\n\
-                        voter_replace_after = \"2s\"\n"
-            .to_owned();
+        // Gateways that are added later take the ports after this one, and those a hundred further on.
+        let base_port = free_row(108);
+        let mut text = format!(
+            "name = \"test\"\nbase_port = {base_port}\n[defaults.consensus]\ncheckpoint_interval = \"300ms\"\n\
+             voter_replace_after = \"2s\"\n"
+        );
         for i in 0..count {
             let (id, listen, api) = (i + 1, &peers[i], &apis[i]);
             write!(text, "[[nodes]]\nid = \"gw-{id}\"\nlisten = \"{listen}\"\napi = \"{api}\"\n").unwrap();

@@ -165,7 +165,10 @@ fn a_rolling_upgrade_goes_on_committing_and_whoever_speaks_another_version_is_re
 fn nodes_of_one_process_are_a_cluster_and_end_with_it() {
     let c = Cluster::prepare();
     let mut command = c.command(&["cluster", "start", "--in-process", "--config", &c.file()]);
-    let mut process = command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
+    let said = c.file() + ".said";
+    let mut process = command.stdout(std::fs::File::create(&said).unwrap()).stderr(Stdio::null()).spawn().unwrap();
+    // Before its greeting, Ctrl-C interrupts the start.
+    c.until("it greets", || std::fs::read_to_string(&said).unwrap().contains("is healthy").then_some(()));
     let committed = || (c.status_of("gw-2")?["checkpoint"]["index"].as_u64() >= Some(2)).then_some(());
     c.until("they commit", committed);
     let kept = c.ledger("gw-1");
