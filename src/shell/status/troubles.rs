@@ -12,7 +12,10 @@ const SHOWN_AFTER: Duration = Duration::from_secs(60);
 
 /// What is wrong with each output, by a name of it and the trouble. Cheap to clone.
 #[derive(Clone, Debug, Default)]
-pub struct Troubles(Arc<Mutex<BTreeMap<String, (Range<Mono>, String)>>>);
+pub struct Troubles(Arc<Mutex<BTreeMap<String, Trouble>>>);
+
+/// From when until when a trouble is shown, and its reason.
+type Trouble = (Range<Mono>, String);
 
 impl Troubles {
     /// An output cannot send.

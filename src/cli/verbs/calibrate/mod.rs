@@ -43,7 +43,7 @@ const ORIGIN_MAX: usize = 100;
 pub struct CalibrateArgs {
     /// The name of a [[fusion.group]], or a channel that several gateways have. Its sensors must have been in one place
     group: String,
-    /// The reference instrument: [NODE:]CHANNEL [default: the mean of the group, which leaves a shared error in it]
+    /// The reference instrument, as CHANNEL or NODE:CHANNEL [default: the mean of the group, which leaves a shared error in it]
     #[arg(long, value_name = "CHANNEL", add = ArgValueCompleter::new(complete::channels))]
     against: Option<String>,
     /// Use what was measured since then: 2d, yesterday, 14:30, or a date
