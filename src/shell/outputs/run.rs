@@ -154,6 +154,9 @@ impl<O: Output> Sending<O> {
         match progress.health {
             TargetHealth::Unknown(due) if due <= progress.now() => match self.to.output.send(&[]).await {
                 Sent::Later(Down { why, retry_after }) => {
+                    if !progress.troubles.has(&progress.name) {
+                        warn!(target = progress.name, err = %why, "the database cannot be reached");
+                    }
                     progress.troubles.begin(&progress.name, &why, progress.now());
                     let again = progress.now() + retry_after.unwrap_or_default().max(RETRY_MAX / 3);
                     if retry_after.is_some() {

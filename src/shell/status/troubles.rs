@@ -33,6 +33,11 @@ impl Troubles {
         self.lock().insert(trouble.to_owned(), (Mono::ZERO..until, sentence));
     }
 
+    /// Whether this problem is known, shown or not.
+    pub(crate) fn has(&self, trouble: &str) -> bool {
+        self.lock().contains_key(trouble)
+    }
+
     /// Clears a problem.
     pub fn end(&self, trouble: &str) {
         self.lock().remove(trouble);
@@ -45,7 +50,7 @@ impl Troubles {
         lasting.map(|(_, sentence)| sentence.clone()).collect()
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, (Range<Mono>, String)>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Trouble>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
