@@ -116,9 +116,16 @@ fn a_checkpoint_proves_what_was_sealed_and_finds_a_forged_block() {
     let elsewhere = c.json(&["history", "verify", "lobby/temp", "--since", "2026-01-02", "--until", "2026-01-03"]);
     assert_eq!(elsewhere["chains"], json!([]), "nothing was measured then");
 
+    // While they run, the block is repaired as soon as it is read.
+    let keepers = ["gw-2", "gw-3"];
+    for keeper in keepers {
+        c.until("a keeper has the block", || verify(keeper)["chains"][0]["readings"].as_u64().filter(|it| *it > 4000));
+    }
+    keepers.iter().for_each(|keeper| drop(c.ok(&["cluster", "kill", keeper])));
     forge(&c, "gw-1");
     let said = c.fails(1, &["history", "verify", "lobby/temp", "--node", "gw-1", "--utc"]);
     assert!(said.contains("broken: block 1 of gw-1 (2026-01-01T00:00:00.000Z to "), "{said}");
     assert_eq!(verify("gw-1")["broken"][0]["block"], 1);
+    keepers.iter().for_each(|keeper| drop(c.ok(&["cluster", "restart", keeper])));
     c.until("the others still have what was sealed", || verify("gw-2")["ok"].as_bool().filter(|ok| *ok));
 }
