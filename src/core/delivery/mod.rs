@@ -82,6 +82,9 @@ impl Delivery {
     pub fn plan(&mut self, node: &Node, now: Now) -> Plan {
         let Some(start) = node.start() else { return Plan::default() };
         let mut table = Table::of(node, &self.channel);
+        if self.published.as_ref().is_some_and(|(told, _)| told.reaches) {
+            table.count_on(node, &self.channel, start);
+        }
         if let Some(stored) = node.serving(&self.channel) {
             table.add(stored, node.cluster());
             if self.published.is_none() {

@@ -73,6 +73,16 @@ impl Table {
         Self::from_said(channel, node.cluster(), said)
     }
 
+    /// This gateway has said since its start that it reaches the target. If its clock has started anew meanwhile, the stamp of
+    /// that lies before the start, and nobody believes it. It sends all the same: twice is better than never.
+    pub(super) fn count_on(&mut self, node: &Node, channel: &Channel, start: Hlc) {
+        let me = &node.params().node;
+        if node.replica().get(&Key::new(me.clone(), channel.clone())).is_none_or(|entry| entry.stamp < start) {
+            self.reaching.insert(me.clone());
+            self.sender.get_or_insert_with(|| me.clone());
+        }
+    }
+
     fn from_said<'a>(
         channel: &Channel,
         cluster: Option<ClusterId>,
