@@ -6,6 +6,8 @@
 //!
 //! Invariant: nothing here goes through all members. Suspects are kept in the order of their deadlines.
 
+mod timers;
+
 use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -14,6 +16,7 @@ use crate::cx::Cx;
 use crate::effect::Effect;
 use crate::hlc::Hlc;
 use crate::id::{Channel, LinkId, NodeId};
+use crate::liveness::timers::{LinkKind, Timers};
 use crate::lookup::Lookup;
 use crate::message::SessionMessage;
 use crate::message::session::Keepalive;
@@ -44,6 +47,8 @@ pub enum Fact {
 const REDIAL_GRACE: Duration = Duration::from_secs(1);
 /// Longest wait before a suspicion, for a node that was wrong several times (L7).
 const DOUBT_DELAY_MAX: Duration = Duration::from_secs(60);
+/// Longer than a peer waits for signs of life on the older of two links (T9).
+const HURRIED_FOR: Duration = Duration::from_secs(3);
 
 /// The state of all members, as this node sees it.
 #[derive(Debug)]
@@ -65,6 +70,8 @@ struct MemberState {
     /// Stamp of its newest `@node` entry, and when that came.
     known: Hlc,
     told: Mono,
+    /// Milliseconds of silence that it bears on a link to another region; 0 if it has not said.
+    bears_ms: u32,
     /// Suspicions and the like. Most members have none.
     trouble: Option<Box<Trouble>>,
 }
@@ -112,6 +119,17 @@ struct Watched {
     sent: Mono,
     /// True while its peer does not count as alive. Any message from it changes that.
     doubted: bool,
+    kind: LinkKind,
+    timers: Timers,
+    /// Until then keepalives are as frequent as within a region, since the peer wants to see that the link lives (T9).
+    hurried_until: Mono,
+}
+
+impl Watched {
+    fn keepalive_due(&self, params: &Params) -> Mono {
+        let is_hurried = self.sent < self.hurried_until;
+        self.sent + if is_hurried { params.liveness.keepalive_interval } else { self.timers.keepalive }
+    }
 }
 
 impl Liveness {
@@ -151,7 +169,8 @@ impl Liveness {
 
     fn member(&mut self, now: Mono, node: &NodeId) -> &mut MemberState {
         if self.members.get(node).is_none() {
-            let unknown = MemberState { state: Life::Left, since: now, known: Hlc::ZERO, told: now, trouble: None };
+            let unknown =
+                MemberState { state: Life::Left, since: now, known: Hlc::ZERO, told: now, bears_ms: 0, trouble: None };
             self.members.insert(node.clone(), unknown);
         }
         self.members.get_mut(node).expect("it was put in above")
@@ -201,13 +220,43 @@ impl Liveness {
     /// A link is ready for use.
     pub fn on_link_up(&mut self, cx: &mut Cx<'_>, peer: &Peer) {
         let now = cx.now.mono;
-        let watched = Watched { node: peer.node.clone(), up: now, heard: now, sent: now, doubted: false };
+        let kind = if peer.region == self.params.region { LinkKind::Near } else { LinkKind::Cross };
+        let (node, timers, hurried_until) = (peer.node.clone(), self.timers(kind, &peer.node), Mono::ZERO);
+        let watched = Watched { node, up: now, heard: now, sent: now, doubted: false, kind, timers, hurried_until };
         self.links.insert(peer.link, watched);
         self.first.take();
         if let Some(trouble) = &mut self.member(now, &peer.node).trouble {
             trouble.broken = None;
         }
         self.believe(now, &peer.node);
+    }
+
+    fn timers(&self, kind: LinkKind, node: &NodeId) -> Timers {
+        let told = self.members.get(node).filter(|member| member.known != Hlc::ZERO);
+        Timers::of(&self.params, kind, told.map(|member| Duration::from_millis(member.bears_ms.into())))
+    }
+
+    /// The link is the uplink of a metered region.
+    pub(crate) fn on_metered(&mut self, link: LinkId) {
+        if let Some(watched) = self.links.get_mut(&link) {
+            (watched.kind, watched.timers) = (LinkKind::Metered, Timers::of(&self.params, LinkKind::Metered, None));
+            self.first.take();
+        }
+    }
+
+    /// The peer has greeted again: it has met another gateway of our name, and wants to see that we live (T9).
+    pub(crate) fn hurry(&mut self, now: Mono, link: LinkId) {
+        if let Some(watched) = self.links.get_mut(&link) {
+            watched.hurried_until = now + HURRIED_FOR;
+            self.first.take();
+        }
+    }
+
+    /// Suspects a member that no link leads to (M7).
+    pub(crate) fn suspect(&mut self, now: Mono, node: &NodeId) {
+        if !self.is_linked(node) {
+            self.doubt(now, &self.params.node.clone(), node, SuspicionCause::Silent);
+        }
     }
 
     /// We have heard from this node ourselves. That overrides what others suspect.
@@ -391,6 +440,7 @@ impl Liveness {
             (member.known, member.told) = (stamp, now);
         }
         let known = member.known;
+        member.bears_ms = info.cross_ms.map_or(0, |(_, silence)| silence);
         if let Some(trouble) = &mut member.trouble {
             if newborn {
                 // It was dead and has started again, so nobody was wrong (L8).
@@ -403,6 +453,13 @@ impl Liveness {
             trouble.doubts.retain(|_, doubt| doubt.of >= known);
         }
         let doubted = member.trouble.as_ref().is_some_and(|trouble| !trouble.doubts.is_empty());
+        if info.region != self.params.region {
+            let timers = self.timers(LinkKind::Cross, node);
+            for watched in self.links.values_mut().filter(|it| it.kind == LinkKind::Cross && it.node == *node) {
+                watched.timers = timers;
+                self.first.take();
+            }
+        }
         if info.left {
             self.set(now, node, Life::Left, SuspicionCause::Broken);
         } else if !doubted {
@@ -451,9 +508,7 @@ impl Liveness {
 
     /// When liveness next wants attention.
     pub fn deadline(&self) -> Mono {
-        let idle = |w: &Watched| {
-            (w.sent + self.params.liveness.keepalive_interval).min(w.heard + self.params.liveness.silence_max)
-        };
+        let idle = |w: &Watched| w.keepalive_due(&self.params).min(w.heard + w.timers.silence);
         let first = || self.links.iter().map(|(link, watched)| (idle(watched), *link)).min();
         self.first.set(self.first.get().or_else(first));
         let links = self.first.get().map_or(Mono::NEVER, |(due, _)| due);
@@ -501,11 +556,11 @@ impl Liveness {
         let mut silent = Vec::new();
         self.first.take();
         for (link, watched) in &mut self.links {
-            if watched.sent + self.params.liveness.keepalive_interval <= now {
+            if watched.keepalive_due(&self.params) <= now {
                 watched.sent = now;
                 cx.send(*link, SessionMessage::Keepalive(Keepalive {}));
             }
-            if watched.heard + self.params.liveness.silence_max <= now {
+            if watched.heard + watched.timers.silence <= now {
                 watched.heard = now;
                 silent.push((*link, watched.node.clone()));
             }

@@ -69,6 +69,9 @@ pub struct Params {
     pub estimates: bool,
     /// Agreement between regions.
     pub top: ConsensusParams,
+    /// Links to other regions.
+    #[doc(hidden)]
+    pub uplink: UplinkParams,
     /// How a history of readings is kept.
     pub history: HistoryParams,
     /// What rings, and who is told.
@@ -110,6 +113,31 @@ pub struct LivenessParams {
     pub silence_max: Duration,
     /// A suspicion not refuted for this long is a death.
     pub suspicion_timeout: Duration,
+}
+
+/// Links to other regions.
+#[derive(Clone, Debug, PartialEq)]
+#[doc(hidden)]
+pub struct UplinkParams {
+    /// Keepalive on an idle link to another region.
+    pub keepalive_interval: Duration,
+    /// Such a link that is silent for this long makes its peer suspect.
+    pub silence_max: Duration,
+    /// While no region has new readings, global checkpoints are this many times rarer (H13).
+    pub idle_factor: u32,
+    /// True if the region is to keep one link to a hub, and to send in batches (M1).
+    pub metered: bool,
+}
+
+impl Default for UplinkParams {
+    fn default() -> Self {
+        Self {
+            keepalive_interval: Duration::from_secs(5),
+            silence_max: Duration::from_secs(12),
+            idle_factor: 6,
+            metered: false,
+        }
+    }
 }
 
 /// How a group agrees.
@@ -275,6 +303,7 @@ impl Params {
             fusion: Rules::default(),
             estimates: true,
             top: ConsensusParams::top(),
+            uplink: UplinkParams::default(),
             history: HistoryParams::default(),
             alarms: AlarmParams::default(),
         }

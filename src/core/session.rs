@@ -496,6 +496,10 @@ impl Sessions {
         let rival = self.in_use.get(&hello.node).copied().filter(|rival| *rival != link);
         if let Some((rival, older)) = rival.and_then(|rival| Some((rival, self.links.get(&rival)?.peer.clone()?))) {
             if life(&older) != life(&hello) {
+                if older.region != self.params.region {
+                    // Keepalives are rare between regions. A repeated HELLO asks for more.
+                    self.greet(cx, rival);
+                }
                 return self.set_state(link, State::Trial { rival, since: now, heard: None });
             }
             if !self.prefers(link, rival, &hello.node) {

@@ -4,13 +4,14 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::alarm::post::{AlarmConfig, Letters, Marks};
 use crate::fusion::document::Summary;
 use crate::hlc::Hlc;
 use crate::id::{Channel, ClusterId, Hash, Index, NodeId, RegionId, StoreId, Term, Voter};
 pub use crate::ledger::document::Chain;
-use crate::ledger::document::Counts;
+use crate::ledger::document::{Counts, Document};
 use crate::reading::Reading;
 use crate::reading::usual::RawReading;
 use crate::state::entry::{Key, VALUE_BYTES_MAX, Value, ValueError};
@@ -56,9 +57,41 @@ pub struct NodeInfo {
     /// True if its readings stay in its region. An older version does not say.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub regional: bool,
+    /// Milliseconds between its keepalives on a link to another region, and the silence that it bears there. An older version
+    /// has one pair of timers for all links.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[doc(hidden)]
+    pub cross_ms: Option<(u32, u32)>,
+    /// Whether its uplink is metered.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[doc(hidden)]
+    pub metered: Option<Metering>,
     /// True once it has left on purpose.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub left: bool,
+}
+
+/// How far a gateway with a metered uplink has come (M1).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+#[doc(hidden)]
+pub enum Metering {
+    /// Its settings say so, but its region still votes at the top.
+    Wanted,
+    /// Other regions do not dial it.
+    On,
+}
+
+/// `@uplink`: the link of a metered region to its hub, as the gateway at the region's end says.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[doc(hidden)]
+pub struct UplinkReport {
+    /// The gateway at the other end, and the stamp of its start; none if the writer has no such link now.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hub: Option<(NodeId, Hlc)>,
+    /// Bytes in both directions within the last `seconds`, which are a day at most.
+    pub bytes: u64,
+    pub seconds: u64,
 }
 
 /// `@suspect/<node>`: a neighbour suspects that a node is dead.
@@ -79,6 +112,14 @@ pub struct LeaderClaim {
     pub region: RegionId,
     /// The term in which it leads.
     pub term: Term,
+    /// True if all gateways of the region know the rules of a quiet cluster (H12).
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    #[doc(hidden)]
+    pub quiet: bool,
+    /// True if all of them have a metered uplink (M1).
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    #[doc(hidden)]
+    pub metered: bool,
 }
 
 /// `@checkpoint`: the newest committed checkpoint of the writer's region.
@@ -120,6 +161,45 @@ pub struct TopClaim {
     /// Index and hash of the newest committed global checkpoint.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub committed: Option<(Index, Hash)>,
+    /// What that checkpoint says, for gateways that do not fetch each one (H16).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[doc(hidden)]
+    pub outline: Option<Box<Outline>>,
+}
+
+/// A global document in short. Its size does not grow with the number of regions.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[doc(hidden)]
+pub struct Outline {
+    pub taken_at: Wall,
+    pub counts: Counts,
+    /// A digest of which regions there are, and of the number of the agreed rules.
+    pub layout: u32,
+    /// The first of the regions that it marks as stale.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub stale: Vec<RegionId>,
+}
+
+impl Outline {
+    /// Most regions in `stale`.
+    const STALE_MAX: usize = 16;
+
+    /// The outline of a global document.
+    pub fn of(document: &Document) -> Self {
+        let header = document.header();
+        let stale = header.regions.iter().filter(|(region, at)| at.stale_ms.is_some() && header.has_region(region));
+        let stale = stale.map(|(region, _)| region.clone()).take(Self::STALE_MAX).collect();
+        Self { taken_at: header.taken_at.time.wall(), counts: header.counts, layout: Self::layout_of(document), stale }
+    }
+
+    /// The `layout` of a global document.
+    pub fn layout_of(document: &Document) -> u32 {
+        let header = document.header();
+        let add = |digest: u64, name: &str| xxh3_64_with_seed(name.as_bytes(), digest);
+        let rules = header.rules.as_ref().map_or(0, |set| set.number);
+        let voting = header.voters.regions().keys().map(RegionId::as_str).fold(rules, add);
+        header.metered.keys().map(RegionId::as_str).fold(add(voting, "/"), add) as u32
+    }
 }
 
 /// `@waiting`: a client of the writer waits for the next checkpoint of this region.
@@ -268,6 +348,9 @@ pub const CORRECTION: &str = "@correction";
 pub const TURN: &str = "@turn";
 /// Channel of [`Upgrade`].
 pub const UPGRADE: &str = "@upgrade";
+/// Channel of [`UplinkReport`].
+#[doc(hidden)]
+pub const UPLINK: &str = "@uplink";
 /// Channel of [`Waiting`].
 pub const WAITING: &str = "@waiting";
 /// Channels of [`Serving`] begin with this, and end with a digest of the target.

@@ -10,7 +10,7 @@ use crate::ledger::document::Counts;
 use crate::message::Message;
 use crate::notice::Notice;
 use crate::state::entry::{Entry, Key, Value};
-use crate::system::Addr;
+use crate::system::{Addr, UplinkReport};
 use crate::time::Wall;
 
 /// A node's view of its cluster.
@@ -47,6 +47,12 @@ pub struct View {
     pub rules: u64,
     /// What each gateway reports of its rules (`@rules`).
     pub rules_reports: BTreeMap<NodeId, Value>,
+    /// True if regions tell of their checkpoints through global ones alone, which are rare while nothing changes (H12).
+    #[doc(hidden)]
+    pub quiet: bool,
+    /// True while its region is metered.
+    #[doc(hidden)]
+    pub metered: bool,
 }
 
 /// How a node is doing itself, whatever the others do.
@@ -146,6 +152,15 @@ pub struct RegionView {
     /// Live observers by its leader's word, at its newest checkpoint; of the own region, and of one that has said
     /// nothing, `None`.
     pub observers: Option<u64>,
+    /// True if the newest global checkpoint marks it as stale, or lacks it.
+    #[doc(hidden)]
+    pub stale: bool,
+    /// True if it is metered, and so has no vote at the top.
+    #[doc(hidden)]
+    pub metered: bool,
+    /// The gateway at its end of the link to the hub, and what that reports. A metered gateway knows only its own region's.
+    #[doc(hidden)]
+    pub uplink: Option<(NodeId, UplinkReport)>,
 }
 
 /// A committed checkpoint in short.
@@ -228,6 +243,9 @@ pub struct MemberView {
     pub queries: bool,
     /// Whether its readings stay in its region. An older version does not say.
     pub regional: bool,
+    /// Whether its settings ask for a metered uplink.
+    #[doc(hidden)]
+    pub wants_metered: bool,
     /// Its key, if it has said one.
     pub key: Option<Hash>,
     /// Whether it is there.

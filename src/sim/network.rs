@@ -220,6 +220,11 @@ impl Network {
         self.links[member].keys().copied().collect()
     }
 
+    /// The member at the other end of a link.
+    pub(crate) fn peer(&self, member: usize, link: LinkId) -> Option<usize> {
+        self.links[member].get(&link).map(|(conn, side)| self.conns[*conn].ends[1 - side].member)
+    }
+
     pub fn end(&self, conn: usize, side: usize) -> &End {
         &self.conns[conn].ends[side]
     }

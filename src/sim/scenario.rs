@@ -21,6 +21,11 @@ pub struct Scenario {
     pub voters: usize,
     /// Gateways of each region that do not vote at first.
     pub observers: usize,
+    /// Number of regions, the last ones, whose uplinks are metered.
+    pub metered: usize,
+    /// The voters' disks already belong to the cluster, and their settings name the first three regions, as in a fleet that has
+    /// grown. Otherwise all voters must meet first, which takes a link between any two.
+    pub founded: bool,
     /// Distance between the gateways of a region. The distance between regions is always that of a WAN.
     pub distance: Distance,
     /// Length of the phase with faults, in virtual seconds.
@@ -97,6 +102,12 @@ pub struct Expect {
     pub late_max: Option<u64>,
     /// Most bytes that a gateway sends per second, without heartbeats.
     pub bytes_per_s_max: Option<f64>,
+    /// Most bytes that a gateway without a vote sends per second, on average.
+    pub observer_bytes_per_s_max: Option<f64>,
+    /// Most megabytes a day between the median region and all others, with packet headers. Of the metered regions if there are any.
+    pub uplink_mb_per_day_max: Option<f64>,
+    /// Most bytes that the top's leader sends to other regions and gets from them, per second and region.
+    pub top_bytes_per_s_max: Option<f64>,
     /// Time within which 99 of 100 gateways notice a death, in milliseconds.
     pub dead_within_ms: Option<f64>,
     /// Longest time between two commits of a region, in milliseconds.
@@ -141,11 +152,13 @@ pub struct TopTiming {
     pub election_timeout_ms: u64,
     /// Time between global checkpoints.
     pub checkpoint_ms: u64,
+    /// They are this many times rarer while no region has new readings.
+    pub idle_factor: u32,
 }
 
 impl Default for TopTiming {
     fn default() -> Self {
-        Self { heartbeat_ms: 500, election_timeout_ms: 3_000, checkpoint_ms: 3_000 }
+        Self { heartbeat_ms: 500, election_timeout_ms: 3_000, checkpoint_ms: 3_000, idle_factor: 2 }
     }
 }
 
@@ -157,6 +170,8 @@ impl Default for Scenario {
             regions: 1,
             voters: 3,
             observers: 0,
+            metered: 0,
+            founded: false,
             distance: Distance::Lan,
             scope: Scope::Global,
             wan_ms: (30, 110),
@@ -219,6 +234,8 @@ impl Scenario {
             ("regions", self.regions as f64, 1.0, 1000.0, "1 to 1000"),
             ("voters", self.voters as f64, 1.0, 9.0, "1 to 9"),
             ("observers", self.observers as f64, 0.0, 20_000.0, "0 to 20000"),
+            ("metered", self.metered as f64, 0.0, self.regions as f64 - 1.0, "0 to one less than regions"),
+            ("top.idle_factor", self.top.idle_factor.into(), 1.0, 100.0, "1 to 100"),
             ("duration_s", self.duration_s, 0.0, 86_400.0, "0 to 86400"),
             ("expect.warm_up_s", self.expect.warm_up_s, 0.0, self.duration_s, "0 to duration_s"),
             ("load.channels", self.load.channels as f64, 0.0, 1000.0, "0 to 1000"),

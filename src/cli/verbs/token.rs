@@ -65,6 +65,9 @@ pub struct GatewayArgs {
     /// For a place where the gateway may be stolen: it never votes, and lets nobody in
     #[arg(long)]
     outpost: bool,
+    /// For a site whose uplink is paid by the byte: it keeps one link to the hub, and sends readings within a minute
+    #[arg(long, requires = "region")]
+    metered: bool,
     /// How long it counts [default: 1h]
     #[arg(long = "for", value_name = "DURATION")]
     valid: Option<Span>,
@@ -158,6 +161,7 @@ pub async fn for_gateway(client: &Client, args: &GatewayArgs) -> Result<(), CliE
         uses: args.uses,
         valid_ms: args.valid.map(|valid| valid.0.as_millis() as u64),
         outpost: args.outpost,
+        metered: args.metered,
     };
     let made = make(client, &wanted).await?;
     let who = match (&args.name, args.uses) {

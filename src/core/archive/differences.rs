@@ -1,7 +1,7 @@
 //! Sending a document or body as what differs from a similar one that the receiver holds.
 //!
-//! A global document names a new checkpoint of nearly every region. Gossip tells every node of those checkpoints
-//! anyway. So the difference only says how many checkpoints each region has moved on, and the receiver fills in their
+//! A global document names a new checkpoint of nearly every region. Where gossip tells every node of those
+//! checkpoints anyway (H12), the difference only says how many checkpoints each region has moved on, and the receiver fills in their
 //! details from what gossip has told it.
 //!
 //! Invariant: a document made from a difference has the hash that was asked for, or is not returned.
@@ -46,16 +46,29 @@ impl Differences {
 
     /// The difference that turns `base` into `document`.
     pub(super) fn of_document(&mut self, base: &Document, document: &Document) -> Vec<u8> {
-        self.once(Content::Document, base.hash(), document.hash(), || {
-            let steps: Vec<u64> = base.header().regions.iter().map(|(region, at)| step(document, region, at)).collect();
-            let mut difference = Vec::new();
-            put_varint(&mut difference, steps.len() as u64);
-            steps.iter().for_each(|step| put_varint(&mut difference, *step));
-            let there = |region: &RegionId, _: Index| document.header().regions.get(region).cloned();
-            let expected = expected(base, &steps, there).expect("it is made from the document itself");
-            difference.extend(between(&expected, document.bytes().as_bytes()));
-            difference
-        })
+        if let Some(made) = self.made(Content::Document, base.hash(), document.hash()) {
+            return made.clone();
+        }
+        let steps = base.header().regions.iter().map(|(region, at)| self.step(document, region, at));
+        let steps: Vec<u64> = steps.collect();
+        let mut difference = Vec::new();
+        put_varint(&mut difference, steps.len() as u64);
+        steps.iter().for_each(|step| put_varint(&mut difference, *step));
+        let there = |region: &RegionId, _: Index| document.header().regions.get(region).cloned();
+        let expected = expected(base, &steps, there).expect("it is made from the document itself");
+        difference.extend(between(&expected, document.bytes().as_bytes()));
+        self.made.insert(Content::Document, (base.hash(), document.hash(), difference.clone()));
+        difference
+    }
+
+    /// How many checkpoints a region has moved on since the base; 0 if the difference spells its new checkpoint out. It does so
+    /// unless gossip has told us of that one in time, and so most probably the receiver as well.
+    fn step(&self, document: &Document, region: &RegionId, before: &RegionCheckpoint) -> u64 {
+        let header = document.header();
+        let Some(now) = header.regions.get(region).filter(|now| now.index > before.index) else { return 0 };
+        let age_ms = header.taken_at.time.wall().millis_after(now.taken_at.wall());
+        let is_known = age_ms >= YOUNG_MS && self.heard_at(region, now.index).is_some();
+        if is_known { now.index.get() - before.index.get() } else { 0 }
     }
 
     /// Applies a difference to `base`. `None` if the result does not have this hash.
@@ -68,8 +81,7 @@ impl Differences {
 
     /// The difference that turns the body `base` into the body `hash`, if these were the last two compared.
     pub(super) fn of_body(&self, base: Hash, hash: Hash) -> Option<&Vec<u8>> {
-        let (_, _, made) = self.made.get(&Content::Body).filter(|(of, to, _)| (*of, *to) == (base, hash))?;
-        Some(made)
+        self.made(Content::Body, base, hash)
     }
 
     /// Remembers the difference between two bodies that have been compared.
@@ -77,30 +89,16 @@ impl Differences {
         self.made.insert(Content::Body, (base, hash, difference));
     }
 
-    fn once(&mut self, content: Content, base: Hash, hash: Hash, make: impl FnOnce() -> Vec<u8>) -> Vec<u8> {
-        match self.made.get(&content) {
-            Some((of, to, made)) if (*of, *to) == (base, hash) => made.clone(),
-            _ => {
-                let made = make();
-                self.made.insert(content, (base, hash, made.clone()));
-                made
-            }
-        }
+    fn made(&self, content: Content, base: Hash, hash: Hash) -> Option<&Vec<u8>> {
+        let (_, _, made) = self.made.get(&content).filter(|(of, to, _)| (*of, *to) == (base, hash))?;
+        Some(made)
     }
 
     fn heard_at(&self, region: &RegionId, index: Index) -> Option<RegionCheckpoint> {
         let CheckpointRef { index, hash, taken_at, counts, .. } =
             self.heard.get(region)?.iter().find(|heard| heard.index == index)?.clone();
-        Some(RegionCheckpoint { index, hash, taken_at, counts, stale_ms: None })
+        Some(RegionCheckpoint { index, hash, taken_at, counts, stale_ms: None, observers: None })
     }
-}
-
-/// How many checkpoints a region has moved on since the base; 0 if the difference spells its new checkpoint out.
-fn step(document: &Document, region: &RegionId, before: &RegionCheckpoint) -> u64 {
-    let header = document.header();
-    let Some(now) = header.regions.get(region).filter(|now| now.index > before.index) else { return 0 };
-    let age_ms = header.taken_at.time.wall().millis_after(now.taken_at.wall());
-    if age_ms < YOUNG_MS { 0 } else { now.index.get() - before.index.get() }
 }
 
 fn take_steps(difference: &mut &[u8], regions: usize) -> Result<Vec<u64>, DifferenceError> {

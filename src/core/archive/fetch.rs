@@ -19,6 +19,8 @@ const FETCH_TIMEOUT: Duration = Duration::from_secs(1);
 /// A fetch ends after this many peers have been asked in vain. Whoever still needs the document or body starts a new
 /// fetch.
 pub(super) const FETCH_ATTEMPTS: u32 = 20;
+/// How often a peer is asked that is about to get the document itself.
+const SOURCE_ATTEMPTS: u32 = 3;
 
 /// A document or body that a peer has been asked for.
 #[derive(Debug)]
@@ -34,6 +36,8 @@ pub(super) struct Fetch {
     due: Mono,
     /// How many peers have been asked in vain.
     attempts: u32,
+    /// If the peer is about to get the document itself: who is asked after [`SOURCE_ATTEMPTS`], and not before.
+    fallback: Option<NodeId>,
     /// Set while a complete answer is being checked.
     checking: Option<Answer>,
 }
@@ -68,8 +72,18 @@ impl Archive {
         });
         let base = base.filter(|base| self.cache.contains((content, *base)));
         let due = cx.now.mono + FETCH_TIMEOUT;
-        self.fetches.insert(key, Fetch { from, base, bytes: Vec::new(), due, attempts: 0, checking: None });
+        self.fetches
+            .insert(key, Fetch { from, base, bytes: Vec::new(), due, attempts: 0, fallback: None, checking: None });
         self.ask(key);
+    }
+
+    /// Asks `source` for a global document that may not have reached it yet, and `leader` if it stays without (H15).
+    pub(crate) fn fetch_passed_on(&mut self, cx: &Cx<'_>, hash: Hash, base: &Document, source: NodeId, leader: NodeId) {
+        let key = (Content::Document, hash);
+        if !self.fetches.contains_key(&key) && !self.cache.contains(key) {
+            self.fetch(cx, Content::Document, hash, Some(base), source);
+            self.fetches.get_mut(&key).into_iter().for_each(|fetch| fetch.fallback = Some(leader.clone()));
+        }
     }
 
     fn ask(&mut self, key: Key) {
@@ -95,7 +109,10 @@ impl Archive {
             return;
         }
         fetch.due = cx.now.mono + FETCH_TIMEOUT;
-        if let Some(peer) = cx.rng.pick(peers) {
+        if fetch.fallback.is_some() {
+            let fallback = fetch.fallback.take_if(|_| fetch.attempts >= SOURCE_ATTEMPTS);
+            fetch.from = fallback.unwrap_or_else(|| fetch.from.clone());
+        } else if let Some(peer) = cx.rng.pick(peers) {
             fetch.from = peer.clone();
         }
         self.ask(key);

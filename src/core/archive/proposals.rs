@@ -91,7 +91,7 @@ impl Archive {
 
     /// The proposal with its whole document. `None` if that has to be fetched first, as in [`Archive::completed`].
     pub fn whole(&mut self, cx: &Cx<'_>, propose: &CheckpointPropose) -> Option<CheckpointPropose> {
-        if propose.difference.is_empty() {
+        if propose.difference.is_empty() && !propose.document.is_empty() {
             return Some(propose.clone());
         }
         if let Some(document) = self.proposed_document(propose) {

@@ -85,13 +85,14 @@ pub(super) fn document(group: GroupId, index: u64, seconds: u64, body: Option<Ha
         alarms: None,
         rules: None,
         genesis: None,
+        metered: Default::default(),
     })
 }
 
 fn at(document: &Document) -> RegionCheckpoint {
     let header = document.header();
     let (index, taken_at, counts) = (header.index, header.taken_at.time, header.counts);
-    RegionCheckpoint { index, hash: document.hash(), taken_at, counts, stale_ms: None }
+    RegionCheckpoint { index, hash: document.hash(), taken_at, counts, stale_ms: None, observers: None }
 }
 
 fn commit(archive: &mut Archive, of: &str, index: u64, seconds: u64) -> (Document, Vec<Record>) {

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::alarm::judge::Alarms;
+use crate::consensus::membership::without_voting;
 use crate::consensus::{AfterWrite, Documents, Fact, Group, Part};
 use crate::cx::Cx;
 use crate::fusion::document::Fused;
@@ -67,6 +68,7 @@ impl Group {
             return;
         }
         let (change, next) = (leading.change.take(), leading.next.take());
+        let metered = leading.metered.take().unwrap_or_else(|| self.accepted.header().metered.clone());
         let (body, fused, regions, top, removed, history, alarms) = match snapshot.contents {
             Contents::Readings { body, fused, founds_top, removed, history, alarms } => {
                 (Some(body), fused, BTreeMap::new(), self.top_origin(founds_top), removed, history, alarms)
@@ -82,6 +84,7 @@ impl Group {
             anchor: Some(self.accepted.next_anchor(&self.id, self.hard.accepted.index)),
             taken_at: snapshot.taken_at,
             proposer: self.me.node.clone(),
+            metered: without_voting(metered, &voters),
             voters,
             counts: snapshot.counts,
             body,
@@ -277,7 +280,11 @@ impl Group {
         leading.current = true;
         let round = leading.round;
         self.commit(cx, position_of(self.hard.accepted), self.accepted.clone(), Vec::new());
-        self.send_heartbeats(round);
+        match self.idle_interval.is_zero() {
+            true => self.send_heartbeats(round),
+            // The next idle round is due an interval from here.
+            false => self.beat(cx),
+        }
         self.start_reads(cx);
         // C7: a leader that has committed its own removal steps down. At the top that depends on its region alone.
         if !voters.contains(&self.me) && self.id != GroupId::Top {

@@ -110,6 +110,8 @@ impl Group {
             current: false,
             round: Round(0),
             heartbeat_due: now,
+            round_began: now,
+            returned: VecMap::new(),
             resend_due: now,
             checkpoint_due: now,
             checkpoint_made: now,
@@ -119,6 +121,7 @@ impl Group {
             learners: BTreeSet::new(),
             change: None,
             next: None,
+            metered: None,
         }));
         self.raise_to = None;
         self.bodyless = None;
@@ -188,7 +191,8 @@ impl Group {
     }
 
     fn refuse_pre_vote(&self, now: Mono, request: &ElectionRequest) -> Option<Refusal> {
-        let hears = self.leader.is_some() && now.since(self.heard_leader) < self.params.election_timeout;
+        let hears =
+            self.leader.is_some() && now.since(self.heard_leader) < self.leader_interval + self.params.election_timeout;
         if self.is_leader() || hears {
             return Some(Refusal::HearsLeader);
         }
@@ -345,7 +349,7 @@ impl Group {
             leading.resend_due = now + resend_interval;
             self.resend_proposal(|_| true);
         }
-        if matches!(&self.part, Part::Leader(leading) if leading.heartbeat_due <= now) {
+        if matches!(&self.part, Part::Leader(leading) if leading.heartbeat_due <= now) && !self.beat_for_silent(cx) {
             self.beat(cx);
         }
     }
@@ -354,7 +358,7 @@ impl Group {
     fn hears_quorum(&self, now: Mono) -> bool {
         let Part::Leader(leading) = &self.part else { return false };
         let last = |voter: &Voter| leading.last_answers.get(voter).map_or(leading.since, |heard| heard.at);
-        let fresh = |voter: &Voter| *voter == self.me || now.since(last(voter)) < self.leader_timeout();
+        let fresh = |voter: &Voter| *voter == self.me || now.since(last(voter)) < self.answer_timeout();
         self.in_force().iter().all(|voters| voters.is_quorum(fresh))
     }
 
@@ -363,7 +367,7 @@ impl Group {
         let due = cx.now.mono + self.params.heartbeat_interval;
         let Part::Leader(leading) = &mut self.part else { return };
         leading.round = leading.round.next();
-        leading.heartbeat_due = due;
+        (leading.round_began, leading.heartbeat_due) = (cx.now.mono, due);
         let round = leading.round;
         self.send_heartbeats(round);
     }

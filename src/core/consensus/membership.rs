@@ -102,6 +102,19 @@ impl Group {
         leading.checkpoint_due = now;
     }
 
+    /// At the top: plans which regions the next documents list as metered (M2). Those of them that still vote are listed by the
+    /// document that takes their vote.
+    pub(crate) fn plan_metered(&mut self, cx: &Cx<'_>, metered: BTreeMap<RegionId, BTreeSet<Voter>>) {
+        let header = self.accepted.header();
+        let Part::Leader(leading) = &mut self.part else { return };
+        let voters = leading.next.as_ref().unwrap_or(&header.voters);
+        let listed = without_voting(metered, voters);
+        if !listed.keys().eq(header.metered.keys()) {
+            leading.checkpoint_due = cx.now.mono;
+        }
+        leading.metered = Some(listed).filter(|listed| *listed != header.metered);
+    }
+
     fn next_regions(&self, now: Mono, voters: &Voters, wanted: &BTreeMap<RegionId, BTreeSet<Voter>>) -> Option<Voters> {
         let mut next = voters.regions().clone();
         for (region, have) in next.iter_mut() {
@@ -141,7 +154,7 @@ impl Group {
 
     fn answers(&self, now: Mono, voter: &Voter) -> bool {
         let Part::Leader(leading) = &self.part else { return false };
-        *voter == self.me || leading.last_answers.get(voter).is_some_and(|h| now.since(h.at) < self.leader_timeout())
+        *voter == self.me || leading.last_answers.get(voter).is_some_and(|h| now.since(h.at) < self.answer_timeout())
     }
 
     pub(super) fn next_step(
@@ -218,4 +231,13 @@ impl Group {
             GroupId::Top => voters.regions().keys().next().cloned(),
         }
     }
+}
+
+/// The regions that have no voter among `voters`.
+pub(super) fn without_voting(
+    mut regions: BTreeMap<RegionId, BTreeSet<Voter>>,
+    voters: &Voters,
+) -> BTreeMap<RegionId, BTreeSet<Voter>> {
+    regions.retain(|region, _| !voters.regions().contains_key(region));
+    regions
 }

@@ -14,6 +14,7 @@
 mod checkpoint;
 mod election;
 mod fork;
+mod idle;
 mod membership;
 mod encoding;
 mod reads;
@@ -24,12 +25,12 @@ pub use checkpoint::{Contents, Snapshot};
 pub use encoding::{Encoder, Names, Token};
 pub use membership::{Member, VoterChange};
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::cx::Cx;
 use crate::hard_state::{Accepted, HardState, Position, Record};
-use crate::id::{GroupId, Hash, NodeId, PersistSeq, RequestId, Round, Term, Voter};
+use crate::id::{GroupId, Hash, NodeId, PersistSeq, RegionId, RequestId, Round, Term, Voter};
 use crate::ledger::document::Document;
 use crate::message::AgreementMessage;
 use crate::message::agreement::CheckpointPropose;
@@ -104,6 +105,10 @@ pub struct Group {
     eligible: bool,
     /// Added to each election timeout, so that others campaign first (H11).
     election_delay: Duration,
+    /// Time between this node's heartbeats to voters that answer; zero if it is `heartbeat_interval` (H14).
+    idle_interval: Duration,
+    /// The same of the leader that it follows, as long as nothing casts doubt on that one.
+    leader_interval: Duration,
     facts: Vec<Fact>,
 }
 
@@ -162,6 +167,10 @@ struct Leading {
     current: bool,
     round: Round,
     heartbeat_due: Mono,
+    /// When the present round began.
+    round_began: Mono,
+    /// Voters that have just come back, and until when they get every heartbeat (H14).
+    returned: VecMap<NodeId, Mono>,
     resend_due: Mono,
     checkpoint_due: Mono,
     /// When the last one was due.
@@ -175,6 +184,8 @@ struct Leading {
     change: Option<VoterChange>,
     /// At the top: all voters of the next document, if they change.
     next: Option<Voters>,
+    /// At the top: regions that the next document lists as metered, unless they vote in it (M2).
+    metered: Option<BTreeMap<RegionId, BTreeSet<Voter>>>,
 }
 
 /// The last answer of a voter to our heartbeats.
@@ -230,6 +241,8 @@ impl Group {
             learning: None,
             eligible: id_is_region,
             election_delay: Duration::ZERO,
+            idle_interval: Duration::ZERO,
+            leader_interval: Duration::ZERO,
             facts: Vec::new(),
         };
         group.rearm_election(cx);
@@ -259,6 +272,11 @@ impl Group {
     /// True if this node leads and its next checkpoint changes the voters.
     pub fn is_changing(&self) -> bool {
         matches!(&self.part, Part::Leader(leading) if leading.change.is_some())
+    }
+
+    /// True if this node leads the top and its next checkpoint changes voters or regions.
+    pub(crate) fn is_changing_regions(&self) -> bool {
+        matches!(&self.part, Part::Leader(leading) if leading.next.is_some() || leading.metered.is_some())
     }
 
     /// True while the group waits for this document.
@@ -338,7 +356,7 @@ impl Group {
     pub fn on_deadline(&mut self, cx: &mut Cx<'_>) {
         if self.is_leader() {
             self.lead_on(cx);
-        } else if self.election_due <= cx.now.mono {
+        } else if self.election_due <= cx.now.mono && !self.wait_for_idle_leader(cx) {
             self.on_election_timeout(cx);
         }
     }
@@ -467,6 +485,19 @@ impl Group {
         if let Part::Leader(leading) = &mut self.part {
             leading.checkpoint_due = cx.now.mono;
         }
+    }
+
+    /// Makes the next checkpoint due at this time at the latest.
+    pub(crate) fn checkpoint_by(&mut self, at: Mono) {
+        if let Part::Leader(leading) = &mut self.part {
+            leading.checkpoint_due = leading.checkpoint_due.min(at);
+        }
+    }
+
+    /// Since when this node leads.
+    pub(crate) fn leads_since(&self) -> Option<Mono> {
+        let Part::Leader(leading) = &self.part else { return None };
+        Some(leading.since)
     }
 
     /// Makes the next checkpoint due this long after the last one, unless it is due sooner.

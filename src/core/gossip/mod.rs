@@ -1,16 +1,19 @@
 //! Gossip: how entries reach every gateway.
 //!
 //! The [`overlay`] keeps links to some other nodes, [`push`] sends new entries over them at once, and [`repair`] finds
-//! and mends what push has missed. These three do not know each other. This file merges the entries that come, and
+//! and mends what push has missed. Between a metered region and its hub, [`uplink`] does the work of both. These
+//! do not know each other. This file merges the entries that come, and
 //! tells the node which of them were new.
 
 #[cfg(test)]
 mod congestion_tests;
+mod metered;
 mod overlay;
 mod push;
 mod repair;
 #[cfg(test)]
 mod tests;
+mod uplink;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -19,6 +22,7 @@ use crate::cx::Cx;
 use crate::gossip::overlay::Overlay;
 use crate::gossip::push::{Offer, Push};
 use crate::gossip::repair::{Merged, Repair};
+use crate::gossip::uplink::Uplinks;
 use crate::id::{LinkId, NodeId};
 use crate::message::GossipMessage;
 use crate::message::gossip::{Confirm, Graft, Prune, SensorUpdate, StateDigest, StateUpdate};
@@ -26,10 +30,12 @@ use crate::params::Params;
 use crate::replica::{Outcome, Replica};
 use crate::session::Peer;
 use crate::state::entry::{Entry, EntryRefusal, Key, KeyedEntry, Scope};
-use crate::system::{Addr, Meaning, NodeInfo};
+use crate::system::{Addr, Meaning, Metering, NodeInfo};
 use crate::time::Mono;
 use crate::vec_map::VecMap;
 use crate::view::{Footprint, Liveness as Life};
+
+pub(crate) use uplink::BATCH_INTERVAL;
 
 /// Something that the node has to act on.
 #[derive(Clone, Debug, PartialEq)]
@@ -56,14 +62,16 @@ pub struct Gossip {
     overlay: Overlay,
     push: Push,
     repair: Repair,
+    uplinks: Uplinks,
     facts: Vec<Fact>,
 }
 
-/// Which of the two brought entries.
+/// What brought entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Mechanism {
     Push,
     Repair,
+    Uplink,
 }
 
 impl Gossip {
@@ -75,6 +83,7 @@ impl Gossip {
             overlay: Overlay::new(params, last_seen),
             push: Push::new(params),
             repair: Repair::new(params),
+            uplinks: Uplinks::default(),
             facts: Vec::new(),
         }
     }
@@ -90,6 +99,9 @@ impl Gossip {
         if !self.overlay.on_link_up(cx, &peer) {
             return;
         }
+        if foreign && self.overlay.is_metered() {
+            return self.on_hub_up(cx, replica, peer);
+        }
         self.push.on_link_up(cx.now.mono, peer.link, &peer.node, foreign);
         if self.overlay.is_temporary(peer.link) {
             self.push.on_temporary(peer.link, true);
@@ -102,6 +114,7 @@ impl Gossip {
     /// A link is no longer in use. True if one of the two ends gave it up on purpose.
     pub fn on_link_down(&mut self, cx: &mut Cx<'_>, replica: &Replica, link: LinkId) -> bool {
         self.peers.remove(&link);
+        self.uplinks.close(link);
         self.repair.on_link_down(cx, link);
         let grafted = self.push.on_link_down(cx.now.mono, link);
         self.push.flush(cx, replica);
@@ -143,10 +156,15 @@ impl Gossip {
         self.push.on_ready(link);
         self.push.flush(cx, replica);
         self.repair.on_link_ready(cx, replica, link);
+        self.uplinks.on_ready(link);
     }
 
     /// A member published its `@node` entry. `life` says whether it is thought to be alive.
     pub fn on_member(&mut self, node: &NodeId, info: &NodeInfo, life: Option<Life>) {
+        if *node != self.params.node {
+            let (foreign, metered) = (info.region != self.params.region, info.metered == Some(Metering::On));
+            self.overlay.on_member_metered(node, &info.addr, foreign, metered);
+        }
         self.overlay.on_member(node, &info.addr, &info.region, life);
     }
 
@@ -185,6 +203,7 @@ impl Gossip {
     pub fn on_local(&mut self, cx: &mut Cx<'_>, replica: &Replica, keys: &[(Key, Scope)], confirm: bool) {
         for (key, scope) in keys {
             self.push.offer(key, *scope, Offer::Own { confirm }, |_| false);
+            self.offer_to_uplinks(replica, key, *scope, None, confirm);
         }
         self.push.flush(cx, replica);
     }
@@ -195,6 +214,9 @@ impl Gossip {
         for key in keys {
             if let Some(entry) = replica.held(key) {
                 self.push.offer(key, entry.scope, Offer::Own { confirm: true }, |other| other != link);
+                if self.uplinks.has(link) {
+                    self.offer_to_uplinks(replica, key, entry.scope, None, true);
+                }
             }
         }
         self.push.flush(cx, replica);
@@ -202,6 +224,10 @@ impl Gossip {
 
     /// Handles a message that came on a link in use.
     pub fn on_message(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, link: LinkId, message: GossipMessage) {
+        // Such messages were sent before the peer knew that the link is an uplink.
+        if self.uplinks.has(link) && !matches!(message, GossipMessage::Confirm(_)) {
+            return;
+        }
         match message {
             GossipMessage::SensorUpdate(update) => self.on_sensor_update(cx, replica, link, update),
             GossipMessage::Confirm(confirm) => {
@@ -291,13 +317,16 @@ impl Gossip {
                     if let Meaning::Node(info) = &meaning {
                         self.push.on_start(&origin, info.start);
                     }
-                    if !repaired && !own {
+                    if way == Mechanism::Uplink {
+                        self.push.on_entered(&origin);
+                    } else if !repaired && !own {
                         self.push.on_news(cx.now.mono, link, &origin, lag);
                     } else if !own {
                         self.push.on_repaired(cx.now.mono, &origin, lag);
                     }
                     let is_off_the_tree = repaired || (!own && !self.push.is_parent(link, &origin));
-                    self.forward(&key, &entry, (link, way), is_off_the_tree);
+                    self.forward(&key, &entry, (link, way), is_off_the_tree && way != Mechanism::Uplink);
+                    self.offer_to_uplinks(replica, &key, entry.scope, Some(link), false);
                     self.facts.push(match own {
                         true => Fact::OwnOrigin { key, entry },
                         false => Fact::Accepted { from: from.clone(), key, entry, meaning },
@@ -339,7 +368,7 @@ impl Gossip {
 
     /// Share of peers found equal by the last repair.
     pub fn converged(&self) -> Option<f64> {
-        self.repair.converged()
+        self.repair.converged().or_else(|| self.uplinks.is_filled().then_some(1.0))
     }
 
     /// Number of keys that wait to be sent.
@@ -357,7 +386,7 @@ impl Gossip {
 
     /// When gossip next wants attention.
     pub fn deadline(&self) -> Mono {
-        self.overlay.deadline().min(self.push.deadline()).min(self.repair.deadline())
+        self.overlay.deadline().min(self.push.deadline()).min(self.repair.deadline()).min(self.uplinks.deadline())
     }
 
     /// Acts on whatever is due.
@@ -370,6 +399,7 @@ impl Gossip {
         if self.push.deadline() <= cx.now.mono {
             self.push.flush(cx, replica);
         }
+        self.uplinks.flush(cx, replica);
         if self.repair.deadline() <= cx.now.mono {
             let links: Vec<LinkId> = self.peers.keys().copied().collect();
             let afar = self.repair.on_deadline(cx, replica, &links);

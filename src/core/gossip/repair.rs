@@ -1,4 +1,4 @@
-//! Repair: compares the replicas of two nodes, and sends each one what it lacks (rules R1 to R10 of the protocol page).
+//! Repair: compares the replicas of two nodes, and sends each one what it lacks (rules R1 to R11 of the protocol page).
 //!
 //! An exchange has these steps:
 //! 1. The opener sends the number and the sum of its fingerprints. If the other has the same, the exchange is over.
@@ -72,6 +72,8 @@ pub(super) struct Repair {
     session: u64,
     rounds: u64,
     partners: VecMap<LinkId, Partner>,
+    /// No exchange with another region is opened before this (R11).
+    cross_due: Mono,
     /// New links whose first repair is still to begin.
     owed: BTreeSet<LinkId>,
 }
@@ -82,6 +84,8 @@ struct Partner {
     share: Share,
     /// True if the last exchange found no difference older than `settle_after`; `None` before the first.
     equal: Option<bool>,
+    /// Number and sum of our fingerprints when the two were last found equal.
+    equal_at: Option<(u64, u64)>,
     /// True if the present exchange has found such a difference.
     missed: bool,
     /// The exchange that we have opened, if one is under way.
@@ -99,6 +103,8 @@ struct Partner {
 struct Open {
     session: u64,
     young: bool,
+    /// Number and sum of our fingerprints, as long as the peer has not said that its own differ.
+    summary: Option<(u64, u64)>,
     /// Symbols asked for after the first answer.
     asked: usize,
     /// Fingerprints of the entries that only we hold. They are sent last.
@@ -167,6 +173,7 @@ impl Repair {
             session: 0,
             rounds: 0,
             partners: VecMap::new(),
+            cross_due: Mono::ZERO,
             owed: BTreeSet::new(),
         }
     }
@@ -176,6 +183,7 @@ impl Repair {
         let partner = Partner {
             share: Share::between(&self.params.region, &peer.region),
             equal: None,
+            equal_at: None,
             missed: false,
             open: None,
             filling: None,
@@ -209,7 +217,8 @@ impl Repair {
         self.session += 1;
         self.owed.remove(&link);
         let (mine, horizon) = (Vec::new(), Wall::default());
-        partner.open = Some(Open { session: self.session, young, asked: 0, mine, horizon, heard: cx.now.mono });
+        let (session, summary) = (self.session, Some(replica.summary_of(partner.share)));
+        partner.open = Some(Open { session, young, summary, asked: 0, mine, horizon, heard: cx.now.mono });
         partner.missed = false;
         let digest = digest(cx, replica, partner.share, self.session, &Run::default());
         cx.send(link, GossipMessage::StateDigest(digest));
@@ -237,7 +246,7 @@ impl Repair {
         let (session, share) = (theirs.session, partner.share);
         let summary = replica.summary_of(share);
         if summary == (theirs.count, theirs.sum) {
-            partner.equal = Some(true);
+            (partner.equal, partner.equal_at) = (Some(true), Some(summary));
             let done = StateUpdate { session, entries: Vec::new(), more: false };
             return cx.send(link, GossipMessage::StateUpdate(done));
         }
@@ -256,7 +265,7 @@ impl Repair {
     fn on_symbols(&mut self, cx: &mut Cx<'_>, replica: &Replica, link: LinkId, theirs: &StateDigest) {
         let Some(partner) = self.partners.get_mut(&link) else { return };
         let Some(open) = partner.open.as_mut().filter(|open| open.session == theirs.session) else { return };
-        open.heard = cx.now.mono;
+        (open.heard, open.summary) = (cx.now.mono, None);
         let run = match Run::decode(theirs.count, &theirs.symbols, &theirs.counts) {
             Ok(run) => run,
             Err(error) => {
@@ -305,6 +314,7 @@ impl Repair {
         let terms = self.params.terms(cx, replica, partner.share, open.horizon, open.young);
         let (keys, settled) = self.params.find(cx, replica, &terms, &open.mine);
         partner.equal = Some(!partner.missed && !settled);
+        partner.equal_at = open.summary;
         partner.missed = false;
         if !keys.is_empty() {
             self.answer(cx, replica, link, Answer { session: open.session, terms, remaining: Remaining::Keys(keys) });
@@ -442,12 +452,27 @@ impl Repair {
             self.pay_soon(cx);
             return false;
         }
-        self.rounds += 1;
-        let free: Vec<LinkId> = links.iter().copied().filter(|link| !self.is_busy(now, *link)).collect();
+        let is_free = |link: &LinkId| !self.is_busy(now, *link) && self.is_worth_comparing(now, replica, *link);
+        let free: Vec<LinkId> = links.iter().copied().filter(is_free).collect();
         if let Some(link) = cx.rng.pick(&free) {
+            if self.partners.get(link).is_some_and(|partner| partner.share == Share::Global) {
+                self.cross_due = now + self.params.uplink.keepalive_interval;
+            }
             self.open(cx, replica, *link, false);
+        } else if !links.is_empty() {
+            return false;
         }
+        self.rounds += 1;
         self.rounds.is_multiple_of(AFAR_EVERY)
+    }
+
+    /// False for a link to another region while nothing has changed since the two were equal, and for a while after any such
+    /// exchange, unless the last one on this link found a difference (R11).
+    fn is_worth_comparing(&self, now: Mono, replica: &Replica, link: LinkId) -> bool {
+        self.partners.get(&link).is_some_and(|partner| {
+            let has_changed = || partner.equal_at != Some(replica.summary_of(Share::Global));
+            partner.share == Share::All || partner.equal != Some(true) || (self.cross_due <= now && has_changed())
+        })
     }
 
     /// Lets the first repair of a new link begin as soon as no other exchange is under way.

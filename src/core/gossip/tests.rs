@@ -137,6 +137,8 @@ fn info(region: &str) -> NodeInfo {
         confirms: false,
         regional: false,
         left: false,
+        cross_ms: None,
+        metered: None,
     }
 }
 
@@ -249,7 +251,7 @@ fn an_origin_first_heard_of_by_repair_is_grafted_where_it_may_be_pruned_unheard_
                     let update = StateUpdate { session: 1, entries: of_z("b", 0), more: false };
                     gossip.on_state_update(cx, replica, LINK, update);
                 }
-                Mechanism::Push => {
+                Mechanism::Push | Mechanism::Uplink => {
                     gossip.on_sensor_update(cx, replica, LINK, SensorUpdate { entries: of_z("b", 0) });
                 }
             }

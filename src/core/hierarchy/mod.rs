@@ -8,6 +8,7 @@
 //!
 //! Source: majorities of groups, each by its own majority, as in ZooKeeper's hierarchical quorums.
 
+pub(crate) mod news;
 mod regions;
 mod relay;
 
@@ -33,6 +34,8 @@ use relay::Relays;
 
 /// Enough for a first region to elect a new leader of its own, and for that one to win at the top.
 const LATER_REGION_DELAY: Duration = Duration::from_secs(10);
+/// Among many regions, each campaigns this much later than the one before it.
+const RANK_DELAY: Duration = Duration::from_millis(200);
 
 /// Something that the node has to do for the top level.
 #[derive(Clone, Debug, PartialEq)]
@@ -149,6 +152,12 @@ impl Hierarchy {
     pub(crate) fn yield_to_first_regions(&mut self) {
         self.is_later = true;
         self.group.set_election_delay(LATER_REGION_DELAY);
+    }
+
+    /// Lets this node campaign later than those of lower ranks. Each candidate needs links to most regions (H15).
+    pub(crate) fn set_rank(&mut self, rank: Option<usize>) {
+        let later = rank.map(|rank| LATER_REGION_DELAY + RANK_DELAY * rank as u32);
+        self.group.set_election_delay(later.or(self.is_later.then_some(LATER_REGION_DELAY)).unwrap_or_default());
     }
 
     /// Steps down if this node leads for a later region, and another region does not answer whose leader `is_unreachable`

@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::id::{Index, NodeId, RegionId, Term, Voter};
-use crate::ledger::document::{Counts, Document, RegionCheckpoint};
-use crate::system::{CheckpointRef, RegionVoters};
+use crate::ledger::document::{Counts, Document, Header, RegionCheckpoint};
+use crate::system::{CheckpointRef, LeaderClaim, RegionVoters};
 use crate::time::Wall;
 use crate::vec_map::VecMap;
 use crate::voters::Voters;
@@ -32,7 +32,14 @@ pub struct Regions {
     /// Regions that an operator wants to remove.
     removed: BTreeSet<RegionId>,
     top: Option<Claim>,
+    /// Regions that have a gateway of an older version (H12).
+    outdated: BTreeSet<RegionId>,
+    /// Whether a region wants to be metered, as far as that is known (M1).
+    wishes: VecMap<RegionId, bool>,
 }
+
+/// Regions with their voters.
+type Listed = BTreeMap<RegionId, BTreeSet<Voter>>;
 
 impl Regions {
     /// A node says that it leads a region. Returns true if it is a new leader, or leads in a new term.
@@ -44,6 +51,33 @@ impl Regions {
         }
         self.claims.insert(region.clone(), claim);
         true
+    }
+
+    /// Takes note of what a claim says about its region, unless a newer one is known. Call [`Regions::claim`] first.
+    pub(crate) fn describe(&mut self, claim: &LeaderClaim) {
+        if self.claims.get(&claim.region).is_some_and(|known| known.term > claim.term) {
+            return;
+        }
+        self.set_wish(claim.region.clone(), claim.metered);
+        match claim.quiet {
+            true => self.outdated.remove(&claim.region),
+            false => self.outdated.insert(claim.region.clone()),
+        };
+    }
+
+    /// Says whether a region wants to be metered.
+    pub(crate) fn set_wish(&mut self, region: RegionId, metered: bool) {
+        self.wishes.insert(region, metered);
+    }
+
+    /// True unless a region of this global document is known to have a gateway of an older version (H12).
+    pub(crate) fn is_quiet(&self, header: &Header) -> bool {
+        !self.outdated.iter().any(|region| header.has_region(region))
+    }
+
+    /// The claim to lead the top with the highest term.
+    pub(crate) fn top_claim(&self) -> Option<&Claim> {
+        self.top.as_ref()
     }
 
     /// The leader of a region, by the newest claim.
@@ -108,8 +142,13 @@ impl Regions {
 
     /// Drops the wishes of operators that are fulfilled in `voters`.
     pub fn settle(&mut self, voters: &Voters) {
-        self.added.retain(|region, _| !voters.regions().contains_key(region));
-        self.removed.retain(|region| voters.regions().contains_key(region));
+        self.settle_by(|region| voters.regions().contains_key(region));
+    }
+
+    /// The same for any list of regions.
+    pub(crate) fn settle_by(&mut self, is_listed: impl Fn(&RegionId) -> bool) {
+        self.added.retain(|region, _| !is_listed(region));
+        self.removed.retain(|region| is_listed(region));
     }
 
     /// Drops all wishes of operators, since this node no longer leads. They have to ask the next leader.
@@ -136,16 +175,33 @@ impl Regions {
         stay.chain(self.added.iter().map(|(region, voters)| (region.clone(), voters.clone()))).collect()
     }
 
+    /// The regions that should vote after this global document, and those that are metered as long as they do not (M2).
+    pub(crate) fn planned(&self, header: &Header) -> (Listed, Listed) {
+        let mut voting = self.wanted(&header.voters);
+        let wishes = |region: &RegionId| self.wishes.get(region).copied();
+        let is_quiet = self.is_quiet(header);
+        let mut metered: Listed = voting.extract_if(.., |region, _| is_quiet && wishes(region) == Some(true)).collect();
+        for (region, had) in header.metered.iter().filter(|(region, _)| !self.removed.contains(*region)) {
+            let voters = self.voters(region).unwrap_or(had);
+            metered.insert(region.clone(), voters.clone());
+            match wishes(region) {
+                Some(false) => voting.insert(region.clone(), voters.clone()),
+                _ => voting.remove(region),
+            };
+        }
+        (voting, metered)
+    }
+
     /// The regions of the global document after `parent` (H4): the newest known checkpoint of each, and never an older
     /// one than in the parent. A checkpoint that is older than `fresh` at `now` is marked as stale.
     pub fn contents(&self, parent: &Document, now: Wall, fresh: Duration) -> BTreeMap<RegionId, RegionCheckpoint> {
         let mut regions = parent.header().regions.clone();
-        let present = parent.header().voters.regions();
         for (region, known) in &self.checkpoints {
             let before = regions.get(region).map(|before| before.index);
-            if present.contains_key(region) && before < Some(known.index) {
+            if parent.header().has_region(region) && before < Some(known.index) {
                 let CheckpointRef { index, hash, taken_at, counts, .. } = known.clone();
-                regions.insert(region.clone(), RegionCheckpoint { index, hash, taken_at, counts, stale_ms: None });
+                let named = RegionCheckpoint { index, hash, taken_at, counts, stale_ms: None, observers: None };
+                regions.insert(region.clone(), named);
             }
         }
         for at in regions.values_mut() {

@@ -102,7 +102,7 @@ impl Leader {
     fn propose(&mut self, regions: usize, ahead: u64) {
         let all = (0..regions).map(|r| checkpoint(r, regions, ahead)).map(|at| {
             let CheckpointRef { region, index, hash, taken_at, counts, .. } = at;
-            (region, RegionCheckpoint { index, hash, taken_at, counts, stale_ms: None })
+            (region, RegionCheckpoint { index, hash, taken_at, counts, stale_ms: None, observers: None })
         });
         let time = Hlc::new(Wall::from_millis(1_700_000_000_000 + 5_000 * ahead), 2);
         let taken_at = Stamp { time, node: voter(0, 0).node };

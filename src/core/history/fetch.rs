@@ -116,15 +116,20 @@ impl History {
         if !self.ring.has(by) {
             self.members_due = self.members_due.min(cx.now.mono + MEMBERS_DELAY);
         }
-        for holders in self.fetching.holders.values_mut() {
-            holders.remove(by);
-        }
+        self.forget_holder(by);
         for chain in &said.chains {
             let name = Voter { node: chain.node.clone(), store: chain.store };
             self.fetching.holders.entry(name).or_default().insert(by.clone(), chain.number);
         }
-        self.fetching.holders.retain(|_, holders| !holders.is_empty());
         self.fetch_next(cx);
+    }
+
+    /// Nothing is fetched from this gateway any more.
+    pub(crate) fn forget_holder(&mut self, node: &NodeId) {
+        self.fetching.holders.retain(|_, holders| {
+            holders.remove(node);
+            !holders.is_empty()
+        });
     }
 
     /// Another holder is asked if one does not answer.
@@ -165,7 +170,9 @@ impl History {
     }
 
     fn ask_for(&mut self, cx: &mut Cx<'_>, chain: Voter, number: u64, holders: Vec<NodeId>, thinned: BTreeSet<NodeId>) {
-        let Some(from) = cx.rng.pick(&holders).cloned() else { return };
+        // A metered link is the last choice.
+        let near: Vec<NodeId> = holders.iter().filter(|holder| !self.is_guest(holder)).cloned().collect();
+        let Some(from) = cx.rng.pick(if near.is_empty() { &holders } else { &near }).cloned() else { return };
         self.fetching.under_way = Some(UnderWay { chain, number, from, thinned, payload: Vec::new(), is_whole: false });
         self.ask_chunk(cx);
     }

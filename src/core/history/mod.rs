@@ -12,6 +12,7 @@
 
 mod copies;
 mod fetch;
+mod hosting;
 mod keepers;
 mod returns;
 mod seal;
@@ -117,6 +118,10 @@ pub struct History {
     ring: Ring,
     /// The same, with those that have been dead for a short time only: they keep our blocks.
     steady: Ring,
+    /// The gateway of the hub that keeps our history, if we are alone in a metered region (M6).
+    host: Option<NodeId>,
+    /// Gateways for which we do so, and until when their tails are held if their link is gone.
+    guests: VecMap<Voter, Mono>,
     fetching: Fetching,
     /// When to look again who keeps a history: somebody new does.
     members_due: Mono,
@@ -164,6 +169,8 @@ impl History {
             copies,
             ring: Ring::default(),
             steady: Ring::default(),
+            host: None,
+            guests: VecMap::new(),
             fetching: Fetching::default(),
             members_due: Mono::NEVER,
             trouble: None,
@@ -253,6 +260,7 @@ impl History {
         let piece = Arc::new(Piece { place: self.last, samples: series::pack(&fresh) });
         self.tail_bytes += piece.samples.len();
         self.tail.push_back(piece);
+        self.tell_host();
         while self.tail_bytes > HELD_BYTES_MAX {
             self.drop_oldest();
         }
@@ -345,7 +353,7 @@ impl History {
 
     /// True if this node is to hold the chains of that one.
     fn keeps_chain(&self, node: &NodeId) -> bool {
-        *node == self.me.node || self.steady.keepers_of(node).any(|keeper| *keeper == self.me.node)
+        *node == self.me.node || self.is_guest(node) || self.steady.keepers_of(node).any(|it| *it == self.me.node)
     }
 
     /// Hands a message to the part that it is for.
@@ -393,7 +401,9 @@ impl History {
         let new: Vec<NodeId> = self.keepers().filter(|keeper| !before.contains(*keeper)).cloned().collect();
         new.iter().for_each(|keeper| self.on_tail_asked(keeper, TailPosition::default()));
         self.remind_keepers(cx, !new.is_empty());
-        self.judge_copies(cx, is_lost);
+        self.guests.retain(|_, until| cx.now.mono < *until);
+        let guests: BTreeSet<Voter> = self.guests.keys().cloned().collect();
+        self.judge_copies(cx, |chain| !guests.contains(chain) && is_lost(chain));
         self.ask_former(cx.now.mono);
         self.fetch_next(cx);
     }

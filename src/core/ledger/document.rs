@@ -39,6 +39,10 @@ pub struct Header {
     pub proposer: NodeId,
     /// Who votes from the moment this document is accepted.
     pub voters: Voters,
+    /// Only in a global document: regions that have no vote at the top, with their own voters (M2).
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[doc(hidden)]
+    pub metered: BTreeMap<RegionId, BTreeSet<Voter>>,
     /// How much it covers.
     pub counts: Counts,
     /// The readings it names: hash of the snapshot body. None in a genesis and in global documents.
@@ -71,6 +75,25 @@ pub struct Header {
     /// Only in a genesis: what makes this cluster this cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub genesis: Option<Genesis>,
+}
+
+impl Header {
+    /// The regions of the cluster by a global document, each with its voters: those that vote at the top, then the metered.
+    #[doc(hidden)]
+    pub fn all_regions(&self) -> impl Iterator<Item = (&RegionId, &BTreeSet<Voter>)> {
+        self.voters.regions().iter().chain(&self.metered)
+    }
+
+    /// The voters of one of [`Self::all_regions`].
+    pub(crate) fn voters_of(&self, region: &RegionId) -> Option<&BTreeSet<Voter>> {
+        self.voters.regions().get(region).or_else(|| self.metered.get(region))
+    }
+
+    /// True if the region is among [`Self::all_regions`].
+    #[doc(hidden)]
+    pub fn has_region(&self, region: &RegionId) -> bool {
+        self.voters_of(region).is_some()
+    }
 }
 
 /// A document that is kept for good, named by later ones: so they form a chain without those between them.
@@ -122,6 +145,10 @@ pub struct RegionCheckpoint {
     /// Its age in milliseconds, if the region has not been heard from for long.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stale_ms: Option<u64>,
+    /// Number of its living observers, if its leader has told the top's leader alone (H13).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[doc(hidden)]
+    pub observers: Option<u64>,
 }
 
 /// Where a cluster that began flat has the first document of its top level: in its region's own ledger.
@@ -236,6 +263,7 @@ impl Document {
             taken_at: Stamp { time: taken_at, node: first.clone() },
             proposer: first,
             voters,
+            metered: BTreeMap::new(),
             counts: Counts::default(),
             body: None,
             fused: None,
@@ -320,9 +348,7 @@ impl Document {
     pub fn index_in(&self, group: &GroupId) -> Option<Index> {
         match (&self.header().group, group) {
             (own, group) if own == group => Some(self.header().index),
-            (GroupId::Top, GroupId::Region(region)) => {
-                self.header().voters.regions().contains_key(region).then_some(Index(0))
-            }
+            (GroupId::Top, GroupId::Region(region)) => self.header().has_region(region).then_some(Index(0)),
             (GroupId::Region(_), GroupId::Top) => (self.header().top == Some(TopOrigin::Here)).then_some(Index(0)),
             _ => None,
         }
@@ -332,7 +358,7 @@ impl Document {
     pub fn voters_in(&self, group: &GroupId) -> Option<Voters> {
         match group {
             GroupId::Region(region) if self.header().group == GroupId::Top => {
-                let voters = self.header().voters.regions().get(region)?;
+                let voters = self.header().voters_of(region)?;
                 Voters::of_region(region.clone(), voters.iter().cloned()).ok()
             }
             group => self.index_in(group).map(|_| self.header().voters.clone()),

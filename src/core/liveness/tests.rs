@@ -48,6 +48,8 @@ impl World {
             confirms: false,
             regional: false,
             left: false,
+            cross_ms: None,
+            metered: None,
         }
     }
 

@@ -11,6 +11,10 @@ pub mod content;
 pub mod relay;
 pub mod history;
 pub mod query;
+#[doc(hidden)]
+pub mod news;
+#[doc(hidden)]
+pub mod uplink;
 mod quick;
 
 use serde::{Deserialize, Serialize};
@@ -20,9 +24,11 @@ use agreement::{CheckpointAck, CheckpointPropose, ElectionRequest, ElectionVote,
 use content::{CheckpointBody, CheckpointFetch};
 use gossip::{Confirm, Graft, Prune, Release, SensorUpdate, StateDigest, StateRequest, StateUpdate};
 use history::{HistoryBlock, HistoryConfirm, HistoryFetch, HistoryReturn, HistoryTail};
+use news::{RegionNews, RegionNewsAck};
 use query::{Query, QueryAnswer};
 use relay::{Relay, RelayAnswer};
 use session::{ErrorMessage, Hello, Keepalive};
+use uplink::{UplinkBatch, UplinkDigest, UplinkSync};
 
 /// Why a frame's content is not a message. The connection is at fault, and loses itself at most.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -157,6 +163,22 @@ messages! {
         /// Their answers.
         RelayAnswer(RelayAnswer) = "RELAY_ANSWER",
     }
+    /// What the leaders of regions tell the leader of the top.
+    News(NewsMessage) {
+        /// A region's newest checkpoint.
+        RegionNews(RegionNews) = "REGION_NEWS",
+        /// The top's leader has it.
+        RegionNewsAck(RegionNewsAck) = "REGION_NEWS_ACK",
+    }
+    /// What a metered region and its hub say to each other.
+    Uplink(UplinkMessage) {
+        /// Makes the link an uplink, and asks for missing entries.
+        UplinkSync(UplinkSync) = "UPLINK_SYNC",
+        /// Several messages, deflated.
+        UplinkBatch(UplinkBatch) = "UPLINK_BATCH",
+        /// Number and sum of the entries that both ends are to hold.
+        UplinkDigest(UplinkDigest) = "UPLINK_DIGEST",
+    }
     /// Who belongs to a closed cluster.
     Access(AccessMessage) {
         /// Keys and tokens, and what each may do.
@@ -220,6 +242,17 @@ impl Message {
         let tag: Tag = serde_json::from_slice(frame).map_err(malformed)?;
         Self::decode_as(&tag.kind, frame)
     }
+}
+
+/// An estimate of what a frame with this much content costs on a network.
+#[doc(hidden)]
+pub fn bytes_on_the_line(content: usize) -> u64 {
+    // Its length, a TLS record, the headers of TCP, IPv4 and Ethernet, and an acknowledgement.
+    const FRAME: u64 = 4 + 22 + 66 + 66;
+    // Each further packet, with half an acknowledgement.
+    const PACKET: u64 = 99;
+    const PAYLOAD: u64 = 1448;
+    FRAME + content as u64 + content as u64 / PAYLOAD * PACKET
 }
 
 /// What says of which type a message is, wherever it stands in the frame.

@@ -6,6 +6,7 @@ use crate::cx::Cx;
 use crate::effect::Effect;
 use crate::event::{RefusedCommand, Reply};
 use crate::hard_state::Position;
+use crate::hierarchy::news::Outbox;
 use crate::id::{GroupId, Hash, Index, LinkId, NodeId};
 use crate::ledger::document::Document;
 use crate::message::content::Content;
@@ -14,10 +15,9 @@ use crate::node::Node;
 use crate::node::clients::{refuse, reply};
 use crate::node::region::TopLevel;
 use crate::notice::Notice;
-use crate::state::entry::Value;
 use crate::system::CheckpointRef;
 use crate::work::{Done, Work};
-use crate::{archive, consensus, system};
+use crate::{archive, consensus};
 
 impl Node {
     /// Hands a message to its group, if it comes from the node that it names.
@@ -146,6 +146,7 @@ impl Node {
 
     fn make_checkpoint(&mut self, cx: &mut Cx<'_>) {
         let (top, rules) = (self.top_level(), self.rules_for_document(false));
+        self.quiet.awaits_change = top == TopLevel::There;
         self.region.make_checkpoint(cx, &mut self.sharing, top, rules);
     }
 
@@ -225,10 +226,7 @@ impl Node {
             let Position { index, hash } = position;
             let observers = Some(self.region.observers_alive(&self.sharing, cx.now.mono));
             let checkpoint = CheckpointRef { region, index, hash, taken_at, counts, observers };
-            self.note_checkpoint(&checkpoint);
-            let mut news = vec![(system::channel(system::CHECKPOINT), Value::of(&checkpoint))];
-            news.extend(self.region.take_summary(position.index, taken_at.wall()));
-            self.sharing.publish_together(cx, news);
+            self.announce(cx, checkpoint, document);
             self.say_region(cx, position.index);
         }
     }
@@ -242,12 +240,14 @@ impl Node {
         }
         let below = self.newest_below(group, position.index);
         let from = self.within_reach(cx, document.header().proposer.clone());
-        self.archive.note_gap(cx, group, document, below, &from);
+        if *group != GroupId::Top || self.follows_top() {
+            self.archive.note_gap(cx, group, document, below, &from);
+            self.ledger_top.insert(group.clone(), position);
+        }
         records.extend(self.archive.fill_gaps(cx, &from));
         if !records.is_empty() {
             cx.write(records);
         }
-        self.ledger_top.insert(group.clone(), position);
         self.sessions.on_committed();
     }
 
@@ -260,14 +260,13 @@ impl Node {
     fn on_leadership_changed(&mut self, cx: &mut Cx<'_>) {
         self.alarming.on_leadership_changed();
         self.mind_rules(cx);
-        let Some(claim) = self.region.on_leadership_changed(cx.now.mono) else {
+        self.quiet.outbox = Outbox::default();
+        self.region.on_leadership_changed(cx.now.mono);
+        self.say_leader(cx);
+        if !self.is_leader() {
             self.answer_voting(cx);
             return self.clients.give_up_growing(cx);
-        };
-        if let Some(hierarchy) = &mut self.hierarchy {
-            hierarchy.on_region_leader(&claim.region, claim.term, &self.me.node);
         }
-        self.sharing.publish(cx, system::channel(system::LEADER), Value::of(&claim));
         self.pin_voters();
     }
 
@@ -292,6 +291,7 @@ impl Node {
     pub(super) fn plan_voters(&mut self, cx: &mut Cx<'_>) {
         self.region.name_outposts(self.access.roster().outposts().cloned().collect());
         self.region.plan_voters(cx, &self.sharing);
+        self.say_leader(cx);
         self.plan_regions(cx);
     }
 }

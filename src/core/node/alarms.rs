@@ -222,7 +222,7 @@ impl Node {
 
     /// What stands before the numbers of our alarms: the region, if the cluster has several.
     pub(super) fn before_number(&self) -> String {
-        let regions = self.hierarchy.as_ref().map_or(1, |hierarchy| hierarchy.group().voters().regions().len());
+        let regions = self.count_regions();
         if regions > 1 { format!("{}:", self.params.region) } else { String::new() }
     }
 
@@ -264,7 +264,7 @@ impl Node {
         let abroad = self.sharing.members_abroad();
         let held = self.replica().iter().filter(|(key, _)| needs_readings && !key.channel.is_system());
         let held = held.filter(|(key, _)| !abroad.contains(key.origin));
-        let members = self.sharing.members().filter(|(_, info)| info.region == self.params.region);
+        let members = self.sharing.members_at_home();
         let is_lost = |node: &NodeId| self.sharing.life_of(node) == Some(Liveness::Dead);
         let gateways = members.map(|(node, info)| (node.clone(), !info.left && is_lost(node)));
         let gateways: BTreeMap<_, _> = gateways.collect();
@@ -352,6 +352,7 @@ impl Node {
         let accepted = group.accepted().header().alarms.as_deref().cloned().unwrap_or_default();
         if alarms.is_news_to(&accepted) {
             group.hasten(cx);
+            self.hasten_uplink();
         } else if alarms.waits_unlike(&accepted) {
             group.quicken(self.params.consensus.checkpoint_interval_min());
         }

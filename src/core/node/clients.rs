@@ -263,9 +263,8 @@ impl Clients {
     /// longer leads the top, it refuses the others.
     pub fn answer_regions(&mut self, cx: &mut Cx<'_>, top: &Group) {
         self.growing.drain(..).for_each(|request| reply(cx, request, Reply::Done));
-        let committed = top.committed().map(|document| document.header().voters.clone());
         let is_done = |region: &RegionId, added: bool| {
-            committed.as_ref().is_some_and(|voters| voters.regions().contains_key(region) == added)
+            top.committed().is_some_and(|document| document.header().has_region(region) == added)
         };
         let done = self.regions.extract_if(.., |(_, region, added)| is_done(region, *added)).collect::<Vec<_>>();
         done.into_iter().for_each(|(request, ..)| reply(cx, request, Reply::Done));

@@ -106,7 +106,10 @@ impl Node {
     }
 
     fn on_latest_global(&mut self, cx: &mut Cx<'_>, request: RequestId, linearizable: bool) {
-        let leader = self.top_leader().cloned();
+        let leader = self.top_leader();
+        if !self.follows_top() {
+            return redirect(cx, request, leader);
+        }
         let Some(hierarchy) = &mut self.hierarchy else { return refuse(cx, request, RefusedCommand::IsFlat) };
         let top = hierarchy.group_mut(cx, self.region.lead());
         read(cx, request, top, linearizable, leader);
@@ -230,12 +233,13 @@ impl Node {
         if let Some(why) = self.region_objection(&region) {
             return self.refuse_or_redirect_top(cx, request, why);
         }
-        let mut voters = BTreeSet::new();
+        let (mut voters, mut is_metered) = (BTreeSet::new(), true);
         if let Some(outpost) = self.access.roster().outposts().find(|outpost| nodes.contains(outpost)).cloned() {
             return refuse(cx, request, RefusedCommand::IsOutpost(outpost));
         }
         for node in nodes {
-            let info = self.sharing.members().find(|(name, _)| *name == node).map(|(_, info)| info);
+            let info = self.sharing.info_of(node);
+            is_metered &= info.as_ref().is_some_and(|info| info.metered.is_some());
             match info {
                 Some(info) if info.region == region => voters.insert(Voter { node: node.clone(), store: info.store }),
                 _ => {
@@ -248,20 +252,23 @@ impl Node {
             return refuse(cx, request, RefusedCommand::NoVoters(region));
         };
         hierarchy.regions_mut().add(region.clone(), voters);
+        hierarchy.regions_mut().set_wish(region.clone(), is_metered);
         self.clients.await_region(request, region, true);
         self.plan_regions(cx);
     }
 
     /// Removes a region.
     fn on_remove_region(&mut self, cx: &mut Cx<'_>, request: RequestId, region: RegionId) {
-        let present = self.hierarchy.as_ref().map(|h| h.group().voters());
+        let present = self.top().map(|top| top.newest().header());
         let why = match present {
             None => Some(RefusedCommand::IsFlat),
             Some(_) if !self.leads_top() => Some(RefusedCommand::NoLeader),
-            Some(present) if !present.regions().contains_key(&region) => {
+            Some(present) if !present.has_region(&region) => {
                 return reply(cx, request, Reply::Done);
             }
-            Some(present) if present.regions().len() == 1 => Some(RefusedCommand::LastRegion(region.clone())),
+            Some(present) if present.voters.regions().keys().eq([&region]) => {
+                Some(RefusedCommand::LastRegion(region.clone()))
+            }
             Some(_) => None,
         };
         if let Some(why) = why {
@@ -280,7 +287,7 @@ impl Node {
             return Some(RefusedCommand::NoLeader);
         }
         let document = hierarchy.group().accepted().header();
-        let known = document.voters.regions().contains_key(region) || document.regions.contains_key(region);
+        let known = document.has_region(region) || document.regions.contains_key(region);
         known.then(|| RefusedCommand::KnownRegion(region.clone()))
     }
 
@@ -289,9 +296,9 @@ impl Node {
     }
 
     fn refuse_or_redirect_top(&self, cx: &mut Cx<'_>, request: RequestId, why: RefusedCommand) {
-        match self.top_leader().filter(|leader| **leader != self.me.node) {
+        match self.top_leader().filter(|leader| *leader != self.me.node) {
             Some(leader) if why == RefusedCommand::NoLeader => {
-                reply(cx, request, Reply::Redirect { leader: leader.clone() });
+                reply(cx, request, Reply::Redirect { leader });
             }
             _ => refuse(cx, request, why),
         }

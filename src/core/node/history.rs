@@ -77,6 +77,9 @@ impl Node {
         for fact in facts {
             match fact {
                 Fact::Send { to, message } => match self.sessions.link_of(&to) {
+                    Some(link) if matches!(message, HistoryMessage::HistoryTail(_)) => {
+                        self.send_or_batch(cx, link, message.into(), false);
+                    }
                     Some(link) => cx.send(link, message),
                     // What is lost with the link is asked for again.
                     None => self.sharing.want_link(cx.now.mono, &to),
@@ -96,6 +99,7 @@ impl Node {
         if let Some(history) = &self.history {
             self.sharing.publish(cx, system::channel(system::HISTORY), Value::of(&history.chains()));
         }
+        self.tell_host_of_chains(cx);
     }
 
     /// Works out anew who keeps whose history.

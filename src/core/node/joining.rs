@@ -71,7 +71,7 @@ impl Node {
     pub(super) fn on_session_fact(&mut self, cx: &mut Cx<'_>, fact: session::Fact) {
         match fact {
             session::Fact::Up(peer) => self.on_peer_up(cx, peer),
-            session::Fact::Down(peer) => self.sharing.on_peer_down(cx, &peer),
+            session::Fact::Down(peer) => self.on_peer_down(cx, &peer),
             session::Fact::Shown { cluster, by, standing } => self.on_shown(cx, cluster, by, standing),
             session::Fact::Complete { voters } => {
                 if self.joining.cluster.is_none() {
@@ -223,7 +223,8 @@ impl Node {
             Some(((*group).clone(), *held.values().next_back()?))
         };
         self.ledger_top.extend(held.iter().filter_map(top));
-        let groups = self.group().into_iter().chain(self.top()).map(|group| (group.id().clone(), group.voters()));
+        let top = self.top().filter(|_| self.follows_top());
+        let groups = self.group().into_iter().chain(top).map(|group| (group.id().clone(), group.voters()));
         for (own, voters) in groups.collect::<Vec<_>>() {
             let mut others = voters.iter().map(|voter| voter.node.clone()).filter(|node| *node != self.me.node);
             let (Some(peer), Some(held)) = (others.next(), held.get(&own)) else { continue };
@@ -287,7 +288,7 @@ impl Node {
             return;
         }
         let Some(document) = self.top().and_then(Group::committed) else { return };
-        if document.header().voters.regions().contains_key(region) {
+        if document.header().has_region(region) {
             let known = document.header().regions.get(region).map(|at| at.hash);
             let from = document.header().proposer.clone();
             self.joining.region_sought = Some(known.unwrap_or(document.hash()));
@@ -340,12 +341,13 @@ impl Node {
         let taken = self.joining.group.take_if(|joining| cx.writes.is_durable(joining.write));
         let Some(JoiningGroup { group, hard, document, .. }) = taken else { return };
         let from = document.header().proposer.clone();
-        if let Some(position) = hard.committed {
+        let committed = hard.committed;
+        self.take_up_group(cx, group.clone(), hard, std::slice::from_ref(&document));
+        if let Some(position) = committed.filter(|_| group != GroupId::Top || self.follows_top()) {
             // The older documents of the ledger are fetched.
             self.archive.note_gap(cx, &group, &document, None, &from);
-            self.ledger_top.insert(group.clone(), position);
+            self.ledger_top.entry(group).or_insert(position);
         }
-        self.take_up_group(cx, group, hard, std::slice::from_ref(&document));
         self.seek_region(cx);
         self.go_on_seeking(cx, &from);
     }

@@ -11,7 +11,7 @@
 //! The other files pass facts between them: [`agreement`] those of groups and archive, [`spreading`] those of gossip,
 //! [`access`] those of the roster, [`history`] those of the past, [`alarms`] what people are told, [`alone`] the same while nobody
 //! leads, [`top`] those of the top level, [`turns`] who may restart. [`commands`] carries out what clients ask, [`queries`] routes
-//! requests for other gateways, [`rules`] has the agreed rules, and [`viewing`] makes what is shown.
+//! requests for other gateways, [`quiet`], [`news`] and [`metered`] keep the traffic between regions low, [`rules`] has the agreed rules, and [`viewing`] makes what is shown.
 
 mod access;
 mod alarms;
@@ -23,7 +23,11 @@ mod region;
 mod clients;
 mod joining;
 mod agreement;
+mod metered;
+mod news;
 mod pace;
+mod quiet;
+mod traffic;
 mod spreading;
 mod top;
 mod turns;
@@ -68,6 +72,8 @@ use crate::writes::Writes;
 use alarms::Alarming;
 use clients::Clients;
 use joining::Joining;
+use metered::Metered;
+use quiet::Quiet;
 use region::Region;
 use rules::Ruling;
 use sharing::Sharing;
@@ -93,6 +99,8 @@ pub struct Node {
     region: Region,
     /// The top level, if the cluster has one.
     hierarchy: Option<Hierarchy>,
+    quiet: Quiet,
+    metered: Metered,
     joining: Joining,
     clients: Clients,
     alarming: Alarming,
@@ -133,6 +141,8 @@ impl Node {
             ledger_top: VecMap::new(),
             region: Region::new(&params, &me),
             hierarchy: None,
+            quiet: Quiet::default(),
+            metered: Metered::default(),
             joining: Joining::default(),
             clients: Clients::default(),
             alarming: Alarming::default(),
@@ -154,6 +164,7 @@ impl Node {
             node.resume(&mut cx, recovered.hard, documents);
         }
         node.recover_rules();
+        node.mind_metering(&mut cx);
         node.note_recovered_gaps(&cx, &recovered.ledger, &recovered.thinned);
         node.writes = writes;
         node
@@ -175,10 +186,12 @@ impl Node {
             self.settle(&mut cx);
         }
         for effect in &cx.fx[before..] {
-            if let Effect::Send { link, .. } = effect {
+            if let Effect::Send { link, message, .. } = effect {
                 self.sharing.on_sent(now.mono, *link);
+                self.count_metered(now.mono, *link, message);
             } else if let Effect::Changed { key, entry } = effect {
                 self.alarming.on_changed(key, entry);
+                self.quicken_for(key);
             }
         }
         (self.rng, self.writes) = (rng, writes);
@@ -209,7 +222,10 @@ impl Node {
                 self.sharing.on_link_ready(cx, link);
                 self.queries.on_link_ready(cx, link);
             }
-            Event::Received { link, message } => self.on_message(cx, link, *message),
+            Event::Received { link, message } => {
+                self.count_metered(cx.now.mono, link, &message);
+                self.on_message(cx, link, *message);
+            }
             Event::Persisted { seq } => self.on_persisted(cx, seq),
             Event::Loaded { content, hash, bytes } => self.archive.on_loaded(cx, content, hash, bytes),
             Event::Kept { seq, outcome } => {
@@ -315,6 +331,8 @@ impl Node {
             if self.region.is_leader() {
                 self.plan_voters(cx);
             }
+            self.mind_top(cx);
+            self.mind_uplink(cx);
             self.pin_voters();
             self.mind_alarms(cx);
             self.mind_turns(cx);
@@ -353,8 +371,16 @@ impl Node {
     fn on_message(&mut self, cx: &mut Cx<'_>, link: LinkId, message: Message) {
         let (is_in_use, kind) = (self.sessions.on_frame(cx, link), message.type_name());
         match message {
-            Message::Session(SessionMessage::Hello(hello)) => self.on_hello(cx, link, hello),
-            Message::Session(SessionMessage::Error(error)) => self.sessions.on_error(cx, link, &error),
+            Message::Session(SessionMessage::Hello(hello)) => {
+                if is_in_use {
+                    self.sharing.on_greeted_again(cx.now.mono, link);
+                }
+                self.on_hello(cx, link, hello);
+            }
+            Message::Session(SessionMessage::Error(error)) => {
+                self.sessions.on_error(cx, link, &error);
+                self.on_error_of_hub(cx, link, error.code);
+            }
             // A keepalive has no contents.
             Message::Session(SessionMessage::Keepalive(_)) => {
                 self.is_heard(cx, link, is_in_use, kind);
@@ -386,10 +412,18 @@ impl Node {
             Message::Query(message) if self.is_heard(cx, link, is_in_use, kind) => {
                 self.on_query_message(cx, link, message);
             }
+            Message::News(message) if self.is_heard(cx, link, is_in_use, kind) => {
+                self.on_news_message(cx, link, message)
+            }
+            Message::Uplink(message) if self.is_heard(cx, link, is_in_use, kind) => {
+                self.on_uplink_message(cx, link, message);
+            }
             // These came on a link that is no longer in use. Repair brings what they contained.
             Message::Gossip(_)
             | Message::Agreement(_)
             | Message::Relay(_)
+            | Message::News(_)
+            | Message::Uplink(_)
             | Message::Access(_)
             | Message::History(_)
             | Message::Query(_) => {}
@@ -459,9 +493,9 @@ impl Node {
         self.sharing.replica()
     }
 
-    /// The newest summary of each region.
+    /// The newest summary of each region. In a quiet cluster only the top's leader has them (H13).
     pub fn summaries(&self) -> Vec<Summary> {
-        self.sharing.summaries()
+        self.sharing.summaries(self.quiet.inbox.summaries().cloned())
     }
 
     /// The group of its region, once it takes part in that.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::cx::Cx;
 use crate::node::Node;
-use crate::state::entry::Value;
+use crate::state::entry::{Key, Value};
 use crate::system;
 use crate::system::Waiting;
 
@@ -36,13 +36,32 @@ impl Node {
         }
     }
 
+    /// An entry has changed. Other regions are to learn soon of new readings of ours, and of gateways that come or go.
+    #[inline]
+    pub(super) fn quicken_for(&mut self, key: &Key) {
+        let is_news =
+            || !key.channel.is_system() || key.channel.as_str() == system::NODE || system::is_forget(&key.channel);
+        if self.quiet.awaits_change && is_news() && !self.sharing.is_abroad(&key.origin) {
+            self.on_region_changed();
+        }
+    }
+
+    /// The next checkpoint will differ from the last.
+    pub(super) fn on_region_changed(&mut self) {
+        let interval = self.params.consensus.checkpoint_interval_min();
+        if let Some(group) = self.region.group_mut().filter(|_| std::mem::take(&mut self.quiet.awaits_change)) {
+            group.quicken(interval);
+        }
+    }
+
     /// A checkpoint of the region that this node leads is committed: the next one is due when the least patient gateway
     /// wants it.
     pub(super) fn keep_pace(&mut self) {
-        let region = &self.params.region;
-        let members = self.sharing.members().filter(|(_, info)| info.region == *region && !info.left);
+        let members = self.sharing.members_at_home().filter(|(_, info)| !info.left);
         let patience = members.map(|(_, info)| info.checkpoint_ms.map_or(UNSAID, Duration::from_millis)).min();
-        let others = self.hierarchy.as_ref().map(|_| self.params.consensus.checkpoint_interval_min());
+        // An older version takes a region for stale that is silent for long.
+        let has_news = !self.quiet.awaits_change || !(self.is_quiet() || self.sharing.is_metered());
+        let others = (self.hierarchy.is_some() && has_news).then(|| self.params.consensus.checkpoint_interval_min());
         if let Some(interval) = patience.into_iter().chain(others).min()
             && let Some(group) = self.region.group_mut()
         {

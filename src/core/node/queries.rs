@@ -48,7 +48,7 @@ impl Node {
             return cx.fx.push(Effect::Query { message: Box::new(QueryMessage::Query(query)) });
         }
         let mut onward = query.clone();
-        let link = match self.next_hop(&query) {
+        let link = match self.next_hop(&query.to, &query.route, &query.avoid) {
             _ if query.route.len() + query.avoid.len() >= HOPS_MAX => None,
             Some(link) => {
                 onward.route.push(me.clone());
@@ -79,28 +79,36 @@ impl Node {
         }
     }
 
-    /// The link that most probably leads to the gateway that is asked, of those that the query has not tried.
-    fn next_hop(&self, query: &Query) -> Option<LinkId> {
+    /// The link that most probably leads to a gateway, of those to peers that are neither on the `route` nor to be avoided.
+    pub(super) fn next_hop(&self, to: &NodeId, route: &[NodeId], avoid: &[NodeId]) -> Option<LinkId> {
+        let region = self.sharing.info_of(to).map(|info| info.region);
+        // An uplink carries only what is for the other side.
+        let site = if self.sharing.is_metered() { Some(&self.params.region) } else { region.as_ref() };
+        let crosses = region.as_ref() != Some(&self.params.region);
+        let uplink = site.filter(|_| crosses).and_then(|site| self.sharing.gossip().uplink_of(site));
         let is_open = |peer: &NodeId| {
-            !query.route.contains(peer)
-                && !query.avoid.contains(peer)
-                && (*peer == query.to || !self.is_outpost(peer))
+            !route.contains(peer)
+                && !avoid.contains(peer)
+                && (peer == to || !self.is_outpost(peer))
                 && self.sharing.info_of(peer).is_some_and(|info| info.queries)
         };
-        let is_usable = |link: &LinkId| self.sessions.name_on(*link).is_some_and(is_open);
+        let is_usable = |link: &LinkId| {
+            self.sessions.name_on(*link).is_some_and(is_open)
+                && (Some(*link) == uplink || !self.sharing.gossip().is_uplink(*link))
+        };
         // A gateway's entries come over its parent in the tree of push, so that link leads to it, also behind NAT.
         let towards = |node: &NodeId| {
             self.sessions.link_of(node).filter(is_usable).or_else(|| self.sharing.parent_of(node).filter(is_usable))
         };
-        towards(&query.to).or_else(|| {
+        let by_uplink = || uplink.filter(is_usable).or_else(|| towards(&self.uplink_end(site.filter(|_| crosses)?)?));
+        self.sessions.link_of(to).filter(is_usable).or_else(by_uplink).or_else(|| towards(to)).or_else(|| {
             let peers = self.sessions.peers();
-            let region = self.sharing.info_of(&query.to).map(|info| info.region);
             let is_there = |peer: &&NodeId| self.sharing.info_of(peer).map(|info| info.region) == region;
             let regions = self.hierarchy.as_ref().map(|hierarchy| hierarchy.regions());
             let their_leader = regions.zip(region.as_ref()).and_then(|(regions, region)| regions.leader(region));
             // A leader has links to all voters of its region, and the top-level leader to all regions.
             let waypoints = (their_leader.map(|claim| &claim.node).into_iter())
-                .chain(self.region.leader().filter(|_| region.as_ref() == Some(&self.params.region)))
+                .chain(self.region.leader().filter(|_| !crosses))
                 .chain(peers.iter().filter(is_there))
                 .chain(regions.and_then(|regions| regions.top_leader()))
                 .chain(self.region.leader())
@@ -109,7 +117,7 @@ impl Node {
         })
     }
 
-    fn is_outpost(&self, node: &NodeId) -> bool {
+    pub(super) fn is_outpost(&self, node: &NodeId) -> bool {
         self.access.roster().outposts().any(|outpost| outpost == node)
     }
 }

@@ -24,6 +24,7 @@ use crate::system;
 use crate::system::{LeaderClaim, RegionVoters};
 use crate::time::{Mono, Wall};
 use crate::vec_map::VecMap;
+use crate::voters::Voters;
 use crate::work::{Made, Readings, Work};
 
 use naming::Named;
@@ -171,8 +172,10 @@ impl Region {
     fn candidates(&self, sharing: &Sharing, now: Mono) -> (Vec<Member>, BTreeSet<NodeId>) {
         // A voter that has moved to another region no longer votes here.
         let mut unwanted: BTreeSet<NodeId> = self.removed(sharing).into_iter().map(|voter| voter.node).collect();
-        let moved = sharing.members().filter(|(_, info)| info.region != self.params.region && !info.left);
-        unwanted.extend(moved.map(|(node, _)| node.clone()));
+        let has_moved =
+            |node: &NodeId| sharing.info_of(node).is_some_and(|it| it.region != self.params.region && !it.left);
+        let voters = self.group.as_ref().map(Group::voters);
+        unwanted.extend(voters.iter().flat_map(Voters::iter).map(|voter| voter.node.clone()).filter(has_moved));
         unwanted.extend(self.outposts.iter().cloned());
         (sharing.members_of_region(now), unwanted)
     }
@@ -214,19 +217,16 @@ impl Region {
         removed
     }
 
-    /// This node has become the region's leader, or is no longer. Returns the claim to publish if it leads.
-    pub fn on_leadership_changed(&mut self, now: Mono) -> Option<LeaderClaim> {
-        let group = self.group.as_ref()?;
+    /// This node has become the region's leader, or is no longer.
+    pub fn on_leadership_changed(&mut self, now: Mono) {
+        let Some(group) = &self.group else { return };
         self.said_voters = None;
         self.named = Named::default();
         if !group.is_leader() {
-            self.asked.clear();
-            return None;
+            return self.asked.clear();
         }
-        let claim = LeaderClaim { region: self.params.region.clone(), term: group.hard().term };
-        self.claims.insert(claim.region.clone(), (claim.term, self.me.node.clone()));
+        self.claims.insert(self.params.region.clone(), (group.hard().term, self.me.node.clone()));
         self.plan_due = now + PLAN_INTERVAL;
-        Some(claim)
     }
 
     /// Number of living nodes of the region that do not vote.
@@ -244,11 +244,11 @@ impl Region {
             return;
         }
         let stamp = sharing.issue(cx);
-        let abroad = if top == TopLevel::There { sharing.members_abroad() } else { BTreeSet::new() };
         let Some(group) = &self.group else { return };
         let (parent, before) = (group.accepted().hash(), group.accepted().header().taken_at.time);
         let taken_at = sharing.checkpoint_time(cx, stamp, before);
-        let held = sharing.replica().iter().filter(|(key, _)| !key.channel.is_system() && !abroad.contains(key.origin));
+        let is_left_out = |origin: &NodeId| top == TopLevel::There && sharing.is_abroad(origin);
+        let held = sharing.replica().iter().filter(|(key, _)| !key.channel.is_system() && !is_left_out(key.origin));
         let readings = Readings {
             parent,
             index: group.next_index(),

@@ -174,8 +174,8 @@ impl Node {
     /// Puts a change into the next document, if it follows the newest set, and answers when that is committed (N1).
     pub(super) fn on_apply_rules(&mut self, cx: &mut Cx<'_>, request: RequestId, set: Arc<RuleSet>) {
         let Some(group) = self.deciding_group().filter(|group| group.is_leader()) else {
-            let leader = if self.top().is_some() { self.top_leader() } else { self.region.leader() };
-            return match leader.filter(|leader| **leader != self.me.node).cloned() {
+            let leader = if self.top().is_some() { self.top_leader() } else { self.region.leader().cloned() };
+            return match leader.filter(|leader| *leader != self.me.node) {
                 Some(leader) => reply(cx, request, Reply::Redirect { leader }),
                 None => refuse(cx, request, RefusedCommand::NoLeader),
             };

@@ -6,13 +6,14 @@ use crate::cx::Cx;
 use crate::effect::Effect;
 use crate::hard_state::Record;
 use crate::history::History;
-use crate::id::NodeId;
+use crate::hlc::Hlc;
+use crate::id::{NodeId, Voter};
 use crate::node::Node;
 use crate::node::upgrade::finish_upgrade;
 use crate::session::Peer;
 use crate::state::entry::{Entry, Key};
-use crate::system::Meaning;
-use crate::{gossip, system};
+use crate::system::{Meaning, NodeInfo};
+use crate::{gossip, liveness, system};
 
 impl Node {
     pub(super) fn on_peer_up(&mut self, cx: &mut Cx<'_>, peer: Peer) {
@@ -27,6 +28,45 @@ impl Node {
         }
         if let Some(hierarchy) = &mut self.hierarchy {
             hierarchy.on_peer_up(&node);
+        }
+        if self.sharing.is_metered() {
+            self.mind_uplink(cx);
+        }
+    }
+
+    pub(super) fn on_peer_down(&mut self, cx: &mut Cx<'_>, peer: &Peer) {
+        self.sharing.on_peer_down(cx, peer);
+        if let Some(history) = &mut self.history {
+            history.on_guest_gone(cx, &Voter { node: peer.node.clone(), store: peer.store });
+        }
+        if self.sharing.is_metered() {
+            self.mind_uplink(cx);
+        }
+    }
+
+    /// Handles a fact of liveness.
+    fn on_watched(&mut self, cx: &mut Cx<'_>, fact: liveness::Fact) {
+        if let (liveness::Fact::Changed { node, .. }, Some(top)) = (&fact, self.top()) {
+            if top.leader() == Some(node) {
+                self.mind_top(cx);
+            }
+            if !self.sharing.is_abroad(node) {
+                self.on_region_changed();
+            }
+        }
+        self.sharing.on_watched(cx, fact, self.region.part());
+    }
+
+    /// A gateway has published its `@node` entry.
+    fn on_member(&mut self, cx: &mut Cx<'_>, node: &NodeId, info: &NodeInfo, stamp: Hlc) {
+        self.sharing.on_member(cx, node, info, stamp);
+        if let Some(hierarchy) = &mut self.hierarchy {
+            hierarchy.group_mut(cx, self.region.lead()).on_voter_returned(cx.now.mono, node);
+        }
+        // Its `@history` may have come first. A region keeps no copies of another one's history.
+        let is_stranger = |history: &&mut History| !history.is_guest(node) && history.host() != Some(node);
+        if let Some(history) = self.history.as_mut().filter(is_stranger).filter(|_| info.region != self.params.region) {
+            history.forget_holder(node);
         }
     }
 
@@ -58,7 +98,7 @@ impl Node {
                 }
             }
         }
-        watched.into_iter().for_each(|fact| self.sharing.on_watched(cx, fact, self.region.part()));
+        watched.into_iter().for_each(|fact| self.on_watched(cx, fact));
         if any {
             self.sharing.on_settled();
         }
@@ -78,11 +118,13 @@ impl Node {
     #[inline(never)]
     fn on_system_entry(&mut self, cx: &mut Cx<'_>, from: &NodeId, key: &Key, entry: &Entry, meaning: Meaning) {
         match &meaning {
-            Meaning::Node(info) => self.sharing.on_member(cx, &key.origin, info, entry.stamp),
+            Meaning::Node(info) => self.on_member(cx, &key.origin, info, entry.stamp),
             Meaning::Leader(claim) => {
                 self.region.on_claim(&key.origin, claim.clone());
                 self.on_region_said(cx, from, &key.origin, &meaning);
-                self.pin_voters();
+                if self.is_leader() {
+                    self.pin_voters();
+                }
             }
             // The neighbour that sent the entry is asked for the document, and not the leader (H10).
             Meaning::Checkpoint(checkpoint) => {
@@ -92,7 +134,7 @@ impl Node {
             Meaning::Voters(_) | Meaning::Top(_) => self.on_region_said(cx, from, &key.origin, &meaning),
             Meaning::Waiting(waiting) => self.on_waiting(waiting),
             Meaning::History(chains) => {
-                if let Some(history) = &mut self.history {
+                if let Some(history) = self.history.as_mut().filter(|_| !self.sharing.is_abroad(&key.origin)) {
                     history.on_chains(cx, &key.origin, chains);
                 }
             }
@@ -122,7 +164,7 @@ impl Node {
         }
     }
 
-    /// Keeps direct links among the voters of our region, and among the leaders of all regions (O6).
+    /// Keeps direct links among the voters of our region, and between leaders of regions (O6, H15).
     pub(super) fn pin_voters(&mut self) {
         let Some(group) = self.region.group() else { return };
         let voters = group.voters();
@@ -131,10 +173,7 @@ impl Node {
         if votes {
             pinned.extend(voters.iter().map(|voter| voter.node.clone()).filter(|node| *node != self.me.node));
         }
-        // The leaders of regions relay for each other (H7).
-        if let Some(hierarchy) = self.hierarchy.as_ref().filter(|_| group.is_leader()) {
-            pinned.extend(hierarchy.regions().leaders().filter(|node| **node != self.me.node).cloned());
-        }
+        pinned.extend(self.leaders_to_pin().into_iter().filter(|node| *node != self.me.node));
         pinned.extend(self.history.iter().flat_map(History::keepers).cloned());
         self.sharing.pin(pinned, votes);
     }

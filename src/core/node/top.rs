@@ -2,14 +2,11 @@
 //! regions publish.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
-use crate::consensus::{Contents, Snapshot};
 use crate::cx::Cx;
 use crate::event::{RefusedCommand, Reply};
 use crate::hard_state::Position;
 use crate::hierarchy::Hierarchy;
-use crate::hlc::Stamp;
 use crate::id::{GroupId, Index, LinkId, NodeId, RegionId, Voter};
 use crate::ledger::document::Document;
 use crate::message::relay::Carried;
@@ -18,37 +15,56 @@ use crate::node::Node;
 use crate::node::agreement::hear;
 use crate::node::clients::{refuse, reply};
 use crate::state::entry::Value;
-use crate::system::{CheckpointRef, Meaning, TopClaim};
+use crate::system::{CheckpointRef, Meaning, Outline, TopClaim};
 use crate::view::Liveness;
 use crate::{consensus, hierarchy, system};
-
-/// A global document marks a region's checkpoint as stale if the region has missed this many since.
-const STALE_AFTER: u32 = 3;
 
 impl Node {
     /// A message of the top group came on a direct link from its sender.
     pub(super) fn on_top_message(&mut self, cx: &mut Cx<'_>, sender: &Voter, message: AgreementMessage) {
         let Some(hierarchy) = &mut self.hierarchy else { return };
         hierarchy.asked_directly(&sender.node, &message);
+        self.hear_top(cx, &sender.node, message);
+    }
+
+    /// Hands a message to the top group. `sender` has passed it on, or has said it.
+    fn hear_top(&mut self, cx: &mut Cx<'_>, sender: &NodeId, message: AgreementMessage) {
+        let Some(term) = self.top().map(|top| top.hard().term) else { return };
+        let is_of_leader = match &message {
+            AgreementMessage::Heartbeat(heartbeat) => heartbeat.term >= term,
+            AgreementMessage::CheckpointPropose(propose) => propose.term >= term,
+            AgreementMessage::ElectionRequest(request) if self.would_drop_metered(&request.candidate.node) => return,
+            _ => false,
+        };
+        if let (AgreementMessage::CheckpointPropose(propose), true) = (&message, is_of_leader) {
+            self.fetch_proposed(cx, sender, propose);
+        }
+        let Some(hierarchy) = &mut self.hierarchy else { return };
         let top = hierarchy.group_mut(cx, self.region.lead());
         hear(cx, top, &mut self.archive, message);
+        if is_of_leader {
+            self.quiet.is_leader_deposed = false;
+            self.mind_top(cx);
+        }
+    }
+
+    /// True if the candidate runs an older version, whose documents would leave out the metered regions (M2).
+    fn would_drop_metered(&self, candidate: &NodeId) -> bool {
+        self.top().is_some_and(|top| !top.newest().header().metered.is_empty())
+            && self.sharing.info_of(candidate).is_some_and(|info| info.cross_ms.is_none())
     }
 
     #[inline(never)]
     pub(super) fn on_relay_message(&mut self, cx: &mut Cx<'_>, link: LinkId, message: RelayMessage) {
         let Some(sender) = self.sender_on(link) else { return };
         let Some(hierarchy) = &mut self.hierarchy else { return };
-        let (sessions, archive, lead) = (&self.sessions, &mut self.archive, self.region.lead());
         match message {
             RelayMessage::Relay(relay) => {
-                let reaches = |node: &NodeId| sessions.link_of(node).is_some();
+                let reaches = |node: &NodeId| self.sessions.link_of(node).is_some();
                 match hierarchy.on_relay(cx.now.mono, &sender, &relay, &reaches) {
-                    Some(Carried::Agreement(message)) => {
-                        let top = hierarchy.group_mut(cx, lead);
-                        hear(cx, top, archive, *message);
-                    }
+                    Some(Carried::Agreement(message)) => self.hear_top(cx, &sender.node, *message),
                     Some(Carried::Content(message)) => {
-                        archive.on_message(cx, &relay.asker, *message, &sessions.peers());
+                        self.archive.on_message(cx, &relay.asker, *message, &self.sessions.peers());
                     }
                     None => {}
                 }
@@ -56,11 +72,10 @@ impl Node {
             RelayMessage::RelayAnswer(answer) => {
                 for answer in hierarchy.on_relay_answer(cx.now.mono, &sender, answer) {
                     match answer {
-                        Carried::Agreement(message) => {
-                            let top = hierarchy.group_mut(cx, lead);
-                            hear(cx, top, archive, *message);
+                        Carried::Agreement(message) => self.hear_top(cx, &sender.node, *message),
+                        Carried::Content(message) => {
+                            self.archive.on_relayed_answer(cx, *message, &self.sessions.peers())
                         }
-                        Carried::Content(message) => archive.on_relayed_answer(cx, *message, &sessions.peers()),
                     }
                 }
             }
@@ -80,7 +95,7 @@ impl Node {
         for fact in facts {
             match fact {
                 hierarchy::Fact::Send { to, message } => match self.sessions.link_of(&to) {
-                    Some(link) => cx.send(link, self.archive.shortened(&self.me.node, &to, message)),
+                    Some(link) => cx.send(link, self.shortened_for_top(&to, message)),
                     None => self.sharing.want_link(cx.now.mono, &to),
                 },
                 hierarchy::Fact::Group(fact) => self.on_top_fact(cx, fact),
@@ -89,7 +104,7 @@ impl Node {
         any
     }
 
-    /// A region has committed a checkpoint.
+    /// Gossip tells all gateways of a checkpoint.
     pub(super) fn note_checkpoint(&mut self, checkpoint: &CheckpointRef) {
         if let Some(hierarchy) = &mut self.hierarchy {
             hierarchy.regions_mut().committed(checkpoint.clone());
@@ -115,31 +130,12 @@ impl Node {
         }
     }
 
-    /// Proposes a global document with the newest checkpoints of all regions (H4).
-    fn propose_global(&mut self, cx: &mut Cx<'_>) {
-        let stamp = self.sharing.issue(cx);
-        let wall = cx.now.wall;
-        let Some(hierarchy) = &mut self.hierarchy else { return };
-        let parent = hierarchy.group().accepted().clone();
-        let before = parent.header().taken_at.time;
-        let time = self.sharing.checkpoint_time(cx, stamp, before);
-        let fresh = self.params.consensus.checkpoint_interval_min() * STALE_AFTER + Duration::from_secs(2);
-        let regions = hierarchy.regions().contents(&parent, wall, fresh);
-        let counts = hierarchy::total(&regions);
-        let taken_at = Stamp { time, node: self.me.node.clone() };
-        let present = parent.header().voters.regions().keys().cloned().collect();
-        let rules = self.rules_for_document(true);
-        let fused = self.sharing.fuse_regions(&present, &regions, &rules.fusion, taken_at.time.wall());
-        let snapshot = Snapshot { taken_at, counts, contents: Contents::Regions { regions, fused }, rules: rules.set };
-        let Some(hierarchy) = &mut self.hierarchy else { return };
-        hierarchy.group_mut(cx, self.region.lead()).propose(cx, &mut self.archive, snapshot);
-    }
-
     fn on_global_committed(&mut self, cx: &mut Cx<'_>, position: Position, document: &Document) {
         self.note_committed(cx, &GroupId::Top, position, document);
         if let Some(hierarchy) = &mut self.hierarchy {
-            hierarchy.regions_mut().settle(&document.header().voters);
+            hierarchy.regions_mut().settle_by(|region| document.header().has_region(region));
         }
+        self.mind_metering(cx);
         self.publish_top(cx);
         self.answer_regions(cx);
         self.seek_region(cx);
@@ -152,7 +148,10 @@ impl Node {
         if !hierarchy.group().is_leader() {
             hierarchy.regions_mut().give_up();
         }
+        (self.quiet.inbox, self.quiet.proposed) = Default::default();
         self.publish_top(cx);
+        self.mind_top(cx);
+        self.pin_voters();
         self.answer_regions(cx);
         self.mind_rules(cx);
     }
@@ -170,7 +169,8 @@ impl Node {
             return;
         };
         let committed = group.hard().committed.map(|position| (position.index, position.hash));
-        let claim = TopClaim { term: group.hard().term, committed };
+        let outline = group.committed().map(|document| Box::new(Outline::of(document)));
+        let claim = TopClaim { term: group.hard().term, committed, outline };
         if let Some(hierarchy) = &mut self.hierarchy {
             hierarchy.regions_mut().claim_top(claim.term, &self.me.node);
         }
@@ -184,17 +184,22 @@ impl Node {
             // The cluster has a top level that this node has not joined yet.
             return self.seek_top(cx, *hash, from);
         }
+        let is_quiet = self.is_quiet();
         let Some(hierarchy) = &mut self.hierarchy else { return };
         match meaning {
-            Meaning::Leader(claim) => hierarchy.on_region_leader(&claim.region, claim.term, origin),
+            Meaning::Leader(claim) => self.on_leader_claim(cx, origin, claim),
+            // In a quiet cluster, only the region itself has heard of it.
+            Meaning::Checkpoint(checkpoint) if checkpoint.region == self.params.region && is_quiet => {}
             Meaning::Checkpoint(checkpoint) => self.note_checkpoint(checkpoint),
             Meaning::Voters(voters) => hierarchy.regions_mut().voting(voters.clone()),
             Meaning::Top(claim) => {
                 hierarchy.regions_mut().claim_top(claim.term, origin);
-                if let Some((index, hash)) = claim.committed {
-                    let position = Position { index, hash };
-                    hierarchy.group_mut(cx, self.region.lead()).learn(cx, &mut self.archive, position, from);
+                let index = |claim: &TopClaim| claim.committed.map(|(index, _)| index);
+                if self.quiet.top.as_ref().is_none_or(|known| index(known) <= index(claim)) {
+                    self.quiet.top = Some(claim.clone());
                 }
+                self.follow_top(cx, claim, from);
+                self.mind_top(cx);
             }
             _ => {}
         }
@@ -216,8 +221,10 @@ impl Node {
             |node: &NodeId| sharing.life_of(node) == Some(Liveness::Alive) && sessions.link_of(node).is_none();
         hierarchy.yield_if_unreachable(cx, is_unreachable);
         if hierarchy.group().is_leader() {
-            let wanted = hierarchy.regions().wanted(&hierarchy.group().voters());
-            hierarchy.group_mut(cx, self.region.lead()).plan_regions(cx, &wanted);
+            let (voting, metered) = hierarchy.regions().planned(hierarchy.group().newest().header());
+            let top = hierarchy.group_mut(cx, self.region.lead());
+            top.plan_regions(cx, &voting);
+            top.plan_metered(cx, metered);
         }
     }
 
@@ -236,6 +243,7 @@ impl Node {
             let from = self.within_reach(cx, origin.clone());
             self.on_region_said(cx, &from, &origin, &meaning);
         }
+        self.mind_metering(cx);
     }
 
     /// All regions, and whether each one is lost: so many of its voters are dead that nobody leads it, and so nobody there
@@ -250,14 +258,12 @@ impl Node {
             // Whoever was stopped in order is not lost.
             region != home && 2 * gone >= voters.len() && lives().any(|life| life == Liveness::Dead)
         };
-        let present = hierarchy.group().voters();
-        present.regions().iter().map(|(region, voters)| (region.clone(), is_lost(region, voters))).collect()
+        let present = hierarchy.group().newest().header().all_regions();
+        present.map(|(region, voters)| (region.clone(), is_lost(region, voters))).collect()
     }
 
     /// The leader of the top, as far as this node knows.
-    pub(super) fn top_leader(&self) -> Option<&NodeId> {
-        let hierarchy = self.hierarchy.as_ref()?;
-        let claimed = || hierarchy.regions().top_leader().filter(|_| !hierarchy.group().is_voter());
-        hierarchy.group().leader().or_else(claimed)
+    pub(super) fn top_leader(&self) -> Option<NodeId> {
+        self.top_claim().map(|claim| claim.node)
     }
 }

@@ -8,7 +8,7 @@ use crate::id::{GroupId, NodeId, RegionId, Term, Voter};
 use crate::ledger::document::Document;
 use crate::node::Node;
 use crate::spelling::check_label;
-use crate::system::NodeInfo;
+use crate::system::{NodeInfo, Outline};
 use crate::time::Now;
 use crate::view::{CheckpointView, Condition, Footprint, GroupView, Liveness, MemberView, RegionView, Role, View};
 
@@ -24,7 +24,7 @@ impl Node {
             group: self.group_view(),
             in_region: self.group().is_some(),
             top: self.top_view(),
-            regions: self.region_views(&labels(&members)),
+            regions: self.region_views(now, &labels(&members)),
             members: self.member_views(now, members),
             entries: self.replica().len(),
             readings: self.replica().iter().filter(|(key, _)| !key.channel.is_system()).count(),
@@ -32,6 +32,8 @@ impl Node {
             condition: self.condition(now),
             rules: self.newest_rules().number,
             rules_reports: self.rules_reports(),
+            quiet: self.is_quiet() || self.sharing.is_metered(),
+            metered: self.sharing.is_metered(),
         }
     }
 
@@ -82,15 +84,29 @@ impl Node {
         Some(GroupView {
             id: GroupId::Top,
             role: group.role(),
-            term: group.hard().term,
-            leader: self.top_leader().cloned(),
+            term: self.top_claim().map_or(group.hard().term, |claim| claim.term),
+            leader: self.top_leader(),
             voters: group.voters().iter().cloned().collect(),
-            checkpoint: group.committed().map(|document| checkpoint_view(document, &GroupId::Top)),
+            checkpoint: self.outlined().map_or_else(
+                || group.committed().map(|document| checkpoint_view(document, &GroupId::Top)),
+                |(position, outline)| {
+                    Some(CheckpointView { position, taken_at: outline.taken_at, counts: outline.counts })
+                },
+            ),
         })
     }
 
-    /// All regions: our own from its group, the others from what their leaders publish.
-    fn region_views(&self, labels: &BTreeMap<RegionId, String>) -> Vec<RegionView> {
+    /// The newest global checkpoint in short, if this node has not fetched it and will not (H16).
+    fn outlined(&self) -> Option<(Position, &Outline)> {
+        let claim = self.quiet.top.as_ref().filter(|_| !self.follows_top())?;
+        let (index, hash) = claim.committed.filter(|(index, _)| {
+            self.top().and_then(|top| top.hard().committed).is_none_or(|held| held.index < *index)
+        })?;
+        Some((Position { index, hash }, claim.outline.as_deref()?))
+    }
+
+    /// All regions: our own from its group, the others from what their leaders publish and global documents name.
+    fn region_views(&self, now: Now, labels: &BTreeMap<RegionId, String>) -> Vec<RegionView> {
         let own = self.group_view();
         let own = RegionView {
             id: self.params.region.clone(),
@@ -101,33 +117,54 @@ impl Node {
             voters: own.voters,
             top_voters: Vec::new(),
             observers: None,
+            stale: false,
+            metered: false,
+            uplink: None,
         };
         let Some(hierarchy) = &self.hierarchy else { return vec![own] };
-        let present = hierarchy.group().voters();
-        let said = hierarchy.regions();
-        let view = |(region, voters): (&RegionId, &BTreeSet<Voter>)| {
-            let top_voters = voters.iter().cloned().collect();
+        let (header, said) = (hierarchy.group().newest().header(), hierarchy.regions());
+        let outline = self.outlined().map(|(_, outline)| outline);
+        let global = hierarchy.group().committed().filter(|_| outline.is_none());
+        let mut uplinks = self.uplinks(now.mono);
+        let view = |(region, listed): (&RegionId, &BTreeSet<Voter>)| {
+            let (metered, uplink) = (header.metered.contains_key(region), uplinks.remove(region));
+            let voters: Vec<Voter> = said.voters(region).unwrap_or(listed).iter().cloned().collect();
+            let top_voters = match outline {
+                _ if metered => Vec::new(),
+                // The document that is held here may be old.
+                Some(_) => voters.clone(),
+                None => listed.iter().cloned().collect(),
+            };
             if *region == own.id {
-                return RegionView { top_voters, ..own.clone() };
+                return RegionView { top_voters, metered, uplink, ..own.clone() };
             }
             let claim = said.leader(region);
-            let checkpoint = said.checkpoint(region).map(|known| CheckpointView {
-                position: Position { index: known.index, hash: known.hash },
-                taken_at: known.taken_at.wall(),
-                counts: known.counts,
-            });
+            let named = global.and_then(|document| document.header().regions.get(region));
+            let heard = said.checkpoint(region).filter(|_| outline.is_none());
+            let heard = heard.map(|it| (it.index, it.hash, it.taken_at, it.counts, it.observers));
+            let known = [named.map(|it| (it.index, it.hash, it.taken_at, it.counts, it.observers)), heard];
+            let newest = known.into_iter().flatten().max_by_key(|(index, ..)| *index);
             RegionView {
                 id: region.clone(),
                 label: labels.get(region).cloned(),
                 leader: claim.map(|claim| claim.node.clone()),
                 term: claim.map_or(Term(0), |claim| claim.term),
-                checkpoint,
-                voters: said.voters(region).unwrap_or(voters).iter().cloned().collect(),
+                checkpoint: newest.map(|(index, hash, taken_at, counts, _)| CheckpointView {
+                    position: Position { index, hash },
+                    taken_at: taken_at.wall(),
+                    counts,
+                }),
+                voters,
                 top_voters,
-                observers: said.checkpoint(region).and_then(|known| known.observers),
+                observers: newest.and_then(|(.., observers)| observers),
+                stale: outline.map_or(named.is_none_or(|it| it.stale_ms.is_some()), |it| it.stale.contains(region)),
+                metered,
+                uplink,
             }
         };
-        present.regions().iter().map(view).collect()
+        let mut regions: Vec<RegionView> = header.all_regions().map(view).collect();
+        regions.sort_by(|one, other| one.id.cmp(&other.id));
+        regions
     }
 
     fn group_view(&self) -> GroupView {
@@ -144,17 +181,17 @@ impl Node {
 
     fn member_views(&self, now: Now, members: Vec<(&NodeId, NodeInfo)>) -> Vec<MemberView> {
         // For other regions: what their leaders have published, or else what the top has committed.
-        let top = self.top().map(Group::voters);
+        let top = self.top().map(|top| top.newest().header());
         let own = self.group().map(Group::voters);
         let votes = |node: &NodeId, info: &NodeInfo| {
             let identity = Voter { node: node.clone(), store: info.store };
             match (&own, &self.hierarchy) {
                 (Some(own), _) if info.region == self.params.region => own.contains(&identity),
                 // A region that was removed has no voters.
-                (_, Some(_)) if !top.as_ref().is_some_and(|top| top.regions().contains_key(&info.region)) => false,
+                (_, Some(_)) if !top.is_some_and(|top| top.has_region(&info.region)) => false,
                 (_, Some(hierarchy)) => match hierarchy.regions().voters(&info.region) {
                     Some(said) => said.contains(&identity),
-                    None => top.as_ref().is_some_and(|top| top.contains(&identity)),
+                    None => top.and_then(|top| top.voters_of(&info.region)).is_some_and(|all| all.contains(&identity)),
                 },
                 (own, None) => own.as_ref().is_some_and(|own| own.contains(&identity)),
             }
@@ -173,6 +210,7 @@ impl Node {
                     api: info.api,
                     queries: info.queries,
                     regional: info.regional,
+                    wants_metered: info.metered.is_some(),
                     version: info.version,
                     key: info.key,
                     liveness: if own { Liveness::Alive } else { state },

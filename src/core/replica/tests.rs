@@ -48,6 +48,8 @@ fn info(n: u8) -> system::NodeInfo {
         confirms: false,
         regional: false,
         left: false,
+        cross_ms: None,
+        metered: None,
     }
 }
 

@@ -5,6 +5,7 @@ mod scenarios;
 mod sweep;
 
 use std::io::Write as _;
+use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use clap_complete::engine::{ArgValueCandidates, CompletionCandidate};
@@ -106,6 +107,12 @@ struct Spreading {
     late: u64,
     /// Bytes that a gateway sent per second, without heartbeats.
     bytes_per_s: Option<f64>,
+    /// Bytes that a gateway without a vote sent per second.
+    observer_bytes_per_s: Option<f64>,
+    /// Megabytes a day between the median region and the others, with packet headers.
+    uplink_mb_per_day: Option<f64>,
+    /// Bytes between the top's leader and other regions, per second and region.
+    top_bytes_per_s: Option<f64>,
     /// Messages and bytes that a gateway sent per second, by type, with heartbeats.
     by_type: std::collections::BTreeMap<&'static str, ByType>,
     /// Time from the end of a process until another gateway calls it dead.
@@ -148,6 +155,9 @@ impl Spreading {
             repaired: all.repaired,
             late: all.late,
             bytes_per_s: all.bytes_per_s(),
+            observer_bytes_per_s: all.traffic.observer_bytes_per_s(Duration::from_micros(all.counted_us)),
+            uplink_mb_per_day: all.traffic.uplink_mb_per_day(Duration::from_micros(all.counted_us)),
+            top_bytes_per_s: all.traffic.top_bytes_per_s(Duration::from_micros(all.counted_us)),
             by_type: all
                 .sent
                 .iter()
@@ -179,6 +189,9 @@ impl Spreading {
             self.learning_copies.map(|copies| format!("{copies:.2} of an origin's first updates")),
             (self.late > 0).then(|| format!("{} entries came late", self.late)),
             self.bytes_per_s.map(|bytes| format!("{bytes:.0} bytes per gateway and second")),
+            self.observer_bytes_per_s.map(|bytes| format!("{bytes:.0} per observer")),
+            self.uplink_mb_per_day.map(|mb| format!("{mb:.1} MB a day on the median uplink")),
+            self.top_bytes_per_s.map(|bytes| format!("{bytes:.0} bytes of the top's leader per region and second")),
             pair(self.near_p50_ms, self.near_p99_ms, 1).map(|times| format!("update in its region after {times}")),
             pair(self.far_p50_ms, self.far_p99_ms, 1).map(|times| format!("in other regions after {times}")),
             pair(self.dead_p50_ms, self.dead_p99_ms, 0).map(|times| format!("death noticed after {times}")),

@@ -35,6 +35,13 @@ const BUILT_IN: &[(&str, &str)] = &[
     ("queries", include_str!("../scenarios/queries.toml")),
     ("regions-5x5", include_str!("../scenarios/regions-5x5.toml")),
     ("regions-10x5", include_str!("../scenarios/regions-10x5.toml")),
+    ("uplink-idle", include_str!("../scenarios/uplink-idle.toml")),
+    ("uplink-metered", include_str!("../scenarios/uplink-metered.toml")),
+    ("uplink-metered-100", include_str!("../scenarios/uplink-metered-100.toml")),
+    ("metered", include_str!("../scenarios/metered.toml")),
+    ("regions-12x12", include_str!("../scenarios/regions-12x12.toml")),
+    ("regions-40x3", include_str!("../scenarios/regions-40x3.toml")),
+    ("regions-1000x3", include_str!("../scenarios/regions-1000x3.toml")),
     ("regions-100x100", include_str!("../scenarios/regions-100x100.toml")),
 ];
 

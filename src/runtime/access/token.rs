@@ -52,6 +52,9 @@ pub enum Kind {
 pub struct Token {
     /// Whether the token is for a gateway or a client.
     pub kind: Kind,
+    /// True if it is for a gateway with a metered uplink.
+    #[doc(hidden)]
+    pub metered: bool,
     secret: Secret,
     key: [u8; 16],
     addrs: Vec<Addr>,
@@ -99,7 +102,7 @@ impl Token {
     pub fn new(kind: Kind, key: &Hash, addrs: impl IntoIterator<Item = Addr>) -> Self {
         let short = |addr: &Addr| addr.len() <= usize::from(u8::MAX);
         let addrs = addrs.into_iter().filter(short).take(ADDRS_MAX).collect();
-        Self { kind, secret: Secret(entropy::bits().to_le_bytes()), key: half(key), addrs }
+        Self { kind, metered: false, secret: Secret(entropy::bits().to_le_bytes()), key: half(key), addrs }
     }
 
     /// What the roster knows it by: the SHA-256 of its secret.
@@ -123,20 +126,22 @@ impl Token {
     }
 
     fn read(mut bytes: &[u8]) -> Option<Self> {
-        let kind = match take(&mut bytes)? {
-            [1] => Kind::Gateway,
-            [2] => Kind::Client,
+        let (kind, metered) = match take(&mut bytes)? {
+            [1] => (Kind::Gateway, false),
+            [2] => (Kind::Client, false),
+            [3] => (Kind::Gateway, true),
             _ => return None,
         };
         let (secret, key, [count]) = (take(&mut bytes)?, take(&mut bytes)?, take(&mut bytes)?);
         let addrs = (0..count).map(|_| read_addr(&mut bytes)).collect::<Option<_>>()?;
-        bytes.is_empty().then_some(Self { kind, secret: Secret(secret), key, addrs })
+        bytes.is_empty().then_some(Self { kind, metered, secret: Secret(secret), key, addrs })
     }
 }
 
 impl fmt::Display for Token {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let kind = match self.kind {
+            Kind::Gateway if self.metered => 3,
             Kind::Gateway => 1,
             Kind::Client => 2,
         };

@@ -14,8 +14,13 @@ use sensorctl_core::message::Message;
 const LAGS_KEPT: usize = 512;
 
 /// Frames and their bytes, by type and direction (`in` or `out`).
-#[derive(Default)]
 pub(super) struct Frames([[Count; 2]; Message::TYPES.len()]);
+
+impl Default for Frames {
+    fn default() -> Self {
+        Self(std::array::from_fn(|_| Default::default()))
+    }
+}
 
 #[derive(Default)]
 struct Count {

@@ -12,6 +12,8 @@ pub mod model;
 pub mod overview;
 #[doc(hidden)]
 pub mod rules;
+#[doc(hidden)]
+pub mod uplink;
 
 use axum::http::HeaderName;
 use jiff::Timestamp;

@@ -5,6 +5,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
+use crate::api::uplink::UplinkStatus;
 use sensorctl_core::id::Hash;
 use sensorctl_core::ledger::document::Chain;
 use sensorctl_core::message::history::HistoryReturn;
@@ -196,6 +197,9 @@ pub struct RegionStatus {
     /// The largest lag of its nodes that were asked.
     #[serde(default)]
     pub lag_ms: Option<f64>,
+    /// Its uplink, if that is metered.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub uplink: Option<UplinkStatus>,
 }
 
 /// `GET /v1/readings`.
@@ -775,6 +779,9 @@ pub struct WantedToken {
     /// With `join`, whether the gateway comes in as an outpost.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub outpost: bool,
+    /// With `join` and a `region`, whether the gateway's uplink is metered.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub metered: bool,
 }
 
 /// Its answer.

@@ -12,13 +12,16 @@ use crate::config::duration::Span;
 use crate::config::joined::ExplicitSettings;
 use crate::config::locator::Locator;
 use crate::config::mqtt::Broker;
+use crate::config::raw::RawUplink;
 use crate::config::raw::{RawLogFormat, RawNode};
 use crate::config::sources::SourceConfig;
 use crate::config::{AccessConfig, ConfigError, IN_MEMORY, NodeConfig, TokenSource, address, level, paths};
 use crate::tls::certificate;
 use sensorctl_core::archive::THINNED_AFTER;
 use sensorctl_core::id::{NodeId, RegionId};
-use sensorctl_core::params::{AlarmParams, ConsensusParams, GossipParams, LivenessParams, Params, election_spread};
+use sensorctl_core::params::{
+    AlarmParams, ConsensusParams, GossipParams, LivenessParams, Params, UplinkParams, election_spread,
+};
 use sensorctl_core::roster::Role;
 use sensorctl_core::spelling::check_label;
 use sensorctl_runtime::telemetry::LogFormat;
@@ -109,6 +112,7 @@ pub(super) fn node(mut raw: RawNode, at: &Locator<'_>, folders: Folders<'_>) -> 
     let liveness = liveness(&raw, &mut f);
     let consensus = consensus(&raw, &mut f);
     let top = top(&raw, &mut f);
+    let uplink = uplink(&raw, &mut f);
     let clock_skew_max = f.duration("state", "clock_skew_max", raw.state.clock_skew_max, 100 * MS, HOUR);
     let retain = f.duration("state", "retain", raw.state.retain, 10 * SECOND, 365 * DAY);
     let store_interval = f.duration("state", "store_interval", raw.state.store_interval, 10 * MS, HOUR);
@@ -174,6 +178,7 @@ pub(super) fn node(mut raw: RawNode, at: &Locator<'_>, folders: Folders<'_>) -> 
         fusion: fusion.0,
         estimates: raw.fusion.in_checkpoints,
         top,
+        uplink,
         versions: (lowest, highest),
         alarms: AlarmParams {
             rules: alarms.iter().map(|rule| rule.rule().clone()).collect(),
@@ -429,6 +434,21 @@ fn top(raw: &RawNode, f: &mut Findings<'_, '_>) -> ConsensusParams {
         return params;
     }
     ConsensusParams { election_spread: election_spread(least.0, most.0), ..params }
+}
+
+fn uplink(raw: &RawNode, f: &mut Findings<'_, '_>) -> UplinkParams {
+    let (s, h) = ("hierarchy", &raw.hierarchy);
+    let params = UplinkParams {
+        // The transport ends a link that is silent for 30 s.
+        keepalive_interval: f.duration(s, "keepalive_interval", h.keepalive_interval, 10 * MS, 25 * SECOND),
+        silence_max: f.duration(s, "silence_max", h.silence_max, 50 * MS, HOUR),
+        metered: raw.node.uplink == RawUplink::Metered,
+        ..UplinkParams::default()
+    };
+    if params.silence_max < 2 * params.keepalive_interval {
+        f.add(s, "silence_max", format!("is {}; keep it at twice hierarchy.keepalive_interval or more", h.silence_max));
+    }
+    params
 }
 
 /// The sources of a file by themselves, and what in them is doubtful.

@@ -15,7 +15,8 @@ use sensorctl_runtime::access::seed;
 
 const TOLD_FILE: &str = "joined.toml";
 /// The settings that a cluster gives to a gateway that joins.
-const SETTINGS: [&str; 5] = ["node.id", "node.region", "cluster.name", "cluster.bootstrap", "cluster.voters"];
+const SETTINGS: [&str; 6] =
+    ["node.id", "node.region", "node.uplink", "cluster.name", "cluster.bootstrap", "cluster.voters"];
 
 /// Those of [`SETTINGS`] that the user has written.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -52,7 +53,10 @@ pub(super) fn fill(raw: &mut RawNode, said: &ExplicitSettings, dir: &Path) -> Re
     })?;
     let (node, cluster) = (&mut raw.node, &mut raw.cluster);
     let RawCluster { name, bootstrap, voters } = told.cluster;
-    let RawIdentity { id, region, .. } = told.node;
+    let RawIdentity { id, region, uplink, .. } = told.node;
+    if !said.has("node.uplink") {
+        node.uplink = uplink;
+    }
     for (path, place, told) in [
         ("node.id", &mut node.id, id),
         ("node.region", &mut node.region, region),
@@ -76,13 +80,23 @@ pub(super) fn fill(raw: &mut RawNode, said: &ExplicitSettings, dir: &Path) -> Re
 /// # Errors
 /// If the data directory cannot be written.
 pub fn write(dir: &Path, welcome: &Welcome) -> io::Result<()> {
+    write_with(dir, welcome, false)
+}
+
+/// The same for a gateway whose token may say that its uplink is `metered`.
+///
+/// # Errors
+/// If the data directory cannot be written.
+#[doc(hidden)]
+pub fn write_with(dir: &Path, welcome: &Welcome, metered: bool) -> io::Result<()> {
     let voters = welcome.voters.iter();
     let voters = voters.map(|(region, nodes)| (region.to_string(), nodes.iter().map(ToString::to_string).collect()));
     let voters: BTreeMap<String, Vec<String>> = voters.collect();
-    let node = Table::from_iter([
+    let mut node = Table::from_iter([
         ("id".to_owned(), Value::from(welcome.node.to_string())),
         ("region".to_owned(), Value::from(welcome.region.to_string())),
     ]);
+    node.extend(metered.then(|| ("uplink".to_owned(), Value::from("metered"))));
     let cluster = RawCluster { name: welcome.cluster.clone(), bootstrap: welcome.peers.clone(), voters };
     let cluster = Value::try_from(cluster).expect("our own types are TOML");
     let all = Table::from_iter([("node".to_owned(), node.into()), ("cluster".to_owned(), cluster)]);
@@ -118,7 +132,10 @@ mod tests {
             (params.node.as_str(), params.region.as_str(), params.cluster.as_str()),
             ("gw-4", "eu", "greenhouse")
         );
-        assert_eq!((params.bootstrap.len(), params.initial_voters.len()), (1, 1));
+        assert_eq!((params.bootstrap.len(), params.initial_voters.len(), params.uplink.metered), (1, 1, false));
+        write_with(&dir.path().join("data"), &welcome(), true).unwrap();
+        assert!(load("").unwrap().params.uplink.metered);
+        assert!(!load("[node]\nuplink = \"unmetered\"\n").unwrap().params.uplink.metered);
         let params = load("[node]\nid = \"attic\"\n[cluster]\nbootstrap = [\"gw-9:1\", \"gw-8:1\"]\n").unwrap().params;
         assert_eq!((params.node.as_str(), params.region.as_str(), params.bootstrap.len()), ("attic", "eu", 2));
         fs::write(dir.path().join("data").join(TOLD_FILE), "[node").unwrap();

@@ -16,7 +16,9 @@ use sensorctl_core::fusion::interval::Method;
 use sensorctl_core::fusion::params::{FusionParams, GroupRule, SensorRule};
 use sensorctl_core::id::{NodeId, RegionId};
 use sensorctl_core::ledger::document::PROTOCOL_VERSION;
-use sensorctl_core::params::{ConsensusParams, GossipParams, LivenessParams, Params, TOP_ELECTION_TIMEOUT_MAX};
+use sensorctl_core::params::{
+    ConsensusParams, GossipParams, LivenessParams, Params, TOP_ELECTION_TIMEOUT_MAX, UplinkParams,
+};
 use sensorctl_core::state::entry::Scope;
 use sensorctl_runtime::history;
 
@@ -71,9 +73,18 @@ pub struct RawIdentity {
     pub advertise: String,
     pub api: String,
     pub api_hosts: Vec<String>,
+    pub uplink: RawUplink,
     pub data_dir: String,
     pub clock_offset: SignedSpan,
     pub protocol: [u32; 2],
+}
+
+/// What the link to other regions costs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum RawUplink {
+    Unmetered,
+    Metered,
 }
 
 impl Default for RawIdentity {
@@ -86,6 +97,7 @@ impl Default for RawIdentity {
             advertise: String::new(),
             api: "127.0.0.1:7501".into(),
             api_hosts: Vec::new(),
+            uplink: RawUplink::Unmetered,
             data_dir: "data".into(),
             clock_offset: SignedSpan::default(),
             protocol: [PROTOCOL_VERSION; 2],
@@ -275,12 +287,16 @@ pub struct RawHierarchy {
     pub election_timeout: Span,
     pub election_timeout_max: Span,
     pub checkpoint_interval: Span,
+    pub keepalive_interval: Span,
+    pub silence_max: Span,
 }
 
 impl Default for RawHierarchy {
     fn default() -> Self {
-        let p = ConsensusParams::top();
+        let (p, uplink) = (ConsensusParams::top(), UplinkParams::default());
         Self {
+            keepalive_interval: Span(uplink.keepalive_interval),
+            silence_max: Span(uplink.silence_max),
             heartbeat_interval: Span(p.heartbeat_interval),
             election_timeout: Span(p.election_timeout),
             election_timeout_max: Span(TOP_ELECTION_TIMEOUT_MAX),

@@ -12,6 +12,9 @@ use sensorctl_core::time::Now;
 use sensorctl_core::view::{CheckpointView, Liveness, MemberView, RegionView, View};
 use sensorctl_runtime::runner::NodeHandle;
 
+/// A metered region hears of global checkpoints this much later.
+const METERED_DELAY: Duration = Duration::from_secs(60);
+
 /// Why this gateway takes no readings yet; `None` if it does.
 pub fn not_ready(node: &NodeHandle, view: &View) -> Option<String> {
     view.cluster.is_none().then(|| not_joined(node, view))
@@ -120,7 +123,7 @@ fn of_cluster(node: &NodeHandle, view: &View, now: Now) -> Vec<String> {
     match &view.group.checkpoint {
         None => reasons.push("no checkpoint has been committed yet".to_owned()),
         Some(checkpoint) => {
-            let age = Duration::from_millis(now.wall.millis_after(checkpoint.taken_at).max(0) as u64);
+            let age = age_of(checkpoint, now);
             if age > stale_after(interval) {
                 reasons.push(format!("no checkpoint has been committed for {}", duration(age)));
             }
@@ -144,40 +147,66 @@ fn of_regions(node: &NodeHandle, view: &View, now: Now) -> Vec<String> {
     if top.leader.is_none() {
         reasons.push("the regions have no common leader; a new one is being elected".to_owned());
     }
+    let voting = view.regions.iter().filter(|region| !region.metered).count();
     let lost: Vec<&RegionView> = view.regions.iter().filter(|region| has_lost_majority(view, region)).collect();
-    if 2 * (view.regions.len() - lost.len()) <= view.regions.len() {
+    if 2 * (voting - lost.len()) <= voting {
         let names: Vec<&str> = lost.iter().map(|region| region.id.as_str()).collect();
         reasons.push(format!(
             "the top level is down and stays down: {} of {} regions have lost most of their top voters ({}); start those \
              gateways again with their data; if that is lost for good, see `sensorctl cluster recover`",
             lost.len(),
-            view.regions.len(),
+            voting,
             names.join(", ")
         ));
     }
     let stale = |checkpoint: &CheckpointView, interval: Duration| {
-        let age = Duration::from_millis(now.wall.millis_after(checkpoint.taken_at).max(0) as u64);
+        let age = age_of(checkpoint, now);
         (age > stale_after(interval)).then(|| duration(age))
     };
     let params = node.params();
+    let idle = params.top.checkpoint_interval * if view.quiet { params.uplink.idle_factor } else { 1 };
+    let interval = idle + if view.metered { METERED_DELAY } else { Duration::ZERO };
     match &top.checkpoint {
         None => reasons.push("no global checkpoint has been committed yet".to_owned()),
-        Some(checkpoint) => reasons.extend(
-            stale(checkpoint, params.top.checkpoint_interval)
-                .map(|age| format!("no global checkpoint has been committed for {age}")),
-        ),
+        Some(checkpoint) => {
+            reasons.extend(
+                stale(checkpoint, interval).map(|age| format!("no global checkpoint has been committed for {age}")),
+            );
+        }
     }
     for region in view.regions.iter().filter(|region| region.id != params.region) {
+        let id = &region.id;
+        let silent = |age| format!("region {id} has committed nothing new for {age}, as far as is known here");
         match &region.checkpoint {
-            None => reasons.push(format!("nothing has been heard from region {} yet", region.id)),
+            // The top's leader judges that, since it alone gets the news.
+            _ if view.quiet && !region.stale => {}
+            None => reasons.push(format!("nothing recent has been heard from region {id}")),
+            Some(checkpoint) if view.quiet => reasons.push(silent(duration(age_of(checkpoint, now)))),
             Some(checkpoint) => {
-                reasons.extend(stale(checkpoint, params.consensus.checkpoint_interval_min()).map(|age| {
-                    format!("region {} has committed nothing new for {age}, as far as is known here", region.id)
-                }))
+                reasons.extend(stale(checkpoint, params.consensus.checkpoint_interval_min()).map(silent))
             }
         }
     }
+    reasons.extend(view.regions.iter().filter_map(|region| not_metered(view, region)));
     reasons
+}
+
+fn age_of(checkpoint: &CheckpointView, now: Now) -> Duration {
+    Duration::from_millis(now.wall.millis_after(checkpoint.taken_at).max(0) as u64)
+}
+
+/// Why a region costs its uplink the full traffic, although the settings of some of its gateways say that it is metered.
+fn not_metered(view: &View, region: &RegionView) -> Option<String> {
+    let members = view.members.iter().filter(|member| member.region == region.id && member.liveness != Liveness::Left);
+    let (with, without): (Vec<&MemberView>, Vec<&MemberView>) = members.partition(|member| member.wants_metered);
+    let names: Vec<&str> = without.iter().map(|member| member.node.as_str()).collect();
+    let why = match () {
+        () if with.is_empty() || (region.metered && without.is_empty()) => return None,
+        () if !names.is_empty() => format!("set node.uplink = \"metered\" on {} as well", names.join(", ")),
+        () if !view.quiet => "upgrade the gateways that run an older version".to_owned(),
+        () => "it still votes among the regions, and one region must go on doing so".to_owned(),
+    };
+    Some(format!("region {} is not metered, against node.uplink of {}: {why}", region.id, with[0].node))
 }
 
 /// How old the newest checkpoint may be, if one is taken this often.
@@ -226,6 +255,9 @@ fn of_others(node: &NodeHandle, view: &View) -> Vec<String> {
 
 /// Whether this gateway knows gateways of other regions, and hears none of them.
 fn is_cut_off(node: &NodeHandle, view: &View) -> bool {
+    if view.metered {
+        return view.regions.iter().any(|region| region.id == node.params().region && region.uplink.is_none());
+    }
     let is_abroad = |member: &&MemberView| {
         member.region != node.params().region && view.regions.iter().any(|region| region.id == member.region)
     };

@@ -5,7 +5,9 @@ use std::collections::BTreeSet;
 use crate::cluster::state::{Cluster, Gateway, Phase};
 use crate::oracles::Actor;
 use crate::oracles::arrivals::Origin;
+use crate::oracles::traffic::Party;
 use crate::scenario::Expect;
+use sensorctl_core::consensus::Group;
 use sensorctl_core::id::NodeId;
 use sensorctl_core::node::Node;
 use sensorctl_core::notice::Notice;
@@ -17,6 +19,19 @@ use sensorctl_core::view::Liveness;
 const NEWS_TRAVEL_US: u64 = 1_000_000;
 /// After a longer pause it is no mistake to call a gateway dead.
 const PAUSE_TOLERATED_US: u64 = 1_000_000;
+
+impl Gateway {
+    /// What this gateway is for the count of traffic.
+    pub(super) fn party(&self) -> Party<'_> {
+        let node = self.node.as_ref();
+        Party {
+            region: &self.params.region,
+            is_metered: self.params.uplink.metered,
+            is_observer: node.and_then(Node::group).is_some_and(|group| !group.is_voter()),
+            leads_top: node.and_then(Node::top).is_some_and(Group::is_leader),
+        }
+    }
+}
 
 impl Cluster {
     /// True if messages and updates are counted now.

@@ -1,4 +1,4 @@
-//! SimEvent must hold in the end, when everything works again: the gateways are equal, each group has one leader and
+//! What must hold in the end, when everything works again: the gateways are equal, each group has one leader and
 //! commits, and no gateway holds more in memory than needed.
 
 use std::collections::BTreeMap;
@@ -21,6 +21,8 @@ use sensorctl_core::view::Liveness;
 const COMMITS_AFTER: u64 = 2;
 /// Most gateways that are asked what they know of all others. To ask all would take too long in a large cluster.
 const ASKED: usize = 128;
+/// Among more regions than these, observers fetch no global documents (H16).
+const FEW_REGIONS: usize = 8;
 /// Number of gateways described in the report of a broken rule.
 const DESCRIBED: usize = 12;
 
@@ -52,7 +54,10 @@ impl Cluster {
         }
         for (key, stamp, level) in self.oracles.acks.lasting() {
             let home = self.member_named(&key.origin).map(|m| self.group_of(m));
-            let wanted = |m: usize| self.plan.scenario.scope == Scope::Global || Some(self.group_of(m)) == home;
+            let wanted = |m: usize| {
+                let gets_all = self.plan.scenario.scope == Scope::Global && !self.members[m].params.uplink.metered;
+                gets_all || Some(self.group_of(m)) == home
+            };
             let lacks = |node: &Node| node.replica().get(key).is_none_or(|held| held.stamp < stamp);
             let lacking = nodes.iter().find(|(m, node)| wanted(*m) && lacks(node));
             if let Some((m, _)) = lacking {
@@ -69,7 +74,9 @@ impl Cluster {
             if leaders != 1 {
                 return Some(format!("{leaders} nodes lead {group}"));
             }
-            let trails = nodes.iter().find(|(m, node)| {
+            // Of the top's ledger, metered gateways and the observers of many regions hold a part alone (H16).
+            let follows = |(m, node): &&(usize, &Node)| group != GroupId::Top || self.follows_top(*m, node);
+            let trails = nodes.iter().filter(follows).find(|(m, node)| {
                 let of = if group == GroupId::Top { node.top() } else { node.group() };
                 let held = of.and_then(|of| of.hard().committed);
                 self.belongs(*m, &group) && held.is_none_or(|held| held.index.get() + COMMITS_AFTER < newest.get())
@@ -78,20 +85,63 @@ impl Cluster {
                 return Some(format!("{} does not follow the ledger of {group}", self.members[*m].id));
             }
             let lacks = |m: usize| self.members[m].disk.store().lacks_of_ledger(&group);
-            if let Some((m, index)) = nodes.iter().find_map(|(m, _)| Some((m, lacks(*m)?))) {
+            if let Some((m, index)) = nodes.iter().filter(follows).find_map(|(m, _)| Some((m, lacks(*m)?))) {
                 return Some(format!("{} lacks {index} in the ledger of {group}", self.members[*m].id));
             }
         }
-        None
+        self.ill_metered(&nodes)
+    }
+
+    fn follows_top(&self, m: usize, node: &Node) -> bool {
+        let votes = node.group().is_some_and(Group::is_voter);
+        !self.members[m].params.uplink.metered && (votes || self.plan.scenario.regions <= FEW_REGIONS)
+    }
+
+    /// A metered region that votes at the top, has other links than one to a hub, or shares too little with the others.
+    fn ill_metered(&self, nodes: &[(usize, &Node)]) -> Option<String> {
+        let (sites, others): (Vec<_>, Vec<_>) = nodes.iter().partition(|(m, _)| self.members[*m].params.uplink.metered);
+        let (_, hub): &(usize, &Node) = others.first()?;
+        let (global, mut uplinks) = (hub.top()?.committed()?.header(), BTreeMap::new());
+        for (m, node) in sites {
+            let (id, region) = (&self.members[m].id, &self.members[m].params.region);
+            if !global.metered.contains_key(region) || global.regions.get(region).is_none_or(|at| at.stale_ms.is_some())
+            {
+                return Some(format!("the region of {id} is not metered, or its checkpoints are not named"));
+            }
+            let peers = self.net.links_of(m).into_iter().filter_map(|link| self.net.peer(m, link));
+            *uplinks.entry(region).or_insert(0) +=
+                peers.filter(|peer| self.members[*peer].params.region != *region).count();
+            let up =
+                node.replica().of_origin(id).filter(|(_, entry)| entry.scope == Scope::Global).map(|it| (it, *hub));
+            let is_about_members = |channel: &str| [system::NODE, system::LEADER].contains(&channel);
+            let down = hub
+                .replica()
+                .iter()
+                .filter(|(key, at)| at.scope == Scope::Global && is_about_members(key.channel.as_str()));
+            let mut shared = up.chain(down.map(|it| (it, node)));
+            if let Some(((key, _), other)) =
+                shared.find(|((key, entry), other)| other.replica().held(&key.to_key()) != Some(entry))
+            {
+                return Some(format!("{} lacks {key}, which is to cross the uplink of {id}", other.params().node));
+            }
+            if hub.life_of(id) != Some(Liveness::Alive) {
+                return Some(format!("the hub takes {id} for {:?}", hub.life_of(id)));
+            }
+        }
+        let (region, links) = uplinks.into_iter().find(|(_, links)| *links != 1)?;
+        Some(format!("{region} has {links} links to other regions"))
     }
 
     /// Two gateways whose replicas differ. All gateways of a region must hold the same entries, and all gateways of the
-    /// cluster the same global ones.
+    /// cluster the same global ones, unless they are metered.
     fn differing(&self, nodes: &[(usize, &Node)]) -> Option<String> {
         let mut firsts: BTreeMap<GroupId, usize> = BTreeMap::new();
+        let is_metered = |m: usize| self.members[m].params.uplink.metered;
+        let unmetered = nodes.iter().position(|(m, _)| !is_metered(*m)).unwrap_or(0);
         for (i, (m, node)) in nodes.iter().enumerate() {
             let of_region = *firsts.entry(self.group_of(*m)).or_insert(i);
-            for (other, share) in [(of_region, Share::All), (0, Share::Global)] {
+            for (other, share) in [(of_region, Share::All), (if is_metered(*m) { i } else { unmetered }, Share::Global)]
+            {
                 let (first, this) = (nodes[other].1.replica(), node.replica());
                 if first.summary_of(share) == this.summary_of(share) {
                     continue;

@@ -92,6 +92,9 @@ impl Cluster {
             self.frame.clear();
             message.encode(&mut self.frame);
             self.oracles.spread.sent(&message, self.frame.len() + 4);
+            if let Some(to) = self.net.peer(m, link) {
+                self.oracles.spread.traffic.add(self.members[m].party(), self.members[to].party(), self.frame.len());
+            }
         }
         let message = if self.plan.codec { self.through_the_wire(message) } else { message };
         self.net.send(&mut self.queue, m, link, message, notify);

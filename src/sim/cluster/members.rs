@@ -11,7 +11,10 @@ use crate::oracles::{Actor, OracleResult};
 use crate::queue::SimEvent;
 use sensorctl_core::effect::StopReason;
 use sensorctl_core::event::Event;
+use sensorctl_core::hard_state::{HardState, Record};
 use sensorctl_core::id::{Channel, Hash, NodeId, RegionId, StoreId, Voter};
+use sensorctl_core::id::{GroupId, PersistSeq};
+use sensorctl_core::ledger::document::Document;
 use sensorctl_core::ledger::document::PROTOCOL_VERSION;
 use sensorctl_core::node::Node;
 use sensorctl_core::params::Params;
@@ -27,6 +30,9 @@ const WATCHED: usize = 32;
 /// In a region with more observers than this, each of them first contacts two random gateways of its region instead of
 /// all voters.
 const MANY_OBSERVERS: usize = 16;
+/// Regions that the settings name in a cluster that was founded before the run.
+const FIRST_REGIONS: usize = 3;
+const CLUSTER: &str = "sim";
 
 impl Cluster {
     /// Adds the gateways of the scenario, which start within the first second.
@@ -47,6 +53,36 @@ impl Cluster {
             self.queue.at(start, SimEvent::Start { member });
         }
         self.enroll_all();
+        if scenario.founded {
+            self.found(&initial);
+        }
+    }
+
+    /// Writes the cluster's first document to the disks of its voters, and gives each of them a few addresses.
+    fn found(&mut self, initial: &BTreeMap<RegionId, Vec<NodeId>>) {
+        let voters =
+            |nodes: &Vec<NodeId>| nodes.iter().map(|node| self.members[self.by_name[node]].voter.clone()).collect();
+        let voters = initial.iter().map(|(region, nodes)| (region.clone(), voters(nodes))).collect();
+        let genesis = Document::genesis(CLUSTER, voters).expect("the names of a scenario differ");
+        let first: Vec<&NodeId> = initial.values().take(FIRST_REGIONS).flatten().collect();
+        for (region, node) in initial.iter().flat_map(|(region, nodes)| nodes.iter().map(move |node| (region, node))) {
+            let m = self.by_name[node];
+            let known = initial[region].iter().chain(self.rng.pick(&first).copied()).filter(|other| *other != node);
+            self.members[m].params.bootstrap = known.map(|other| format!("{other}:7400").into()).collect();
+            let groups =
+                [GroupId::Region(region.clone())].into_iter().chain((initial.len() > 1).then_some(GroupId::Top));
+            let hard = groups.map(|group| Record::Hard(group, HardState::new(genesis.hash())));
+            let records = [Record::Document(genesis.clone()), Record::Cluster(genesis.hash())].into_iter().chain(hard);
+            let Gateway { disk, voter, .. } = &mut self.members[m];
+            disk.write(PersistSeq(0), records.collect(), 0, 0);
+            let mut answer = Ok(());
+            disk.sync(u64::MAX, |store, record| {
+                if answer.is_ok() {
+                    answer = self.oracles.durable(Actor { voter, store }, record);
+                }
+            });
+            self.end_on(answer);
+        }
     }
 
     /// Adds a gateway that does not run yet. Returns its number.
@@ -98,8 +134,12 @@ impl Cluster {
     fn params(&self, id: &NodeId, region: &RegionId, addr: &Addr, initial: &BTreeMap<RegionId, Vec<NodeId>>) -> Params {
         let ms = std::time::Duration::from_millis;
         let timing = &self.plan.scenario.timing;
-        let mut params = Params::new("sim", id.clone(), region.clone(), addr.clone());
-        params.initial_voters = initial.clone();
+        let mut params = Params::new(CLUSTER, id.clone(), region.clone(), addr.clone());
+        let scenario = &self.plan.scenario;
+        let named = initial.iter().take(if scenario.founded { FIRST_REGIONS } else { usize::MAX });
+        params.initial_voters = named.map(|(region, nodes)| (region.clone(), nodes.clone())).collect();
+        params.uplink.metered = initial.keys().rev().take(scenario.metered).any(|metered| metered == region);
+        params.uplink.idle_factor = scenario.top.idle_factor;
         params.scope = self.plan.scenario.scope;
         params.gossip.redial_max = ms(2_000);
         params.consensus.heartbeat_interval = ms(timing.heartbeat_ms);
@@ -109,7 +149,8 @@ impl Cluster {
         params.consensus.voters_max = timing.voters_max;
         params.consensus.bodies_kept = timing.bodies_kept;
         let top = &self.plan.scenario.top;
-        if self.plan.scenario.history {
+        // The traffic of an uplink is measured with a block an hour, as gateways make them.
+        if scenario.history && scenario.expect.uplink_mb_per_day_max.is_none() {
             params.history = past::params();
         }
         if self.plan.scenario.alarms {
@@ -124,7 +165,10 @@ impl Cluster {
     /// Addresses that a gateway contacts first. Voters contact all other voters, which must meet to found the cluster.
     /// Where there are many observers, each contacts two gateways of its region instead.
     fn bootstrap(&mut self, initial: &BTreeMap<RegionId, Vec<NodeId>>, own: &NodeId, home: &RegionId) -> Vec<Addr> {
-        let votes = initial.values().flatten().any(|id| id == own);
+        let votes = initial[home].contains(own);
+        if self.plan.scenario.founded && (votes || self.plan.scenario.observers <= MANY_OBSERVERS) {
+            return initial[home].iter().filter(|id| *id != own).map(|id| format!("{id}:7400").into()).collect();
+        }
         if !votes && self.plan.scenario.observers > MANY_OBSERVERS {
             let there: Vec<&Gateway> = self.members.iter().filter(|member| member.params.region == *home).collect();
             return (0..2).map(|_| there[self.rng.below(there.len())].addr.clone()).collect();

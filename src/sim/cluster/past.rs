@@ -96,11 +96,29 @@ impl Cluster {
             return None;
         }
         let held: Vec<Times> = (0..self.members.len()).map(|m| self.kept_by(m)).collect();
-        let lacking = self.oracles.history.lacking(&held, HOLDERS.min(held.len()));
+        let is_flat = !self.is_hierarchical();
+        let lacking = self.oracles.history.lacking(&held, HOLDERS.min(self.region_size_min()));
+        let lacking = lacking.or_else(|| self.unhosted(&held));
         let at_home = |(member, held): (&Gateway, &Times)| self.oracles.history.lacking_at(&member.id, held);
         let lacking = lacking.or_else(|| self.members.iter().zip(&held).find_map(at_home));
         let undelivered = || self.oracles.history.undelivered(&self.target.has).map(|why| ("delivered", why));
-        lacking.or_else(|| self.unequal_chain()).map(|why| ("history", why)).or_else(undelivered)
+        lacking.or_else(|| self.unequal_chain().filter(|_| is_flat)).map(|why| ("history", why)).or_else(undelivered)
+    }
+
+    fn region_size_min(&self) -> usize {
+        let scenario = &self.plan.scenario;
+        if self.is_hierarchical() { scenario.voters + scenario.observers } else { self.members.len() }
+    }
+
+    /// A reading of a metered region's only gateway that no gateway of another region keeps (M6).
+    fn unhosted(&self, held: &[Times]) -> Option<String> {
+        let all = || self.members.iter().zip(held);
+        let hub: Times =
+            all().filter(|(member, _)| !member.params.uplink.metered).flat_map(|(_, held)| held.clone()).collect();
+        let mut sites = all().filter(|(member, _)| member.params.uplink.metered && self.region_size_min() == 1);
+        sites.find_map(|(member, held)| {
+            Some(format!("the hub lacks {:?} of {}", held.difference(&hub).next()?, member.id))
+        })
     }
 
     fn unequal_chain(&self) -> Option<String> {

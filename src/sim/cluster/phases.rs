@@ -86,6 +86,7 @@ impl Cluster {
         (spread.near, spread.far) = (self.oracles.arrivals.near.clone(), self.oracles.arrivals.far.clone());
         spread.counted_us = counted_us;
         spread.nodes = self.members.len() as u64;
+        spread.traffic.observers = self.members.iter().filter(|member| member.party().is_observer).count() as u64;
         let answer = spread.check(&expect);
         self.check("spreading", answer);
     }

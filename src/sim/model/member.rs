@@ -483,6 +483,8 @@ fn route(registry: &mut Registry, place: u8, fact: hierarchy::Fact) -> Vec<u32> 
                 Message::Session(_)
                 | Message::Access(_)
                 | Message::Query(_)
+                | Message::News(_)
+                | Message::Uplink(_)
                 | Message::Gossip(_)
                 | Message::Content(_)
                 | Message::History(_),

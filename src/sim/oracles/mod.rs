@@ -17,6 +17,8 @@ pub mod merges;
 pub mod acks;
 pub mod arrivals;
 pub mod spread;
+#[doc(hidden)]
+pub mod traffic;
 pub mod hierarchy;
 pub mod memory;
 pub mod written;
@@ -167,7 +169,9 @@ impl Oracles {
             | Message::Gossip(_)
             | Message::Content(_)
             | Message::History(_)
-            | Message::Query(_) => Ok(()),
+            | Message::Query(_)
+            | Message::News(_)
+            | Message::Uplink(_) => Ok(()),
         }
     }
 

@@ -2,9 +2,11 @@
 //! updates, traffic, time until a death is noticed, and gateways called dead by mistake.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use crate::oracles::OracleResult;
 use crate::oracles::arrivals::Times;
+use crate::oracles::traffic::Traffic;
 use crate::scenario::Expect;
 use sensorctl_core::hlc::Hlc;
 use sensorctl_core::id::{Channel, GroupId, NodeId};
@@ -43,6 +45,9 @@ pub struct Spread {
     pub late: u64,
     /// Messages and bytes sent, by type.
     pub sent: BTreeMap<&'static str, (u64, u64)>,
+    /// The same bytes by who sent them.
+    #[doc(hidden)]
+    pub traffic: Traffic,
     /// Times from the end of a process until another gateway called it dead, in microseconds.
     pub deaths_us: Vec<u64>,
     /// How many of these times there should be: one for each death and each other gateway that had to notice it.
@@ -173,6 +178,7 @@ impl Spread {
             let count = self.sent.entry(kind).or_default();
             *count = (count.0 + n, count.1 + bytes);
         }
+        self.traffic.merge(&other.traffic);
         self.deaths_us.extend(&other.deaths_us);
         self.deaths_expected += other.deaths_expected;
         self.false_deaths += other.false_deaths;
@@ -203,6 +209,14 @@ impl Spread {
         }
         over("late entries", Some(self.late as f64), expect.late_max.map(|most| most as f64))?;
         over("bytes per gateway and second", self.bytes_per_s(), expect.bytes_per_s_max)?;
+        let (traffic, counted) = (&self.traffic, Duration::from_micros(self.counted_us));
+        over("bytes per observer and second", traffic.observer_bytes_per_s(counted), expect.observer_bytes_per_s_max)?;
+        over("MB a day on the median uplink", traffic.uplink_mb_per_day(counted), expect.uplink_mb_per_day_max)?;
+        over(
+            "bytes of the top's leader per region and second",
+            traffic.top_bytes_per_s(counted),
+            expect.top_bytes_per_s_max,
+        )?;
         // If no gateway died in this run, there is nothing to compare.
         if self.deaths_expected > 0 || !self.deaths_us.is_empty() {
             over("ms until 99 of 100 gateways noticed a death", self.dead_within_ms(0.99), expect.dead_within_ms)?;

@@ -63,7 +63,7 @@ pub async fn run(cx: &Context, args: ShowArgs) -> Result<(), CliError> {
         for (region, at) in &header.regions {
             let taken = time::date_time(&rfc3339(at.taken_at.wall()));
             let stale = at.stale_ms.map(|age| format!(", stale: {} old", duration_ms(age))).unwrap_or_default();
-            let gone = if header.voters.regions().contains_key(region) { "" } else { ", taken out" };
+            let gone = if header.has_region(region) { "" } else { ", taken out" };
             row(
                 &format!("region {region}"),
                 format!(

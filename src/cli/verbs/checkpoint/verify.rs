@@ -233,7 +233,7 @@ async fn check(
     if index != Some(Index(place)) {
         return Ok(Err(format!("checkpoint {place} says it is {}", document.header().index.get())));
     }
-    let present = document.header().voters.regions().keys().cloned().collect();
+    let present = document.header().all_regions().map(|(region, _)| region.clone()).collect();
     let before = std::mem::replace(&mut chain.regions, present);
     if let Err(why) = chain.add(&document, Index(place)) {
         return Ok(Err(why));

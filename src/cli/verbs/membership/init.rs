@@ -65,7 +65,7 @@ pub async fn run(cx: &Context, args: InitArgs) -> Result<(), CliError> {
         voters: BTreeMap::from([(args.region, vec![args.name.clone()])]),
         roster: vec![admin_for_owner(&args.name, line.at), (identity.key(), line)],
     };
-    let node = Gateway { welcome, host, port: args.port, data }.start(cx).await?;
+    let node = Gateway { welcome, host, port: args.port, data, metered: false }.start(cx).await?;
     let client = Client::new(Target { addrs: vec![node.api.clone()], cluster: Some(args.cluster.clone()) });
     until(&client, LEADS_WITHIN, |status| status.leader.is_some()).await?;
     say(&format!("cluster {} runs, with {}; other machines need a token to come in", args.cluster, args.name));

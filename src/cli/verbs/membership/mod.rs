@@ -40,12 +40,14 @@ struct Gateway {
     port: Option<u16>,
     /// The data directory with its key.
     data: PathBuf,
+    /// True if its uplink is metered.
+    metered: bool,
 }
 
 impl Gateway {
     /// Writes its files, starts it in the background and waits until it answers.
     async fn start(self, cx: &Context) -> Result<LocalNode, CliError> {
-        let Self { welcome, host, port, data } = self;
+        let Self { welcome, host, port, data, metered } = self;
         let name = &welcome.cluster;
         // A second gateway on one machine belongs to the same cluster there.
         let known = cx.home.clusters().contains(name).then(|| cx.home.cluster(name)).transpose()?;
@@ -60,7 +62,7 @@ impl Gateway {
             None => cluster_of(&welcome, listen),
         };
         let place = config.nodes.len();
-        config.nodes.push(gateway_of(&welcome, &host, listen, api));
+        config.nodes.push(gateway_of(&welcome, &host, (listen, api), metered));
         let text = config.to_toml();
         // What was told is checked like what somebody has typed.
         ClusterConfig::parse(&text, "the new configuration")
@@ -160,15 +162,14 @@ fn cluster_of(welcome: &Welcome, first_port: u16) -> ClusterConfig {
     }
 }
 
-fn gateway_of(welcome: &Welcome, host: &Host, listen: u16, api: u16) -> ClusterNode {
+fn gateway_of(welcome: &Welcome, host: &Host, (listen, api): (u16, u16), metered: bool) -> ClusterNode {
     let reached = host.with_port(listen);
-    let (listen, settings) = match host.listens_on().is_loopback() {
+    let (listen, mut node) = match host.listens_on().is_loopback() {
         true => (reached, Table::new()),
-        false => {
-            let node = Table::from_iter([("advertise".to_owned(), Value::from(reached))]);
-            (format!("0.0.0.0:{listen}"), Table::from_iter([("node".to_owned(), Value::Table(node))]))
-        }
+        false => (format!("0.0.0.0:{listen}"), Table::from_iter([("advertise".to_owned(), Value::from(reached))])),
     };
+    node.extend(metered.then(|| ("uplink".to_owned(), Value::from("metered"))));
+    let settings = Table::from_iter((!node.is_empty()).then(|| ("node".to_owned(), Value::Table(node))));
     ClusterNode {
         id: welcome.node.to_string(),
         region: welcome.region.to_string(),

@@ -81,7 +81,7 @@ impl DataDir {
                 voters: BTreeMap::from([(region, vec![node])]),
                 roster: vec![admin_for_owner(&line.by, line.at), (identity.key(), line)],
             };
-            write_down(&self.path, welcome).map_err(|error| failed(&self.path, &error))
+            write_down(&self.path, welcome, false).map_err(|error| failed(&self.path, &error))
         })
     }
 
@@ -96,7 +96,7 @@ impl DataDir {
             joined => joined,
         };
         let (welcome, _, from) = joined.map_err(|error| not_let_in(&error))?;
-        self.write(|| write_down(&nursery, welcome).map_err(|error| failed(&nursery, &error)))?;
+        self.write(|| write_down(&nursery, welcome, token.metered).map_err(|error| failed(&nursery, &error)))?;
         Ok(from.ip())
     }
 
@@ -150,10 +150,10 @@ impl DataDir {
 }
 
 /// Writes down to which cluster a gateway belongs. It does once the last file is there.
-fn write_down(dir: &Path, mut welcome: Welcome) -> io::Result<()> {
+fn write_down(dir: &Path, mut welcome: Welcome, metered: bool) -> io::Result<()> {
     let roster = std::mem::take(&mut welcome.roster);
     seed::write(dir, &roster.into_iter().collect())?;
-    joined::write(dir, &welcome)
+    joined::write_with(dir, &welcome, metered)
 }
 
 fn move_over(dir: &Path) -> io::Result<()> {

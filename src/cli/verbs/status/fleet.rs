@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use crate::print::order::natural;
 use crate::print::output::{self, Column, duration_ms, number, or_dash, text};
 use sensorctl_shell::api::model::{NodeStatus, RegionStatus, Status};
+use sensorctl_shell::api::uplink::UplinkStatus;
 
 /// Regions that are shown with all their gateways.
 const REGIONS_IN_FULL: usize = 8;
@@ -26,15 +27,22 @@ pub(super) fn regions(status: &Status) -> String {
     };
     let mut rows: Vec<Row<'_>> = status.regions.iter().map(row).collect();
     rows.sort_by(|a, b| (a.1 == OK).cmp(&(b.1 == OK)).then_with(|| natural(&a.0.id, &b.0.id)));
-    let columns: [Column<Row<'_>>; 6] = [
+    let columns: [Column<Row<'_>>; 7] = [
         text("region", |(region, ..)| region.id.clone()),
         text("state", |(_, state, _)| state.clone()),
         text("leader", |(region, ..)| or_dash(region.leader.clone())),
         number("online", |(region, _, all)| format!("{}/{all}", region.alive)),
         number("checkpoint", |(region, ..)| or_dash(region.checkpoint.as_ref().map(|at| at.index))),
         number("age", |(region, ..)| or_dash(region.checkpoint.as_ref().map(|at| duration_ms(at.age_ms)))),
+        number("uplink", |(region, ..)| or_dash(region.uplink.as_ref().map(traffic))),
     ];
-    format!("{}\n`-o wide` lists all gateways and all causes", output::table(&columns, &rows, false))
+    let shown = columns.len() - usize::from(status.regions.iter().all(|region| region.uplink.is_none()));
+    format!("{}\n`-o wide` lists all gateways and all causes", output::table(&columns[..shown], &rows, false))
+}
+
+/// What a metered uplink carries in a day, as far as that is known.
+pub(super) fn traffic(uplink: &UplinkStatus) -> String {
+    uplink.bytes_per_day.map_or_else(|| "metered".to_owned(), |bytes| format!("{:.1} MB a day", bytes as f64 / 1e6))
 }
 
 const OK: &str = "ok";

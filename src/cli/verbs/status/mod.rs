@@ -63,6 +63,11 @@ pub async fn run(cx: &Context, args: StatusArgs) -> Result<(), CliError> {
 pub async fn ask(client: &Client) -> Result<Status, CliError> {
     let mut status: Status = client.get("/v1/status", TIMEOUT).await?;
     let others = status.nodes.iter().filter(|node| node.id != status.answered_by && node.liveness == "alive");
+    // Nobody is asked over a metered link.
+    let home = status.nodes.iter().find(|node| node.id == status.answered_by).map(|node| &node.region);
+    let is_metered = |id: &String| status.regions.iter().any(|region| region.id == *id && region.uplink.is_some());
+    let others =
+        others.filter(|node| Some(&node.region) == home || !home.into_iter().chain([&node.region]).any(is_metered));
     let parts = client.ask_each::<NodeStatus>(&status, &others.collect::<Vec<_>>(), "/v1/node", OWN_PART_TIMEOUT).await;
     let mut parts: BTreeMap<String, NodeStatus> =
         parts.into_iter().flatten().map(|part| (part.id.clone(), part)).collect();

@@ -117,6 +117,10 @@ fn tree(status: &Status, wide: bool) -> String {
             region.voters_alive,
             region.voters
         );
+        if let Some(uplink) = &region.uplink {
+            let hub = uplink.hub.as_ref().map(|hub| format!(" to {hub}")).unwrap_or_default();
+            let _ = writeln!(text, "  uplink{hub}: {}", fleet::traffic(uplink));
+        }
         let all: Vec<&NodeStatus> = status.nodes.iter().filter(|node| node.region == region.id).collect();
         let notable = |node: &NodeStatus| Some(&node.id) == region.leader.as_ref() || node.liveness != "alive";
         let shown: Vec<&NodeStatus> =

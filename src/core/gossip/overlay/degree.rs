@@ -20,6 +20,8 @@ const SWAPPING: usize = 100;
 
 /// How long a node keeps the links to other regions that it needs, after it has failed to dial a gateway there.
 pub(super) const HOLDS_ABROAD_FOR: Duration = Duration::from_secs(3600);
+/// Longest wait before another gateway of another region is picked, while dials there fail and some link there stands.
+pub(super) const FAR_RETRY_MAX: Duration = Duration::from_secs(600);
 
 impl Overlay {
     /// A peer with too many links asks us to give up this one (O4). We do, unless it is pinned or our last one within
@@ -44,14 +46,15 @@ impl Overlay {
         }
     }
 
-    pub(super) fn part(&mut self, cx: &mut Cx<'_>, link: LinkId) {
+    /// Closes a link on purpose.
+    pub fn part(&mut self, cx: &mut Cx<'_>, link: LinkId) {
         if let Some(neighbour) = self.links.get_mut(link) {
             neighbour.parting = true;
             cx.fx.push(Effect::Hangup { link });
         }
     }
 
-    fn is_kept(&self, node: &NodeId) -> bool {
+    pub(super) fn is_kept(&self, node: &NodeId) -> bool {
         self.pinned.contains(node) || self.wanted.contains_key(node)
     }
 
@@ -62,13 +65,13 @@ impl Overlay {
     /// Neighbours in our region, or in others if `foreign`, that count towards the wanted number: not pinned, not
     /// temporary, not being closed.
     fn free(&self, foreign: bool) -> impl Iterator<Item = (LinkId, &Neighbour)> {
-        let is_free = |n: &Neighbour| !n.temporary && !n.parting && !self.is_kept(&n.node);
+        let is_free = |n: &Neighbour| !n.temporary && !n.parting && !n.uplink && !self.is_kept(&n.node);
         self.links.iter().filter(move |(_, n)| n.foreign == foreign && is_free(n))
     }
 
     /// Number of links to other regions that we want. Only voters keep any.
     fn wanted_abroad(&self) -> usize {
-        if self.votes { self.params.gossip.cross_links } else { 0 }
+        if self.votes && self.hubs.is_none() { self.params.gossip.cross_links } else { 0 }
     }
 
     /// Number of [`Self::free`] neighbours, and of those among them that we dialed.
@@ -133,7 +136,11 @@ impl Overlay {
             self.wait_for(now + dials::COUNTS_FOR);
         }
         let near = self.missing_near(now);
-        let far = self.wanted_abroad().saturating_sub(self.count(true).0);
+        let mut far = self.wanted_abroad().saturating_sub(self.count(true).0);
+        if far > 0 && self.far_retry.due > now && self.links.iter().any(|(_, n)| n.foreign && !n.uplink) {
+            far = 0;
+            self.wait_for(self.far_retry.due);
+        }
         let wanted = (near + far).saturating_sub(under_way);
         if wanted == 0 {
             return;

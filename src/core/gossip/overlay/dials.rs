@@ -105,6 +105,11 @@ impl Dials {
 }
 
 impl Retry {
+    /// The next dial is due then.
+    pub fn at(due: Mono) -> Self {
+        Self { due, wait: Duration::ZERO }
+    }
+
     /// Waits about twice as long as the last time, within `least` and `most`.
     pub fn put_off(&mut self, now: Mono, rng: &mut Rng, least: Duration, most: Duration) {
         self.wait = (self.wait * 2).clamp(least, most);

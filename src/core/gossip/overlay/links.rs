@@ -27,6 +27,8 @@ pub(super) struct Neighbour {
     pub temporary: bool,
     /// True if we are closing the link on purpose.
     pub parting: bool,
+    /// True for the link between a metered region and its hub. It counts as no neighbour.
+    pub uplink: bool,
 }
 
 impl Links {

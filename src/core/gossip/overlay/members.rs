@@ -32,6 +32,8 @@ pub(super) struct Members {
 pub(super) struct Candidate {
     pub addr: Addr,
     pub foreign: bool,
+    /// True if other regions do not dial it (M3).
+    pub metered: bool,
     pub place: Membership,
     /// Its index in its pool, or the number of its death.
     at: u32,
@@ -92,10 +94,18 @@ impl Members {
             }
             _ => {
                 self.place(node, Membership::Nowhere);
-                let known = Candidate { addr: addr.clone(), foreign, place: Membership::Nowhere, at: 0 };
+                let known =
+                    Candidate { addr: addr.clone(), foreign, metered: false, place: Membership::Nowhere, at: 0 };
                 self.all.insert(node.clone(), known);
                 false
             }
+        }
+    }
+
+    /// Says whether a member's region is metered.
+    pub fn set_metered(&mut self, node: &NodeId, metered: bool) {
+        if let Some(known) = self.all.get_mut(node) {
+            known.metered = metered;
         }
     }
 

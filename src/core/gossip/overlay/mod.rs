@@ -6,6 +6,7 @@
 //! - [`degree`]: how many neighbours a node has, and which.
 //! - [`reach`]: nodes that must be reached, and lost and dead ones that are tried again.
 //! - [`founders`]: which of the links stay by which the cluster was founded.
+//! - [`hub`]: the one link of a metered region.
 //! - [`last_seen`] and [`untold`]: addresses of earlier neighbours, for a node that comes back when its bootstrap
 //!   addresses do not answer.
 //!
@@ -20,6 +21,7 @@ mod untold;
 mod reach;
 mod degree;
 mod founders;
+mod hub;
 #[cfg(test)]
 mod tests;
 
@@ -29,6 +31,7 @@ use std::time::Duration;
 use crate::cx::Cx;
 use crate::gossip::overlay::dials::{Dials, Retry};
 use crate::gossip::overlay::founders::Founders;
+use crate::gossip::overlay::hub::Hubs;
 use crate::gossip::overlay::last_seen::LastSeen;
 use crate::gossip::overlay::links::{Links, Neighbour};
 use crate::gossip::overlay::members::{Members, Membership};
@@ -60,12 +63,16 @@ pub(super) struct Overlay {
     founders: Founders,
     last_seen: LastSeen,
     untold: Untold,
+    /// Set while our region is metered.
+    hubs: Option<Hubs>,
     /// Nodes to which a direct link is kept (O6).
     pinned: BTreeSet<NodeId>,
     /// Nodes to which a temporary link is made (O7), and until when it is needed.
     wanted: BTreeMap<NodeId, Mono>,
     /// Until then, links to other regions that we need are not given up: we may find no others.
     holds_abroad_until: Mono,
+    /// When a member of another region is picked next. Failed dials put that off, since sites that only dial out stay so.
+    far_retry: Retry,
     /// When nodes that must be reached are dialed again.
     retries: BTreeMap<NodeId, Retry>,
     /// Deaths in our region since the last check for members that nobody watches (O12).
@@ -123,6 +130,8 @@ impl Overlay {
             pinned: BTreeSet::new(),
             wanted: BTreeMap::new(),
             holds_abroad_until: Mono::ZERO,
+            hubs: None,
+            far_retry: Retry::default(),
             retries: BTreeMap::new(),
             deaths: 0,
             look_due: Mono::NEVER,
@@ -158,8 +167,8 @@ impl Overlay {
         self.know(&peer.node, &peer.addr, foreign);
         let (node, addr, up) = (peer.node.clone(), peer.addr.clone(), cx.now.mono);
         let asked = Mono::ZERO;
-        self.links
-            .insert(peer.link, Neighbour { node, addr, foreign, ours, up, asked, temporary: false, parting: false });
+        let (temporary, parting, uplink) = (false, false, false);
+        self.links.insert(peer.link, Neighbour { node, addr, foreign, ours, up, asked, temporary, parting, uplink });
         let wanted = self.wanted.contains_key(&peer.node) && !self.pinned.contains(&peer.node);
         if wanted && self.is_spare(peer.link) {
             self.on_temporary(peer.link);
@@ -206,6 +215,17 @@ impl Overlay {
         let now = cx.now.mono;
         let Some(gone) = self.links.remove(link) else { return true };
         let parted = gone.asked > now || gone.parting;
+        if gone.foreign && !parted {
+            self.far_retry = Retry::default();
+        } else if gone.foreign && gone.ours && now.since(gone.up) < SETTLE {
+            // A metered gateway has declined the link, or one that is becoming so. It would do the same again.
+            let retry = Retry::at(now + SETTLE);
+            self.retries.extend(self.is_kept(&gone.node).then(|| (gone.node.clone(), retry)));
+            self.bootstrap
+                .values_mut()
+                .filter(|it| it.node.as_ref() == Some(&gone.node))
+                .for_each(|it| it.retry = retry);
+        }
         if !parted {
             // A link that breaks at once is not made again at once, over and over.
             let wait = if now.since(gone.up) < SETTLE { self.params.gossip.redial_min * 2 } else { Duration::ZERO };
@@ -241,6 +261,7 @@ impl Overlay {
         let node = node.filter(|node| self.members.get(node).is_some_and(|known| known.addr == *addr));
         if node.as_ref().and_then(|node| self.members.get(node)).is_some_and(|member| member.foreign) {
             self.holds_abroad_until = cx.now.mono + degree::HOLDS_ABROAD_FOR;
+            self.far_retry.put_off(cx.now.mono, cx.rng, self.params.gossip.redial_min, degree::FAR_RETRY_MAX);
         }
         node.map(|node| (node, since))
     }
@@ -280,6 +301,7 @@ impl Overlay {
     pub fn on_life(&mut self, node: &NodeId, life: Life) {
         let Some(known) = self.members.get(node) else { return };
         let place = match life {
+            _ if known.foreign && known.metered => Membership::Nowhere,
             Life::Alive if known.foreign => Membership::Far,
             Life::Alive => Membership::Near,
             Life::Dead => Membership::Dead,
@@ -302,7 +324,7 @@ impl Overlay {
             self.members.has_dead() && self.members.get(node).is_some_and(|known| known.place == Membership::Dead)
         };
         let linked = self.links.has(node);
-        if !linked && known.place != Membership::Near {
+        if !linked && known.place != Membership::Near && !self.is_hub(node) {
             return;
         }
         self.last_seen.note(node, &known.addr, |kept| {
@@ -346,7 +368,7 @@ impl Overlay {
 
     /// Makes a temporary link to a node, if there is none (O7).
     pub fn want(&mut self, now: Mono, node: &NodeId) {
-        if self.wanted.insert(node.clone(), now + WANTED_FOR).is_none() {
+        if self.may_dial(node) && self.wanted.insert(node.clone(), now + WANTED_FOR).is_none() {
             self.due = Mono::ZERO;
         }
     }
@@ -364,6 +386,11 @@ impl Overlay {
     /// Draws a living member of any region to which there is no link, for a repair (R1).
     pub fn draw_any(&self, rng: &mut Rng) -> Option<NodeId> {
         self.members.draw_any(rng, |node| self.links.has(node))
+    }
+
+    /// True if the node is known to be of another region.
+    pub fn is_foreign(&self, node: &NodeId) -> bool {
+        self.members.get(node).is_some_and(|known| known.foreign)
     }
 
     /// Number of known members, and of dials under way or planned.
@@ -391,6 +418,7 @@ impl Overlay {
         self.look_where_last_seen(cx);
         self.look_around(cx);
         self.reach(cx);
+        self.dial_hub(cx);
         self.pick(cx);
         self.try_dead(cx);
         let settled = self.settle_due <= now;

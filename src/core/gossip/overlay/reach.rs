@@ -2,7 +2,7 @@
 //! lost neighbours, and now and then a dead member.
 
 use crate::cx::Cx;
-use crate::gossip::overlay::members::Membership;
+use crate::gossip::overlay::members::{Candidate, Membership};
 use crate::gossip::overlay::{Contact, Overlay, SETTLE, WANTED_FOR};
 use crate::id::NodeId;
 use crate::system::Addr;
@@ -22,7 +22,7 @@ impl Overlay {
     pub(super) fn look_after_lost(&mut self, cx: &mut Cx<'_>) {
         let now = cx.now.mono;
         for lost in std::mem::take(&mut self.lost) {
-            if self.links.has(&lost.node) {
+            if self.links.has(&lost.node) || !self.may_dial_again(&lost.node) {
                 continue;
             }
             if lost.due > now {
@@ -41,9 +41,13 @@ impl Overlay {
         let (least, most) = (self.params.gossip.redial_min, self.params.gossip.redial_max);
         let there = |contact: &Contact| contact.node.as_ref().and_then(|node| self.members.get(node));
         let wanted = |contact: &Contact| {
-            !self.met
-                || self.links.is_empty()
-                || there(contact).is_none_or(|known| matches!(known.place, Membership::Dead | Membership::Nowhere))
+            let is_missing = |known: &Candidate| matches!(known.place, Membership::Dead | Membership::Nowhere);
+            match there(contact) {
+                _ if !self.met => true,
+                Some(known) if known.foreign && known.metered => false,
+                known if self.hubs.is_some() && known.is_none_or(|known| known.foreign) => self.lacks_uplink(),
+                known => self.links.is_empty() || known.is_none_or(is_missing),
+            }
         };
         let mut next = Mono::NEVER;
         let mut due: Vec<(Addr, Option<NodeId>)> = Vec::new();
@@ -77,6 +81,9 @@ impl Overlay {
 
     /// Dials remembered members that no peer has mentioned yet (O10).
     pub(super) fn look_where_last_seen(&mut self, cx: &mut Cx<'_>) {
+        if self.hubs.is_some() && self.met && !self.lacks_uplink() {
+            return;
+        }
         let is_busy = |addr: &Addr| self.dials.is_busy(addr) || self.links.has_addr(addr);
         let (sought, due) = self.untold.take_due(cx.now.mono, cx.rng, &self.params, is_busy);
         for (node, addr) in sought {
@@ -120,7 +127,7 @@ impl Overlay {
         let (least, most) = (self.params.gossip.redial_min, self.params.gossip.redial_max);
         let everyone = if self.is_small() { self.members.near() } else { &[] };
         let must = self.pinned.iter().chain(self.wanted.keys()).chain(everyone);
-        let missing: Vec<NodeId> = must.filter(|node| !self.links.has(node)).cloned().collect();
+        let missing: Vec<NodeId> = must.filter(|node| !self.links.has(node) && self.may_dial(node)).cloned().collect();
         for node in missing {
             let Some(addr) = self.members.addr(&node) else { continue };
             if self.is_busy(&addr) {
@@ -156,13 +163,13 @@ impl Overlay {
 
     pub(super) fn dial_member(&mut self, cx: &mut Cx<'_>, node: &NodeId) {
         let Some(addr) = self.members.addr(node) else { return };
-        if !self.links.has(node) && !self.is_busy(&addr) {
+        if !self.links.has(node) && !self.is_busy(&addr) && self.may_dial(node) {
             self.dials.dial(cx, addr, Some(node.clone()));
         }
     }
 
     /// True for our own address, and for one that is being dialed or linked already.
-    fn is_busy(&self, addr: &Addr) -> bool {
+    pub(super) fn is_busy(&self, addr: &Addr) -> bool {
         self.dials.is_busy(addr) || self.links.has_addr(addr)
     }
 }

@@ -249,6 +249,16 @@ impl Push {
         }
     }
 
+    /// A new entry of `origin` came over an uplink: its tree begins here from now on (M4).
+    pub fn on_entered(&mut self, origin: &NodeId) {
+        let number = self.number(origin);
+        if self.origins[number as usize].parent.take().is_some() {
+            for lane in self.lanes.values_mut() {
+                lane.pruned.clear(number);
+            }
+        }
+    }
+
     /// The link over which the entries of `origin` come.
     pub fn parent_of(&self, origin: &NodeId) -> Option<LinkId> {
         self.origins[self.known(origin)? as usize].parent

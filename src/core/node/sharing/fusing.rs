@@ -17,6 +17,7 @@ impl Sharing {
     /// their readings.
     pub fn fuse_regions(
         &self,
+        mut summaries: Vec<Summary>,
         regions: &BTreeSet<RegionId>,
         named: &BTreeMap<RegionId, RegionCheckpoint>,
         rules: &Rules,
@@ -25,18 +26,17 @@ impl Sharing {
         if !self.params.estimates {
             return None;
         }
-        let mut summaries = self.summaries();
         summaries.retain(|summary| regions.contains(&summary.region));
         let mut fused = fuse_global(&summaries, rules, at);
-        let of = |region: &RegionId| summaries.iter().find(|summary| summary.region == *region).map(|s| s.index);
-        let others = regions.iter().map(|region| (region, of(region)));
+        let of: BTreeMap<&RegionId, _> = summaries.iter().map(|summary| (&summary.region, summary.index)).collect();
+        let others = regions.iter().map(|region| (region, of.get(region).copied()));
         let others = others.filter(|(region, of)| *of != named.get(*region).map(|checkpoint| checkpoint.index));
         fused.of = others.map(|(region, of)| (region.clone(), of)).collect();
         Some(Box::new(fused))
     }
 
-    /// The newest summary of each region.
-    pub fn summaries(&self) -> Vec<Summary> {
+    /// The newest summary of each region, of those that were published and those that were `told` to this node alone.
+    pub fn summaries(&self, told: impl Iterator<Item = Summary>) -> Vec<Summary> {
         let channel = system::channel(system::SUMMARY);
         let said = self.replica.of_channel(channel.as_str());
         let read = said.filter_map(|(_, entry)| match system::understand(&channel, &entry.value) {
@@ -44,7 +44,7 @@ impl Sharing {
             _ => None,
         });
         let mut newest: BTreeMap<_, Summary> = BTreeMap::new();
-        for summary in read {
+        for summary in read.chain(told) {
             if newest.get(&summary.region).is_none_or(|held| held.taken < summary.taken) {
                 newest.insert(summary.region.clone(), summary);
             }

@@ -7,6 +7,7 @@ mod clock;
 mod own;
 mod fusing;
 mod health;
+mod metered;
 mod signing;
 mod unwritten;
 mod verifying;
@@ -143,6 +144,19 @@ impl Sharing {
         self.replica.of_channel(system::NODE).filter_map(|(node, entry)| Some((node, entry.value.read().ok()?)))
     }
 
+    /// The known nodes of our region.
+    pub fn members_at_home(&self) -> impl Iterator<Item = (&NodeId, NodeInfo)> {
+        // Reading an entry takes much longer than this look.
+        let near = self.replica.of_channel(system::NODE).filter(|(node, _)| !self.gossip.is_foreign(node));
+        let near = near.filter_map(|(node, entry)| Some((node, entry.value.read::<NodeInfo>().ok()?)));
+        near.filter(|(_, info)| info.region == self.params.region)
+    }
+
+    /// True if the node is known to be of another region.
+    pub fn is_abroad(&self, node: &NodeId) -> bool {
+        self.gossip.is_foreign(node)
+    }
+
     /// What a node says of itself.
     pub fn info_of(&self, node: &NodeId) -> Option<NodeInfo> {
         self.replica.get(&Key::new(node.clone(), system::node_channel()))?.value.read().ok()
@@ -150,8 +164,7 @@ impl Sharing {
 
     /// The nodes of our region, this one included, for the choice of voters.
     pub fn members_of_region(&self, now: Mono) -> Vec<Member> {
-        self.members()
-            .filter(|(_, info)| info.region == self.params.region)
+        self.members_at_home()
             .map(|(node, info)| {
                 let own = *node == self.me.node;
                 let state = self.liveness.state_of(node).unwrap_or(Life::Dead);
@@ -167,25 +180,25 @@ impl Sharing {
 
     /// The nodes of our region that confirm pieces of the history.
     pub fn confirming(&self) -> BTreeSet<NodeId> {
-        let able = self.members().filter(|(_, info)| info.confirms && info.region == self.params.region);
+        let able = self.members_at_home().filter(|(_, info)| info.confirms);
         able.map(|(node, _)| node.clone()).collect()
     }
 
     /// Nodes of other regions.
     pub fn members_abroad(&self) -> BTreeSet<NodeId> {
-        let others = self.members().filter(|(_, info)| info.region != self.params.region);
+        let others = self.replica.of_channel(system::NODE).filter(|(node, _)| self.is_abroad(node));
         others.map(|(node, _)| node.clone()).collect()
     }
 
     /// What the nodes of our region say about the history that they hold.
     pub fn chains_of_region(&self) -> impl Iterator<Item = (&NodeId, &Entry)> {
-        let abroad = self.members_abroad();
-        self.replica.of_channel(system::HISTORY).filter(move |(node, _)| !abroad.contains(*node))
+        self.replica.of_channel(system::HISTORY).filter(|(node, _)| !self.is_abroad(node))
     }
 
     /// True if the cluster has other regions, or is configured to have them.
     pub fn has_other_regions(&self) -> bool {
-        self.params.initial_voters.len() > 1 || self.members().any(|(_, info)| info.region != self.params.region)
+        self.params.initial_voters.len() > 1
+            || self.replica.of_channel(system::NODE).any(|(node, _)| self.is_abroad(node))
     }
 
     /// Our store belongs to a cluster.
@@ -240,6 +253,7 @@ impl Sharing {
         let link = peer.link;
         self.liveness.on_link_up(cx, &peer);
         self.gossip.on_link_up(cx, &self.replica, peer);
+        self.time_uplink(link);
         self.confirm_with(cx, link, unconfirmed);
     }
 
@@ -332,7 +346,9 @@ impl Sharing {
                 Ok(Meaning::Reading(time)) if time.max(self.awake_since) + self.params.retain > cx.now.wall => {
                     self.publish_scoped(cx, channel, entry.value, entry.scope);
                 }
-                Ok(Meaning::Leader(_)) if part.leads => self.publish_scoped(cx, channel, entry.value, entry.scope),
+                Ok(Meaning::Leader(_) | Meaning::Voters(_)) if part.leads => {
+                    self.publish_scoped(cx, channel, entry.value, entry.scope)
+                }
                 // For gateways that have been away all that time.
                 Ok(Meaning::Alarms(_) | Meaning::Upgrade(_)) => {
                     self.publish_scoped(cx, channel, entry.value, entry.scope)
@@ -371,12 +387,12 @@ impl Sharing {
         }
     }
 
-    /// A suspicion must reach its suspect, or that could never object (L2).
+    /// A suspicion must reach its suspect, or that could never object (L2). Other regions watch no gateway of a metered one.
     fn scope_of_suspicion(&self, channel: &Channel) -> Scope {
         let suspect = channel.as_str().strip_prefix(system::SUSPECT).and_then(|name| NodeId::new(name).ok());
         let is_abroad =
             suspect.and_then(|node| self.info_of(&node)).is_some_and(|info| info.region != self.params.region);
-        if is_abroad { Scope::Global } else { self.params.scope }
+        if is_abroad || self.is_metered() { Scope::Global } else { self.params.scope }
     }
 
     /// True if this node asks a suspect directly (L3). For suspects of other regions only voters do, or every node

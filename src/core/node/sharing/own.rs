@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use crate::cx::Cx;
 use crate::effect::Effect;
@@ -17,7 +18,7 @@ use crate::replica::Share;
 use crate::signature::is_batch;
 use crate::state::entry::{Entry, Key, KeyedEntry, Scope, Value};
 use crate::system;
-use crate::system::{Forget, ForgetChannel, NodeInfo};
+use crate::system::{Forget, ForgetChannel, Metering, NodeInfo};
 use crate::time::{Mono, Wall};
 
 /// Own channels and the stamps under which they were written.
@@ -195,6 +196,7 @@ impl Sharing {
             system::LEADER | system::CHECKPOINT | system::SUMMARY | system::VOTERS | system::TOP | system::HEALTH => {
                 true
             }
+            system::UPLINK => true,
             // One gateway's rules count for all, and regions send each other's messages.
             system::ALARMS | system::TOLD | system::TELL | crate::ledger::rules_report::CHANNEL => true,
             _ => system::is_forget(channel),
@@ -202,12 +204,12 @@ impl Sharing {
         if needed { Scope::Global } else { self.params.scope }
     }
 
-    /// The scope of our `@node` entry: voters are known in all regions, others as far as readings spread.
+    /// The scope of our `@node` entry: voters and metered gateways are known in all regions, others as far as readings spread.
     fn scope_of_self(&self, part: Part) -> Scope {
-        if part.votes { Scope::Global } else { self.params.scope }
+        if part.votes || self.is_metered() { Scope::Global } else { self.params.scope }
     }
 
-    pub(super) fn publish_scoped(&mut self, cx: &mut Cx<'_>, channel: Channel, value: Value, scope: Scope) {
+    pub fn publish_scoped(&mut self, cx: &mut Cx<'_>, channel: Channel, value: Value, scope: Scope) {
         self.stamp_and_put(cx, vec![(channel, value, scope)]);
     }
 
@@ -223,6 +225,7 @@ impl Sharing {
     /// Says who and where this node is: at its start, on change, to refute, and to leave.
     pub fn publish_self(&mut self, cx: &mut Cx<'_>, part: Part, left: bool) {
         let Some(start) = self.own.start else { return };
+        let millis = |time: Duration| u32::try_from(time.as_millis()).unwrap_or(u32::MAX);
         let info = NodeInfo {
             addr: self.params.addr.clone(),
             // On other machines a loopback address leads to their own gateway.
@@ -242,6 +245,12 @@ impl Sharing {
             signs: self.signing.signer.is_some(),
             confirms: self.keeps_history,
             regional: self.params.scope == Scope::Region,
+            cross_ms: Some((millis(self.params.uplink.keepalive_interval), millis(self.params.uplink.silence_max))),
+            metered: self.params.uplink.metered.then_some(if self.is_metered() {
+                Metering::On
+            } else {
+                Metering::Wanted
+            }),
             left,
         };
         let (channel, scope) = (system::node_channel(), self.scope_of_self(part));

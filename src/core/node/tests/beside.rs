@@ -12,11 +12,6 @@ fn waiting() -> (World, String) {
     (world, leader)
 }
 
-fn pass(world: &mut World, time: Duration) {
-    let end = world.now.mono + time;
-    world.run_until(time * 2, |w| w.now.mono >= end);
-}
-
 fn told(world: &mut World, node: &str, done: Done) {
     world.queue.push_back((node.to_owned(), Event::Computed { done: Box::new(done) }));
     world.drain();
@@ -27,7 +22,7 @@ fn a_checkpoint_that_takes_long_to_make_is_not_made_twice_and_holds_up_nothing_e
     let (mut world, leader) = waiting();
     let before = world.committed(&leader);
     let time = world.nodes[&leader].params().consensus.checkpoint_interval * 4;
-    pass(&mut world, time);
+    world.pass(time);
     let waiting = world.waiting.take().unwrap();
     let [(by, Work::Checkpoint(readings))] = &waiting[..] else { panic!("{waiting:?}") };
     assert_eq!((by, world.committed(&leader)), (&leader, before));
@@ -45,7 +40,7 @@ fn a_checkpoint_that_takes_long_to_make_is_not_made_twice_and_holds_up_nothing_e
 fn a_checkpoint_that_others_have_overtaken_is_not_proposed_and_another_is_taken() {
     let (mut world, leader) = waiting();
     let time = world.nodes[&leader].params().consensus.checkpoint_interval * 2;
-    pass(&mut world, time);
+    world.pass(time);
     let waiting = world.waiting.take().unwrap();
     let [(_, work)] = &waiting[..] else { panic!("{waiting:?}") };
     let before = world.committed(&leader);
@@ -55,10 +50,10 @@ fn a_checkpoint_that_others_have_overtaken_is_not_proposed_and_another_is_taken(
     // The next is being made: that may be for the first of two terms in which it leads, with another's checkpoint in
     // between.
     world.waiting = Some(Vec::new());
-    pass(&mut world, time);
+    world.pass(time);
     assert_eq!(world.waiting.replace(Vec::new()).unwrap().len(), 1);
     told(&mut world, &leader, work.clone().run());
-    pass(&mut world, SECONDS(1));
+    world.pass(SECONDS(1));
     let waiting = world.waiting.take().unwrap();
     let [(_, Work::Checkpoint(anew))] = &waiting[..] else { panic!("{waiting:?}") };
     let accepted = world.nodes[&leader].group().unwrap().accepted();
@@ -71,7 +66,7 @@ fn a_checkpoint_that_others_have_overtaken_is_not_proposed_and_another_is_taken(
 fn a_checkpoint_of_somebody_who_leads_no_more_is_dropped() {
     let (mut world, leader) = waiting();
     let time = world.nodes[&leader].params().consensus.checkpoint_interval * 2;
-    pass(&mut world, time);
+    world.pass(time);
     let work = world.waiting.take().unwrap().remove(0).1;
     // Nobody hears it any more, nor answers.
     let cut = leader.clone();
@@ -89,12 +84,12 @@ fn voters_after_removal(dies: bool) -> usize {
     let (mut world, leader) = waiting();
     let others: Vec<_> = THREE.iter().filter(|node| **node != leader).collect();
     let interval = world.nodes[&leader].params().consensus.checkpoint_interval;
-    pass(&mut world, interval);
+    world.pass(interval);
     world.ask(&leader, Command::RemoveVoter { node: name(others[0]) });
-    pass(&mut world, SECONDS(2));
+    world.pass(SECONDS(2));
     if dies {
         world.kill(others[1]);
-        pass(&mut world, Duration::from_millis(300));
+        world.pass(Duration::from_millis(300));
     }
     let waiting = world.waiting.take().unwrap();
     let [(_, work)] = &waiting[..] else { panic!("{waiting:?}") };
@@ -116,7 +111,7 @@ fn a_checkpoint_with_readings_that_were_taken_back_is_not_proposed() {
     let (mut world, leader) = waiting();
     world.ahead.insert(leader.clone(), SECONDS(5));
     let time = world.nodes[&leader].params().consensus.checkpoint_interval * 2;
-    pass(&mut world, time);
+    world.pass(time);
     let waiting = world.waiting.replace(Vec::new()).unwrap();
     let [(_, work)] = &waiting[..] else { panic!("{waiting:?}") };
     let future = reading_of("gw-9", world.now.wall.as_millis() + 14_000, 2.0);

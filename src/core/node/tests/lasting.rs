@@ -43,6 +43,8 @@ fn introduce(node: &mut Node, other: &str) {
         confirms: false,
         regional: false,
         left: false,
+        cross_ms: None,
+        metered: None,
     };
     let (mut rng, mut fx) = (Rng::new(1), Vec::new());
     let mut cx = Cx { now: at(0), raw_wall: at(0).wall, rng: &mut rng, writes: &mut Writes::default(), fx: &mut fx };
@@ -52,7 +54,8 @@ fn introduce(node: &mut Node, other: &str) {
 #[test]
 fn that_we_are_there_outlives_its_age_and_no_reading_does() {
     let key = Key::new(name("gw-1"), system::channel(system::LEADER));
-    let claim = system::LeaderClaim { region: RegionId::new("main").unwrap(), term: Term(1) };
+    let claim =
+        system::LeaderClaim { region: RegionId::new("main").unwrap(), term: Term(1), metered: false, quiet: false };
     let stamp = Hlc::new(Wall::from_millis(WALL_MS), 0);
     let claim = KeyedEntry::new(&key, &Entry { value: Value::of(&claim), stamp, scope: Scope::Global });
     let own = vec![reading_of("gw-1", WALL_MS - 1, 1.0), claim];
@@ -136,10 +139,16 @@ fn the_newest_summary_of_a_region_counts_and_what_it_is_of_is_said() {
     assert_eq!(node.summaries().iter().map(|summary| summary.index).collect::<Vec<_>>(), [Index(6)]);
     let of = |index| {
         let (hash, taken_at, counts) = (Hash::of(b"x"), Hlc::ZERO, Counts::default());
-        let named = RegionCheckpoint { index: Index(index), hash, taken_at, counts, stale_ms: None };
+        let named = RegionCheckpoint { index: Index(index), hash, taken_at, counts, stale_ms: None, observers: None };
         let named = BTreeMap::from([(eu.clone(), named)]);
         node.sharing
-            .fuse_regions(&BTreeSet::from([eu.clone()]), &named, node.fusion_rules(), Wall::from_millis(WALL_MS))
+            .fuse_regions(
+                node.summaries(),
+                &BTreeSet::from([eu.clone()]),
+                &named,
+                node.fusion_rules(),
+                Wall::from_millis(WALL_MS),
+            )
             .unwrap()
             .of
     };

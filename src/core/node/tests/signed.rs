@@ -38,11 +38,6 @@ fn held(world: &World, at: &str, origin: &str, channel: &str) -> Option<f64> {
     world.nodes[at].replica().get(&key)?.value.reading()?.value
 }
 
-fn pass(world: &mut World, time: Duration) {
-    let end = world.now.mono + time;
-    world.run_until(time + SECONDS(1), |w| w.now.mono >= end);
-}
-
 /// The outpost sends an entry to the hub.
 fn send(world: &mut World, entry: KeyedEntry) {
     let link = world.nodes["hub"].sessions.link_of(&name("post")).unwrap();
@@ -65,14 +60,14 @@ fn signed_readings_pass_an_outpost_in_few_batches_however_fast_they_change() {
     put(&mut world, "far", "door", 1.0);
     for value in 0..500 {
         put(&mut world, "far", "temp", f64::from(value));
-        pass(&mut world, Duration::from_millis(10));
+        world.pass(Duration::from_millis(10));
     }
     assert!(held(&world, "hub", "far", "temp") > Some(480.0), "while it still changes");
     world.run_until(SECONDS(1), |w| held(w, "hub", "far", "temp") == Some(499.0));
     assert_eq!(held(&world, "hub", "far", "door"), Some(1.0));
     let batches = world.nodes["far"].replica().of_origin(&name("far")).filter(|(key, _)| is_batch(key.channel)).count();
     assert!((1..8).contains(&batches), "{batches}");
-    pass(&mut world, SECONDS(6));
+    world.pass(SECONDS(6));
     assert_eq!(world.nodes["hub"].view(world.now).condition.refused_entries, []);
 }
 
@@ -83,7 +78,7 @@ fn an_outpost_writes_neither_in_the_name_of_another_nor_of_the_receiver_nor_of_n
         let entry = forged(&world, origin);
         send(&mut world, entry);
     }
-    pass(&mut world, SECONDS(6));
+    world.pass(SECONDS(6));
     let taken = ["far", "hub", "nobody", "post"].map(|origin| held(&world, "hub", origin, "temp"));
     assert_eq!(taken, [None, None, None, Some(99.0)]);
     assert_eq!(world.nodes["hub"].view(world.now).condition.refused_entries, [("unsigned", 3, name("nobody"))]);
@@ -104,7 +99,7 @@ fn a_true_batch_is_not_taken_under_a_later_stamp() {
 fn a_restarted_gateway_gets_old_readings_through_an_outpost() {
     let mut world = through_an_outpost(&[]);
     put(&mut world, "far", "temp", 4.0);
-    pass(&mut world, SECONDS(1));
+    world.pass(SECONDS(1));
     world.kill("far");
     world.kill("hub");
     world.restart_in("hub", "main", &BTreeMap::from([(RegionId::new("main").unwrap(), vec![name("hub")])]));

@@ -10,11 +10,11 @@ use crate::message::relay::{Carried, Relay};
 use crate::replica::Share;
 use crate::view::Role;
 
-fn region(text: &str) -> RegionId {
+pub(super) fn region(text: &str) -> RegionId {
     RegionId::new(text).unwrap()
 }
 
-fn names(prefix: &str, count: usize) -> Vec<NodeId> {
+pub(super) fn names(prefix: &str, count: usize) -> Vec<NodeId> {
     (1..=count).map(|i| name(&format!("{prefix}{i}"))).collect()
 }
 
@@ -29,7 +29,7 @@ fn three_by_three() -> (World, BTreeMap<RegionId, Vec<NodeId>>) {
 }
 
 impl World {
-    fn top_leader(&self) -> Option<String> {
+    pub(super) fn top_leader(&self) -> Option<String> {
         let leads = |node: &Node| node.top().is_some_and(Group::is_leader);
         self.nodes.iter().find(|(_, node)| leads(node)).map(|(name, _)| name.clone())
     }
@@ -39,24 +39,24 @@ impl World {
     }
 
     /// The newest global document that a node knows to be committed.
-    fn global_document(&self, node: &str) -> Document {
+    pub(super) fn global_document(&self, node: &str) -> Document {
         self.nodes[node].top().unwrap().committed().unwrap().clone()
     }
 
-    fn region_leader(&self, home: &str) -> Option<String> {
+    pub(super) fn region_leader(&self, home: &str) -> Option<String> {
         let leads = |node: &Node| node.is_leader() && node.params().region.as_str() == home;
         self.nodes.iter().find(|(_, node)| leads(node)).map(|(name, _)| name.clone())
     }
 
     /// Runs until everyone who is there knows a global document that names these regions with a checkpoint each.
-    fn run_until_named(&mut self, regions: &[&str]) {
+    pub(super) fn run_until_named(&mut self, regions: &[&str]) {
         let wanted: BTreeSet<RegionId> = regions.iter().map(|r| region(r)).collect();
         self.run_until(SECONDS(120), |w| {
             w.nodes.values().all(|node| {
                 let newest = node.top().and_then(Group::committed);
                 newest.is_some_and(|document| {
                     let header = document.header();
-                    let present: BTreeSet<RegionId> = header.voters.regions().keys().cloned().collect();
+                    let present: BTreeSet<RegionId> = header.all_regions().map(|(region, _)| region.clone()).collect();
                     present == wanted && wanted.iter().all(|r| header.regions.contains_key(r))
                 })
             })
@@ -64,7 +64,7 @@ impl World {
     }
 
     /// Asks whoever leads, following redirects, until it is done.
-    fn insist(&mut self, first: &str, command: &Command) {
+    pub(super) fn insist(&mut self, first: &str, command: &Command) {
         let mut at = first.to_owned();
         for _ in 0..20 {
             self.replies.clear();
@@ -661,6 +661,8 @@ fn doubted(suspect: &str, home: &str, now: Wall) -> Message {
         confirms: false,
         regional: false,
         left: false,
+        cross_ms: None,
+        metered: None,
     };
     let of = |origin: &str, channel: Channel, value: Value| {
         let entry = Entry { value, stamp, scope: Scope::Global };

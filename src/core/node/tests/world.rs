@@ -21,6 +21,8 @@ pub(super) struct World {
     pub keys: BTreeMap<String, Hash>,
     /// Nodes of a version that signs nothing.
     pub unsigning: BTreeSet<String>,
+    /// Nodes whose settings say that their uplink is metered.
+    pub metered: BTreeSet<String>,
     pub links: BTreeMap<LinkId, (String, String, LinkId)>,
     pub next_link: u64,
     pub queue: VecDeque<(String, Event)>,
@@ -96,6 +98,7 @@ impl World {
             roster: Roster::default(),
             keys: BTreeMap::new(),
             unsigning: BTreeSet::new(),
+            metered: BTreeSet::new(),
             links: BTreeMap::new(),
             next_link: 0,
             queue: VecDeque::new(),
@@ -178,7 +181,8 @@ impl World {
         self.start_with(node, params, store);
     }
 
-    pub fn start_with(&mut self, node: &str, params: Params, store: u128) {
+    pub fn start_with(&mut self, node: &str, mut params: Params, store: u128) {
+        params.uplink.metered = self.metered.contains(node);
         let identity = StoreIdentity { id: StoreId(store), fresh: true };
         let history = self.pasts.get(node).map(MemoryHistory::found);
         let recovered = Recovered { history, roster: self.roster.clone(), ..Recovered::default() };
@@ -315,6 +319,12 @@ impl World {
         }
     }
 
+    /// Lets this much time pass.
+    pub fn pass(&mut self, time: Duration) {
+        let end = self.now.mono + time;
+        self.run_until(time + SECONDS(1), |w| w.now.mono >= end);
+    }
+
     /// Starts a node again on what its disk holds, in this region.
     pub fn restart_in(&mut self, node: &str, home: &str, voters: &BTreeMap<RegionId, Vec<NodeId>>) {
         self.restart_with(node, home, voters, Scope::Global);
@@ -353,7 +363,7 @@ impl World {
         let mut params = params_of(node, home);
         params.bootstrap = voters.values().flatten().map(|n| n.as_str().into()).collect();
         params.initial_voters = voters.clone();
-        params.scope = scope;
+        (params.scope, params.uplink.metered) = (scope, self.metered.contains(node));
         let store = voters.values().flatten().position(|n| n.as_str() == node).unwrap() as u128 + 1;
         let identity = StoreIdentity { id: StoreId(store), fresh: false };
         let started = Node::recover(params, identity, recovered, store as u64, self.now);

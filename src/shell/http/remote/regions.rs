@@ -38,6 +38,8 @@ pub struct Region {
     pub gateways: Vec<NodeId>,
     /// Whether it has readings that do not come to this gateway.
     pub keeps_readings: bool,
+    /// Its only gateway, if it is metered: the hub keeps that one's history (M6).
+    pub hosted: Option<NodeId>,
 }
 
 impl Region {
@@ -46,11 +48,15 @@ impl Region {
         let mut there: Vec<&MemberView> = view.members.iter().filter(|member| member.region == region.id).collect();
         // An older version does not say its scope, which is usually the same everywhere.
         let keeps = |member: &&MemberView| member.regional || (!member.queries && params.scope == Scope::Region);
-        let keeps_readings = there.is_empty() || there.iter().any(keeps);
+        let keeps_readings = view.metered || there.is_empty() || there.iter().any(keeps);
+        let staying: Vec<_> = there.iter().filter(|member| member.liveness != Liveness::Left).collect();
+        let only =
+            if staying.len() == 1 { staying.first().copied() } else { there.first().filter(|_| there.len() == 1) };
+        let hosted = only.filter(|_| region.metered).map(|member| member.node.clone());
         there.retain(|member| member.node != params.node);
         there.sort_by_key(|member| (member.liveness != Liveness::Alive, Some(&member.node) != region.leader.as_ref()));
         let gateways = there.iter().take(TRIES).map(|member| member.node.clone()).collect();
-        Self { id: region.id.clone(), gateways, keeps_readings }
+        Self { id: region.id.clone(), gateways, keeps_readings, hosted }
     }
 
     /// The answer of the first of its gateways that gives one, and that gateway.

@@ -15,7 +15,7 @@ use crate::http::error::Failure;
 use crate::http::routes::rows::checkpoint_row;
 use crate::http::state::Api;
 use crate::status::readings::reading_row;
-use sensorctl_core::event::{Command, Reply};
+use sensorctl_core::event::{Command, RefusedCommand, Reply};
 use sensorctl_core::hard_state::Position;
 use sensorctl_core::id::{GroupId, Hash, Index};
 use sensorctl_core::ledger::body::Body;
@@ -42,6 +42,17 @@ impl Api {
                 self.node.params().node
             ))
             .hint(format!("ask a node of {name}: `sensorctl status` lists them, `--node` names one"))),
+        }
+    }
+
+    /// Sends the client to the top's leader, if this gateway does not hold the whole ledger of that group (H16).
+    async fn hold(&self, group: &GroupId) -> Result<(), Failure> {
+        if *group != GroupId::Top || self.node.inspect(|node, _| node.follows_top()).await? {
+            return Ok(());
+        }
+        match self.node.view().await?.top.and_then(|top| top.leader) {
+            Some(leader) => Err(redirect(self, leader).await?),
+            None => Err(RefusedCommand::NoLeader.into()),
         }
     }
 
@@ -80,6 +91,7 @@ pub(super) async fn list(
     let schema = "sensorctl/checkpoint-ls/v1".to_owned();
     let storage = api.node.storage();
     let group = api.group(query.group.as_deref())?;
+    api.hold(&group).await?;
     let Some(newest) = storage.newest(&group)? else {
         return Ok(Json(Checkpoints { schema, checkpoints: Vec::new() }));
     };
@@ -145,15 +157,20 @@ pub(super) async fn document_at(
     query: Result<Query<GroupQuery>, axum::extract::rejection::QueryRejection>,
 ) -> Result<Response, Failure> {
     let Query(query) = query.map_err(|error| Failure::bad_request(error.body_text()))?;
-    Ok(document_bytes(&find(&api, &api.group(query.group.as_deref())?, &index)?.1))
+    let group = api.group(query.group.as_deref())?;
+    api.hold(&group).await?;
+    Ok(document_bytes(&find(&api, &group, &index)?.1))
 }
 
 pub(super) async fn document(State(api): State<Api>, Path(hash): Path<String>) -> Result<Response, Failure> {
     let hash: Hash =
         hash.parse().map_err(|error: sensorctl_core::id::NameError| Failure::bad_request(error.to_string()))?;
     let missing = || Failure::not_found(format!("document {} is not held here", hash.short()));
-    let document = api.node.storage().document(&hash)?.ok_or_else(missing)?;
-    Ok(document_bytes(&document))
+    let document = api.node.storage().document(&hash)?;
+    if document.is_none() {
+        api.hold(&GroupId::Top).await?;
+    }
+    Ok(document_bytes(&document.ok_or_else(missing)?))
 }
 
 /// The exact bytes, whose SHA-256 is the checkpoint's identity.

@@ -93,7 +93,12 @@ pub(super) async fn ask(
     let near = stream::iter(sources).map(|source| ask_source(api, asked, source)).buffered(AT_ONCE).collect::<Vec<_>>();
     let others = regions::matching(api, Some(&asked.pattern)).await?;
     let of_region = |region: &RegionId| path(asked, &asked.pattern.for_region(region.as_str()), asked.until);
+    let hosted: Vec<_> = others.iter().filter_map(|region| Some((region.id.clone(), region.hosted.clone()?))).collect();
     let (near, far) = tokio::join!(near, regions::ask::<HistoryPage>(api, others, REGION_TIMEOUT, of_region));
+    let has_answered = |region: &RegionId| far.iter().any(|(id, answer)| id == region && answer.is_ok());
+    let hosted: Vec<_> = hosted.into_iter().map(|(region, guest)| (has_answered(&region), guest)).collect();
+    let hosted = stream::iter(hosted).map(|(has_answered, guest)| ask_hosts(api, asked, guest, has_answered));
+    let near: Vec<Answers> = near.into_iter().chain(hosted.buffered(AT_ONCE).collect::<Vec<_>>().await).collect();
     let Answers { mut pages, mut superseded } = Answers::default();
     for answers in near {
         pages.extend(answers.pages);
@@ -143,6 +148,22 @@ async fn ask_source(api: &Api, asked: &HistoryRequest, source: Source) -> Answer
     }
     let superseded = (has_origin && !is_own && !is_kept).then(|| origin.to_string());
     Answers { pages, superseded: superseded.into_iter().collect() }
+}
+
+/// What the hub holds of a metered region's only gateway. If that one has answered, only what it may have lost before its start.
+async fn ask_hosts(api: &Api, asked: &HistoryRequest, guest: NodeId, has_answered: bool) -> Answers {
+    let name = guest.clone();
+    let known = api.node.inspect(move |node, _| (node.hosts_of(&name), info_of(node, &name))).await;
+    let (hosts, info) = known.unwrap_or_default();
+    let until = info.filter(|_| has_answered).map_or(asked.until, |info| info.start.wall().min(asked.until));
+    let path = path(asked, &asked.pattern.for_node(guest.as_str()), until) + "&here=true";
+    let mut answers = Answers::default();
+    // This gateway's own part has been read already.
+    for host in hosts.iter().filter(|host| asked.since < until && **host != api.node.params().node) {
+        let page = remote::json::<HistoryPage>(api, host, &path, TIMEOUT).await;
+        answers.pages.extend(page.ok().map(|page| Ok(rows(page))));
+    }
+    answers
 }
 
 fn path(asked: &HistoryRequest, pattern: &str, until: Wall) -> String {

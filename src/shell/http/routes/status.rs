@@ -1,19 +1,31 @@
 //! `/v1/status`, `/v1/node`, `/v1/sensors`, `/livez`, `/readyz`.
 
+use std::time::Duration;
+
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
 
 use crate::api::model::{CheckpointAge, ClusterRef, FaultRow, NodeStatus, OwnStatus, RegionStatus, Sources, Status};
 use crate::api::rfc3339;
+use crate::api::uplink::UplinkStatus;
 use crate::http::error::Failure;
+use crate::http::remote;
 use crate::http::routes::{calibrations, disk};
 use crate::http::state::Api;
 use crate::status::reasons;
+use sensorctl_core::id::NodeId;
 use sensorctl_core::state::entry::Scope;
+use sensorctl_core::system::UplinkReport;
 use sensorctl_core::time::{Now, Wall};
 use sensorctl_core::view::{CheckpointView, Liveness, MemberView, RegionView, Role, View};
 use sensorctl_runtime::telemetry::fusion::StandingFault;
+
+const DAY_S: u64 = 86_400;
+/// The traffic of an uplink is shown once it has been counted for this many seconds.
+const COUNTED_MIN_S: u64 = 55;
+/// How long the region's leader may take to add to a status.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) async fn status(State(api): State<Api>) -> Result<Json<Status>, Failure> {
     api.intake.drop_gone().await;
@@ -21,8 +33,9 @@ pub(super) async fn status(State(api): State<Api>) -> Result<Json<Status>, Failu
     let reasons = reasons::all(&api.node, &api.keyring.roster(), &api.health, &view, now);
     let checkpoint = view.group.checkpoint.as_ref().map(|checkpoint| age(checkpoint, now.wall));
     let nodes: Vec<NodeStatus> = view.members.iter().map(|member| member_status(&api, &view, member, now)).collect();
-    let regions =
-        view.regions.iter().map(|region| region_status(&view, region, api.node.params().scope, now)).collect();
+    let scope = api.node.params().scope;
+    let mut regions: Vec<_> = view.regions.iter().map(|region| region_status(&view, region, scope, now)).collect();
+    add_checkpoints(&api, &view, &mut regions).await;
     // The flat leader, or the top-level one.
     let agreed = view.top.as_ref().unwrap_or(&view.group);
     let checkpoint =
@@ -138,6 +151,32 @@ fn region_status(view: &View, region: &RegionView, scope: Scope, now: Now) -> Re
         voters_alive,
         observers_alive,
         lag_ms: None,
+        uplink: region.metered.then(|| region.uplink.as_ref().map(uplink_status).unwrap_or_default()),
+    }
+}
+
+fn uplink_status((gateway, report): &(NodeId, UplinkReport)) -> UplinkStatus {
+    // The first batches fill the site, and say little about a day.
+    let rate = (report.seconds >= COUNTED_MIN_S).then(|| report.bytes.saturating_mul(DAY_S) / report.seconds);
+    UplinkStatus {
+        gateway: Some(gateway.to_string()),
+        hub: report.hub.as_ref().map(|(hub, _)| hub.to_string()),
+        bytes_per_day: rate,
+        counted_ms: rate.map(|_| report.seconds.saturating_mul(1000)),
+    }
+}
+
+/// An observer among many regions fetches no global checkpoints (H16). Its leader knows what they say of each region.
+async fn add_checkpoints(api: &Api, view: &View, regions: &mut [RegionStatus]) {
+    let is_lacking = !view.metered && !api.node.inspect(|node, _| node.follows_top()).await.unwrap_or(true);
+    let Some(leader) = view.group.leader.as_ref().filter(|_| is_lacking) else { return };
+    let Ok(theirs) = remote::json::<Status>(api, leader, "/v1/status", LEADER_TIMEOUT).await else { return };
+    for (own, theirs) in regions.iter_mut().zip(theirs.regions).filter(|(own, theirs)| own.id == theirs.id) {
+        if own.checkpoint.is_none() {
+            own.alive += theirs.observers_alive.saturating_sub(own.observers_alive);
+            (own.checkpoint, own.observers_alive) =
+                (theirs.checkpoint, own.observers_alive.max(theirs.observers_alive));
+        }
     }
 }
 

@@ -55,6 +55,9 @@ pub(super) async fn make(
             if valid > VALID_MS_MAX {
                 return Err(Failure::bad_request("a token for gateways counts for a year at most".to_owned()));
             }
+            if wanted.metered && wanted.region.is_none() {
+                return Err(Failure::bad_request("a metered uplink is that of a region: name one with `region`"));
+            }
             let until = now + Duration::from_millis(valid);
             let grant = Grant::Newcomers {
                 issuer: key,
@@ -64,7 +67,9 @@ pub(super) async fn make(
                 region: wanted.region.as_deref().map(parse_region).transpose()?,
                 outpost: wanted.outpost,
             };
-            (Token::new(Kind::Gateway, &key, [params.addr.clone()]), grant, Some(until))
+            let mut token = Token::new(Kind::Gateway, &key, [params.addr.clone()]);
+            token.metered = wanted.metered;
+            (token, grant, Some(until))
         }
         Some(role) => {
             let roster = api.keyring.roster();

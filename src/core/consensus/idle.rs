@@ -1,0 +1,83 @@
+//! Rare heartbeats for a group whose links are costly (H14).
+//!
+//! The leader begins a round every `idle_interval`, and in between repeats it for voters that have not answered. A follower
+//! waits that much longer, until the node tells it of a reason to doubt the leader. No rule of safety depends on these times.
+
+use std::time::Duration;
+
+use crate::consensus::{Fact, Group, Part};
+use crate::cx::Cx;
+use crate::id::{NodeId, Voter};
+use crate::time::Mono;
+
+impl Group {
+    /// Sets the time between rounds of heartbeats while this node leads. Zero is `heartbeat_interval`.
+    pub(crate) fn set_idle_interval(&mut self, now: Mono, interval: Duration) {
+        let shorter_by = std::mem::replace(&mut self.idle_interval, interval).saturating_sub(interval);
+        if let (Part::Leader(leading), false) = (&mut self.part, shorter_by.is_zero()) {
+            // Answers that were recent enough until now stay so until the next round is answered.
+            leading.last_answers.values_mut().for_each(|answer| answer.at = now.min(answer.at + shorter_by));
+        }
+    }
+
+    /// Says how long the leader that this node follows may be silent between two rounds. Zero if it is in doubt.
+    pub(crate) fn set_leader_interval(&mut self, cx: &mut Cx<'_>, interval: Duration) {
+        if interval < std::mem::replace(&mut self.leader_interval, interval) && self.election_due != Mono::NEVER {
+            let due = self.election_due;
+            self.rearm_election(cx);
+            self.election_due = self.election_due.min(due);
+        }
+    }
+
+    /// A voter has started, or is heard again: it gets each heartbeat until it answers.
+    pub(crate) fn on_voter_returned(&mut self, now: Mono, node: &NodeId) {
+        let until = now + self.leader_timeout();
+        let votes = self.voters().of_node(node).is_some();
+        if let (Part::Leader(leading), true) = (&mut self.part, votes && !self.idle_interval.is_zero()) {
+            leading.returned.insert(node.clone(), until);
+        }
+    }
+
+    /// How old the last answer of a voter may be.
+    pub(super) fn answer_timeout(&self) -> Duration {
+        self.leader_timeout() + self.idle_interval
+    }
+
+    /// Puts off the election if the leader's next round is not overdue yet. Returns true if it has.
+    pub(super) fn wait_for_idle_leader(&mut self, cx: &mut Cx<'_>) -> bool {
+        let expected = self.heard_leader + self.leader_interval + self.election_delay;
+        let (least, most) = (self.params.election_timeout, self.params.election_timeout_max());
+        let waits = !self.leader_interval.is_zero() && self.leader.is_some() && cx.now.mono < expected + least;
+        if waits {
+            self.election_due = expected + cx.rng.between(least, most);
+        }
+        waits
+    }
+
+    /// Between two rounds, repeats the heartbeat for those who need it. Returns false if a new round is due instead.
+    pub(super) fn beat_for_silent(&mut self, cx: &Cx<'_>) -> bool {
+        let (now, timeout) = (cx.now.mono, self.answer_timeout());
+        let Part::Leader(leading) = &self.part else { return false };
+        if leading.round_began + self.idle_interval <= now {
+            return false;
+        }
+        // A voter that has been silent for long is left to the rounds, or its region would never be quiet.
+        let is_silent = |voter: &Voter| {
+            let answer = leading.last_answers.get(voter);
+            let heard = answer.map_or(leading.since, |answer| answer.at);
+            let has_returned =
+                leading.returned.get(&voter.node).is_some_and(|until| heard + self.leader_timeout() < *until);
+            let is_late = answer.is_none_or(|answer| answer.round < leading.round) && now.since(heard) < timeout;
+            is_late || has_returned || leading.learners.contains(voter)
+        };
+        let to: Vec<NodeId> = self.recipients(leading).into_iter().filter(is_silent).map(|voter| voter.node).collect();
+        if !to.is_empty() {
+            self.facts.push(Fact::Ask { to, message: self.heartbeat(leading.round) });
+        }
+        if let Part::Leader(leading) = &mut self.part {
+            leading.heartbeat_due = now + self.params.heartbeat_interval;
+            leading.returned.retain(|_, until| now < *until);
+        }
+        true
+    }
+}

@@ -1,0 +1,118 @@
+//! The part of [`Gossip`] that opens uplinks, and passes entries between them and push.
+
+use crate::cx::Cx;
+use crate::gossip::{Gossip, Mechanism};
+use crate::id::{LinkId, NodeId, RegionId};
+use crate::message::gossip::SensorUpdate;
+use crate::message::uplink::UplinkSync;
+use crate::message::{Message, UplinkMessage};
+use crate::replica::Replica;
+use crate::session::Peer;
+use crate::state::entry::{Key, Scope};
+
+impl Gossip {
+    /// Says whether our region is metered.
+    pub(crate) fn set_metered(&mut self, cx: &mut Cx<'_>, metered: bool) {
+        self.overlay.set_metered(cx, metered);
+    }
+
+    /// True while our region is metered.
+    pub(crate) fn is_metered(&self) -> bool {
+        self.overlay.is_metered()
+    }
+
+    /// True if the node is known to be of another region.
+    pub(crate) fn is_foreign(&self, node: &NodeId) -> bool {
+        self.overlay.is_foreign(node)
+    }
+
+    /// Says whether this gateway is to have the link of its metered region, and whom it may dial for that.
+    pub(crate) fn want_uplink(&mut self, cx: &mut Cx<'_>, is_wanted: bool, hubs: Vec<NodeId>) {
+        self.overlay.want_uplink(is_wanted, hubs);
+        if let Some(link) = self.uplinks.own().filter(|_| !is_wanted) {
+            self.decline(cx, link);
+        }
+    }
+
+    /// A link to another region stands while ours is metered. It becomes the uplink, or is closed.
+    pub(super) fn on_hub_up(&mut self, cx: &mut Cx<'_>, replica: &Replica, peer: Peer) {
+        if peer.dialed.is_none() || !self.overlay.lacks_uplink() {
+            return self.decline(cx, peer.link);
+        }
+        self.overlay.on_uplink(peer.link);
+        self.uplinks.open(peer.link, self.params.region.clone(), true);
+        self.uplinks.ask(cx, replica, peer.link, true);
+        self.peers.insert(peer.link, peer);
+    }
+
+    /// Closes a link so that the peer suspects nothing.
+    fn decline(&mut self, cx: &mut Cx<'_>, link: LinkId) {
+        self.uplinks.close(link);
+        cx.send(link, UplinkMessage::UplinkSync(UplinkSync { held: None }));
+        self.overlay.part(cx, link);
+    }
+
+    /// A peer of another region makes its link an uplink, asks for entries on one, or closes it.
+    pub(crate) fn on_uplink_sync(&mut self, cx: &mut Cx<'_>, replica: &Replica, link: LinkId, sync: UplinkSync) {
+        let Some(peer) = self.peers.get(&link).filter(|peer| peer.region != self.params.region) else { return };
+        let Some(held) = sync.held else { return self.overlay.part(cx, link) };
+        if !self.uplinks.has(link) {
+            self.uplinks.open(link, peer.region.clone(), false);
+            self.overlay.on_uplink(link);
+            self.repair.on_link_down(cx, link);
+            self.push.on_link_down(cx.now.mono, link);
+        }
+        self.uplinks.answer(cx, replica, link, held);
+    }
+
+    /// Entries came in a batch.
+    pub(crate) fn on_batched(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, link: LinkId, update: SensorUpdate) {
+        let _ = self.merge(cx, replica, (link, Mechanism::Uplink), update.entries);
+        self.push.flush(cx, replica);
+    }
+
+    /// A batch was handled. With `poll`, its sender waits for ours.
+    pub(crate) fn on_batch_end(&mut self, link: LinkId, poll: bool) {
+        self.uplinks.on_batch(link, poll);
+    }
+
+    /// The hub says what the site is to hold by now.
+    pub(crate) fn on_uplink_digest(&mut self, cx: &mut Cx<'_>, replica: &Replica, link: LinkId, theirs: (u64, u64)) {
+        self.uplinks.on_digest(cx, replica, link, theirs);
+    }
+
+    /// Offers a new entry to the uplinks, except the one that brought it.
+    #[inline]
+    pub(super) fn offer_to_uplinks(
+        &mut self,
+        replica: &Replica,
+        key: &Key,
+        scope: Scope,
+        from: Option<LinkId>,
+        confirm: bool,
+    ) {
+        if !self.uplinks.is_empty() && scope.is_global() {
+            self.uplinks.offer(replica, key, !self.overlay.is_foreign(&key.origin), from, confirm);
+        }
+    }
+
+    /// True if the link is an uplink.
+    pub(crate) fn is_uplink(&self, link: LinkId) -> bool {
+        self.uplinks.has(link)
+    }
+
+    /// The uplink of this metered region, if it ends here.
+    pub(crate) fn uplink_of(&self, site: &RegionId) -> Option<LinkId> {
+        self.uplinks.of(site)
+    }
+
+    /// Sends a message with the next batch of an uplink.
+    pub(crate) fn send_later(&mut self, link: LinkId, message: Message) {
+        self.uplinks.queue(link, message);
+    }
+
+    /// Makes the next batch of an uplink due at once.
+    pub(crate) fn hasten_uplink(&mut self, link: LinkId) {
+        self.uplinks.hasten(link);
+    }
+}

@@ -1,0 +1,99 @@
+//! The one link of a metered region: its gateways dial no other region but for this link, and none dials them (M3).
+
+use crate::cx::Cx;
+use crate::gossip::overlay::Overlay;
+use crate::gossip::overlay::dials::Retry;
+use crate::id::{LinkId, NodeId};
+use crate::system::Addr;
+use crate::time::Mono;
+
+/// The gateways that a metered region may dial.
+#[derive(Debug, Default)]
+pub(super) struct Hubs {
+    nodes: Vec<NodeId>,
+    /// True if another gateway of the region has the link, or is to make it.
+    is_spared: bool,
+    retry: Retry,
+}
+
+impl Overlay {
+    /// Says whether our region is metered. A change closes all links to other regions, since they are of the other kind.
+    pub fn set_metered(&mut self, cx: &mut Cx<'_>, metered: bool) {
+        if self.hubs.is_some() != metered {
+            (self.hubs, self.due) = (metered.then(Hubs::default), Mono::ZERO);
+            let foreign: Vec<LinkId> = self.links.iter().filter(|(_, n)| n.foreign).map(|(link, _)| link).collect();
+            foreign.into_iter().for_each(|link| self.part(cx, link));
+        }
+    }
+
+    /// True while our region is metered.
+    pub fn is_metered(&self) -> bool {
+        self.hubs.is_some()
+    }
+
+    /// Says whether a member's region is metered. Call it before [`Overlay::on_member`].
+    pub fn on_member_metered(&mut self, node: &NodeId, addr: &Addr, foreign: bool, metered: bool) {
+        self.know(node, addr, foreign);
+        self.members.set_metered(node, metered);
+    }
+
+    /// Says whether this gateway is to have the link, and whom it may dial for that.
+    pub fn want_uplink(&mut self, is_wanted: bool, nodes: Vec<NodeId>) {
+        let Some(hubs) = &mut self.hubs else { return };
+        if hubs.is_spared == is_wanted || hubs.nodes != nodes {
+            (hubs.is_spared, hubs.nodes, self.due) = (!is_wanted, nodes.clone(), Mono::ZERO);
+            nodes.iter().for_each(|node| self.note_seen(node));
+        }
+    }
+
+    /// The link has become an uplink, ours or that of another region.
+    pub fn on_uplink(&mut self, link: LinkId) {
+        if let Some(neighbour) = self.links.get_mut(link) {
+            (neighbour.uplink, neighbour.temporary) = (true, false);
+        }
+    }
+
+    /// True if this gateway is to have the link of its metered region, and has none.
+    pub fn lacks_uplink(&self) -> bool {
+        self.hubs.as_ref().is_some_and(|hubs| !hubs.is_spared)
+            && !self.links.iter().any(|(_, n)| n.uplink && !n.parting)
+    }
+
+    pub(super) fn is_hub(&self, node: &NodeId) -> bool {
+        self.hubs.as_ref().is_some_and(|hubs| hubs.nodes.contains(node))
+    }
+
+    /// False if a link to this node would lead into a metered region, or out of one.
+    pub(super) fn may_dial(&self, node: &NodeId) -> bool {
+        self.members.get(node).is_none_or(|known| !known.foreign || (!known.metered && self.hubs.is_none()))
+    }
+
+    /// The same for a neighbour whose link broke. A hub is dialed again.
+    pub(super) fn may_dial_again(&self, node: &NodeId) -> bool {
+        self.may_dial(node) || self.lacks_uplink()
+    }
+
+    /// Dials one of the hubs, if the link is missing.
+    pub(super) fn dial_hub(&mut self, cx: &mut Cx<'_>) {
+        let (now, lacks) = (cx.now.mono, self.lacks_uplink());
+        let is_lasting = self.links.iter().any(|(_, n)| n.uplink && n.up + self.params.gossip.redial_max <= now);
+        let (least, most) = (self.params.gossip.redial_min * 10, self.params.gossip.redial_max);
+        let Some(hubs) = &mut self.hubs else { return };
+        if is_lasting {
+            hubs.retry = Retry::default();
+        }
+        if !lacks {
+            return;
+        }
+        // The hub that was lost is dialed first, and has a moment to answer.
+        let is_due = hubs.retry.due != Mono::ZERO && hubs.retry.due <= now;
+        if hubs.retry.due <= now {
+            hubs.retry.put_off(now, cx.rng, least.min(most), most);
+        }
+        let (node, due) = (cx.rng.pick(&hubs.nodes).filter(|_| is_due).cloned(), hubs.retry.due);
+        if let Some(addr) = node.as_ref().and_then(|node| self.members.addr(node)).filter(|addr| !self.is_busy(addr)) {
+            self.dials.dial(cx, addr, node);
+        }
+        self.wait_for(due);
+    }
+}

@@ -1,0 +1,300 @@
+//! Links between metered regions (*sites*) and their hubs, at either end (rules M4 and M5 of the protocol page).
+//!
+//! The two ends share the global entries of the site, and the few of other regions that say who is there. New ones are
+//! collected and sent in batches. Filters find what is missing when a link comes up, or when the sums differ.
+//!
+//! Invariant: a link holds keys and not values, and has one batch on its way to the network at a time.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use crate::cx::Cx;
+use crate::id::{Channel, LinkId, NodeId, RegionId, Term};
+use crate::ledger::rules_report;
+use crate::message::gossip::{Rest, SensorUpdate};
+use crate::message::uplink::{UplinkBatch, UplinkDigest, UplinkSync};
+use crate::message::{GossipMessage, HistoryMessage, Message, NewsMessage, UplinkMessage};
+use crate::replica::{Replica, Share};
+use crate::signature::SIGNED;
+use crate::state::entry::{Key, KeyRef, KeyedEntry};
+use crate::state::filter::Filter;
+use crate::system;
+use crate::system::{NodeInfo, TopClaim};
+use crate::time::Mono;
+use crate::vec_map::VecMap;
+
+/// Time between the batches of a site. It is just below two keepalive intervals, so a batch saves every other keepalive.
+pub(crate) const BATCH_INTERVAL: Duration = Duration::from_secs(48);
+/// Time between two comparisons of the sums.
+const DIGEST_INTERVAL: Duration = Duration::from_secs(600);
+/// Bytes of entries in a batch before it is deflated, roughly, and of the messages that wait.
+const BATCH_BYTES: usize = 256 << 10;
+/// Messages that wait at most.
+const MESSAGES_MAX: usize = 256;
+/// Longest filter, in bytes.
+const FILTER_BYTES_MAX: usize = 512 << 10;
+
+/// All uplinks of one node.
+#[derive(Debug, Default)]
+pub(super) struct Uplinks(VecMap<LinkId, Uplink>);
+
+#[derive(Debug)]
+struct Uplink {
+    site: RegionId,
+    /// True at the site's end.
+    is_own: bool,
+    /// Keys that wait, and whether the hub is to confirm them.
+    keys: BTreeMap<Key, bool>,
+    messages: Vec<Message>,
+    /// Bytes of the readings in `messages`.
+    bytes: usize,
+    due: Mono,
+    digest_due: Mono,
+    is_sending: bool,
+    /// True once a batch has come.
+    is_filled: bool,
+    /// Gateways of whose suspicion the site was told. It must hear their objection at once.
+    suspected: BTreeSet<NodeId>,
+    /// Term and layout of the newest `@top`.
+    top: Option<(Term, u32)>,
+}
+
+/// True for the channels that every site gets of all gateways.
+fn concerns_all(channel: &Channel) -> bool {
+    use system::{ALARMS, HEALTH, LEADER, NODE, TELL, TOLD, TOP, UPGRADE, VOTERS};
+    let named = [NODE, LEADER, VOTERS, TOP, HEALTH, ALARMS, TOLD, TELL, UPGRADE, rules_report::CHANNEL];
+    let name = channel.as_str();
+    channel.is_system() && (named.contains(&name) || name.starts_with(system::SUSPECT) || system::is_forget(channel))
+}
+
+/// True for the channels of a site that wait for its next batch.
+fn may_wait(channel: &Channel) -> bool {
+    let name = channel.as_str();
+    !channel.is_system()
+        || [system::HISTORY, system::HEALTH, system::WAITING, system::TURN].contains(&name)
+        || [system::OUTPUT, SIGNED].iter().any(|prefix| name.starts_with(prefix))
+}
+
+fn region_of(replica: &Replica, node: &NodeId) -> Option<RegionId> {
+    Some(replica.get(&Key::new(node.clone(), system::node_channel()))?.value.read::<NodeInfo>().ok()?.region)
+}
+
+/// The entries that a site and its hub share, with their fingerprints.
+fn shared<'a>(replica: &'a Replica, site: &RegionId) -> impl Iterator<Item = (u64, KeyRef<'a>)> {
+    let members = replica.of_channel(system::NODE).map(|(node, _)| node);
+    let members: BTreeSet<&NodeId> = members.filter(|node| region_of(replica, node).as_ref() == Some(site)).collect();
+    let global = replica.fingerprints(Share::Global).map(|(fingerprint, key, _)| (fingerprint, key));
+    global.filter(move |(_, key)| concerns_all(key.channel) || members.contains(key.origin))
+}
+
+fn digest(replica: &Replica, site: &RegionId) -> (u64, u64) {
+    shared(replica, site).fold((0, 0), |(count, sum), (fingerprint, _)| (count + 1, sum.wrapping_add(fingerprint)))
+}
+
+impl Uplinks {
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub fn has(&self, link: LinkId) -> bool {
+        self.0.contains_key(&link)
+    }
+
+    /// The link of our own region, if it ends here.
+    pub fn own(&self) -> Option<LinkId> {
+        self.0.iter().find(|(_, uplink)| uplink.is_own).map(|(link, _)| *link)
+    }
+
+    /// The newest link of a site, if one ends here.
+    pub fn of(&self, site: &RegionId) -> Option<LinkId> {
+        self.0.iter().filter(|(_, uplink)| uplink.site == *site).map(|(link, _)| *link).max()
+    }
+
+    /// True once the hub has sent what this site lacked.
+    pub fn is_filled(&self) -> bool {
+        self.0.values().any(|uplink| uplink.is_own && uplink.is_filled)
+    }
+
+    pub fn open(&mut self, link: LinkId, site: RegionId, is_own: bool) {
+        let uplink = Uplink {
+            site,
+            is_own,
+            keys: BTreeMap::new(),
+            messages: Vec::new(),
+            bytes: 0,
+            due: Mono::NEVER,
+            digest_due: Mono::ZERO,
+            is_sending: false,
+            is_filled: false,
+            suspected: BTreeSet::new(),
+            top: None,
+        };
+        self.0.insert(link, uplink);
+    }
+
+    pub fn close(&mut self, link: LinkId) {
+        self.0.remove(&link);
+    }
+
+    /// Asks the peer for what we lack. With `both`, it then asks the same.
+    pub fn ask(&mut self, cx: &mut Cx<'_>, replica: &Replica, link: LinkId, both: bool) {
+        let Some(uplink) = self.0.get(&link) else { return };
+        let held: Vec<u64> = shared(replica, &uplink.site).map(|(fingerprint, _)| fingerprint).collect();
+        let salt = cx.rng.bits() >> 12;
+        let filter = Filter::of(held.len(), FILTER_BYTES_MAX, salt, held.into_iter()).into_bytes();
+        cx.send(link, UplinkMessage::UplinkSync(UplinkSync { held: Some(Rest { filter, salt, both }) }));
+    }
+
+    /// Sends what the peer's filter lacks.
+    pub fn answer(&mut self, cx: &mut Cx<'_>, replica: &Replica, link: LinkId, theirs: Rest) {
+        let Some(uplink) = self.0.get_mut(&link) else { return };
+        let filter = Filter::from_bytes(theirs.filter, theirs.salt);
+        for (_, key) in shared(replica, &uplink.site).filter(|(fingerprint, _)| !filter.holds(*fingerprint)) {
+            uplink.keys.entry(key.to_key()).or_default();
+        }
+        uplink.due = Mono::ZERO;
+        if theirs.both && !uplink.is_own {
+            // A filter hides three entries of a thousand, so the sums are compared soon after the first.
+            let is_first = uplink.digest_due == Mono::ZERO;
+            uplink.digest_due = cx.now.mono + if is_first { BATCH_INTERVAL / 2 } else { DIGEST_INTERVAL };
+            self.ask(cx, replica, link, false);
+        }
+    }
+
+    /// The hub has sent all that it had collected, and says what the site is to hold.
+    pub fn on_digest(&mut self, cx: &mut Cx<'_>, replica: &Replica, link: LinkId, theirs: (u64, u64)) {
+        let Some(uplink) = self.0.get(&link).filter(|uplink| uplink.is_own) else { return };
+        if digest(replica, &uplink.site) != theirs {
+            self.ask(cx, replica, link, true);
+        }
+    }
+
+    /// A batch has come. With `poll`, ours is due.
+    pub fn on_batch(&mut self, link: LinkId, poll: bool) {
+        if let Some(uplink) = self.0.get_mut(&link) {
+            uplink.is_filled = true;
+            if poll && !uplink.is_own {
+                uplink.due = Mono::ZERO;
+            }
+        }
+    }
+
+    /// Notes a new global entry for the links that carry it. `is_near` if its origin is of our region.
+    #[inline(never)]
+    pub fn offer(&mut self, replica: &Replica, key: &Key, is_near: bool, from: Option<LinkId>, confirm: bool) {
+        if !concerns_all(&key.channel) && !self.0.values().next().is_some_and(|first| first.is_own) {
+            return;
+        }
+        let name = key.channel.as_str();
+        let suspect = name.strip_prefix(system::SUSPECT).and_then(|name| NodeId::new(name).ok());
+        let home = suspect.as_ref().and_then(|suspect| region_of(replica, suspect));
+        let claim = replica.held(key).filter(|_| name == system::TOP).and_then(|top| top.value.read::<TopClaim>().ok());
+        let top = claim.map(|claim| (claim.term, claim.outline.map_or(0, |outline| outline.layout)));
+        for (_, uplink) in
+            self.0.iter_mut().filter(|(link, uplink)| Some(**link) != from && (is_near || !uplink.is_own))
+        {
+            let is_urgent = match name {
+                _ if uplink.is_own => confirm || !may_wait(&key.channel),
+                system::TELL => true,
+                system::TOP => std::mem::replace(&mut uplink.top, top) != top,
+                system::NODE => uplink.suspected.remove(&key.origin),
+                _ => home.as_ref() == Some(&uplink.site),
+            };
+            *uplink.keys.entry(key.clone()).or_default() |= confirm && uplink.is_own;
+            if is_urgent {
+                uplink.due = Mono::ZERO;
+            }
+        }
+    }
+
+    /// Puts a message into the next batch. Newer news replace older ones, and pieces of one tail share a message.
+    pub fn queue(&mut self, link: LinkId, mut message: Message) {
+        let Some(uplink) = self.0.get_mut(&link) else { return };
+        if let Message::History(HistoryMessage::HistoryTail(tail)) = &message {
+            uplink.bytes += tail.pieces.iter().map(|piece| piece.samples.len()).sum::<usize>();
+        }
+        let is_merged = uplink.messages.iter_mut().any(|waiting| match (waiting, &mut message) {
+            (Message::News(NewsMessage::RegionNews(old)), Message::News(NewsMessage::RegionNews(new))) => {
+                std::mem::swap(old, new);
+                true
+            }
+            (
+                Message::History(HistoryMessage::HistoryTail(old)),
+                Message::History(HistoryMessage::HistoryTail(new)),
+            ) => {
+                old.pieces.append(&mut new.pieces);
+                old.pieces.sort_by_key(|piece| piece.place);
+                old.pieces.dedup_by_key(|piece| piece.place);
+                true
+            }
+            _ => false,
+        });
+        if !is_merged && uplink.messages.len() < MESSAGES_MAX {
+            uplink.messages.push(message);
+        }
+        if uplink.bytes > 4 * BATCH_BYTES {
+            // The link takes nothing. The hub asks for the pieces that it lacks.
+            uplink.messages.retain(|message| !matches!(message, Message::History(_)));
+            uplink.bytes = 0;
+        } else if uplink.bytes > BATCH_BYTES {
+            uplink.due = Mono::ZERO;
+        }
+    }
+
+    pub fn hasten(&mut self, link: LinkId) {
+        if let Some(uplink) = self.0.get_mut(&link) {
+            uplink.due = Mono::ZERO;
+        }
+    }
+
+    /// The network has taken the last batch.
+    pub fn on_ready(&mut self, link: LinkId) {
+        if let Some(uplink) = self.0.get_mut(&link) {
+            uplink.is_sending = false;
+        }
+    }
+
+    pub fn deadline(&self) -> Mono {
+        self.0.values().filter(|uplink| !uplink.is_sending).map(|uplink| uplink.due).fold(Mono::NEVER, Mono::min)
+    }
+
+    /// Sends the batches that are due.
+    pub fn flush(&mut self, cx: &mut Cx<'_>, replica: &Replica) {
+        let now = cx.now.mono;
+        for (link, uplink) in self.0.iter_mut().filter(|(_, uplink)| !uplink.is_sending && uplink.due <= now) {
+            let entries = uplink.take_entries(replica);
+            let update = (!entries.is_empty()).then(|| GossipMessage::SensorUpdate(SensorUpdate { entries }).into());
+            let mut messages: Vec<Message> = update.into_iter().chain(uplink.messages.drain(..)).collect();
+            let is_all = uplink.keys.is_empty();
+            if is_all && !uplink.is_own && uplink.digest_due <= now {
+                uplink.digest_due = now + DIGEST_INTERVAL;
+                let entries = Some(digest(replica, &uplink.site));
+                messages.push(UplinkMessage::UplinkDigest(UplinkDigest { entries, history: None }).into());
+            }
+            if is_all {
+                uplink.due = if uplink.is_own { now + BATCH_INTERVAL } else { Mono::NEVER };
+            }
+            (uplink.bytes, uplink.is_sending) = (0, true);
+            cx.send_then_notify(*link, UplinkMessage::UplinkBatch(UplinkBatch::of(&messages, is_all && uplink.is_own)));
+        }
+    }
+}
+
+impl Uplink {
+    /// Takes the newest global entries of the keys that wait, as many as a batch holds.
+    fn take_entries(&mut self, replica: &Replica) -> Vec<KeyedEntry> {
+        let (mut entries, mut bytes) = (Vec::new(), 0);
+        while bytes < BATCH_BYTES
+            && let Some((key, confirm)) = self.keys.pop_first()
+        {
+            let suspect = key.channel.as_str().strip_prefix(system::SUSPECT).filter(|_| !self.is_own);
+            self.suspected.extend(suspect.and_then(|name| NodeId::new(name).ok()));
+            for entry in replica.shared_entries(&key, Share::Global) {
+                // 64 bytes for field names, quotes and the stamp.
+                bytes += 64 + key.origin.as_str().len() + key.channel.as_str().len() + entry.value.as_str().len();
+                entries.push(KeyedEntry { confirm, ..KeyedEntry::new(&key, entry) });
+            }
+        }
+        entries
+    }
+}

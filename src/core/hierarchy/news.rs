@@ -1,0 +1,198 @@
+//! News of a region's checkpoints, sent to the top's leader and to nobody else (H13).
+//!
+//! Only the newest counts, so nothing is queued. A summary goes as its difference from the last one that was acknowledged.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use crate::fusion::document::Summary;
+use crate::hierarchy::Claim;
+use crate::id::{Hash, Index, NodeId, RegionId};
+use crate::ledger::difference::{apply, between};
+use crate::message::news::{RegionNews, RegionNewsAck};
+use crate::state::entry::{VALUE_BYTES_MAX, Value};
+use crate::system::CheckpointRef;
+use crate::time::Mono;
+use crate::vec_map::VecMap;
+
+/// Summaries that a sender remembers until one is acknowledged: those of two batches of a metered region.
+const UNACKNOWLEDGED_MAX: usize = 24;
+/// Summaries of a region that the top's leader remembers, since acknowledgements are on their way.
+const BASES_MAX: usize = 4;
+
+/// What makes a checkpoint differ from the one before in more than its time: its body, the number of its rules, and the
+/// number of observers.
+pub(crate) type Substance = (Option<Hash>, u64, Option<u64>);
+
+/// What the leader of a region has to tell.
+#[derive(Debug, Default)]
+pub(crate) struct Outbox {
+    newest: Option<(CheckpointRef, Substance)>,
+    changed: Index,
+    /// The summary that was acknowledged last, if there is one, and those after it.
+    summaries: VecDeque<(Index, Value)>,
+    /// The top's leader, and the newest checkpoint that it has acknowledged.
+    to: Option<Claim>,
+    acknowledged: Option<Index>,
+    due: Mono,
+}
+
+impl Outbox {
+    /// A checkpoint is committed.
+    pub fn on_committed(&mut self, checkpoint: CheckpointRef, substance: Substance, summary: Option<Value>) {
+        if self.newest.as_ref().is_none_or(|(_, before)| *before != substance) {
+            self.changed = checkpoint.index;
+        }
+        self.summaries.extend(summary.map(|summary| (checkpoint.index, summary)));
+        if self.summaries.len() > UNACKNOWLEDGED_MAX {
+            self.summaries.remove(1);
+        }
+        (self.newest, self.due) = (Some((checkpoint, substance)), Mono::ZERO);
+    }
+
+    /// The news to send now, if there are any. They are due again after `retry`.
+    pub fn take(&mut self, now: Mono, me: &NodeId, leader: Claim, retry: Duration) -> Option<RegionNews> {
+        if self.to.as_ref() != Some(&leader) {
+            (self.to, self.acknowledged, self.due) = (Some(leader.clone()), None, Mono::ZERO);
+        }
+        let (checkpoint, _) = self.newest.as_ref().filter(|_| self.due <= now)?;
+        self.due = now + retry;
+        let whole = self.summaries.back().map(|(_, summary)| summary);
+        let base = self.summaries.front().filter(|(index, _)| Some(*index) == self.acknowledged).zip(whole);
+        let difference = base.map(|((_, base), whole)| between(base.as_str().as_bytes(), whole.as_str().as_bytes()));
+        Some(RegionNews {
+            to: leader.node,
+            route: vec![me.clone()],
+            checkpoint: checkpoint.clone(),
+            changed: self.changed,
+            next_ms: 0,
+            summary: whole.filter(|_| base.is_none()).cloned(),
+            base: base.map(|((index, _), _)| *index),
+            difference: difference.unwrap_or_default(),
+        })
+    }
+
+    /// The top's leader has answered.
+    pub fn on_ack(&mut self, ack: &RegionNewsAck) {
+        if ack.lacks_base {
+            (self.acknowledged, self.due) = (None, Mono::ZERO);
+        } else if self.acknowledged < Some(ack.index) {
+            self.acknowledged = Some(ack.index);
+            while self.summaries.get(1).is_some_and(|(index, _)| *index <= ack.index) {
+                self.summaries.pop_front();
+            }
+        }
+        if self.newest.as_ref().is_some_and(|(newest, _)| Some(newest.index) == self.acknowledged) {
+            self.due = Mono::NEVER;
+        }
+    }
+}
+
+/// What the top's leader has been told.
+#[derive(Debug, Default)]
+pub(crate) struct Inbox(VecMap<RegionId, Heard>);
+
+/// The newest news of a region.
+#[derive(Debug, Default)]
+pub(crate) struct Heard {
+    index: Index,
+    pub changed: Index,
+    pub observers: Option<u64>,
+    /// Time within which the next ones follow.
+    pub next: Duration,
+    pub summary: Option<Summary>,
+    bases: VecDeque<(Index, Vec<u8>)>,
+}
+
+impl Inbox {
+    /// Takes news, and returns the answer.
+    pub fn on_news(&mut self, news: &RegionNews) -> RegionNewsAck {
+        let CheckpointRef { region, index, observers, .. } = news.checkpoint.clone();
+        let heard = self.0.entry(region.clone()).or_default();
+        let base = heard.bases.iter().find(|(index, _)| Some(*index) == news.base);
+        let made = base.and_then(|(_, base)| apply(base, &news.difference, VALUE_BYTES_MAX).ok());
+        let lacks_base = news.base.is_some() && made.is_none();
+        let text = made.or_else(|| news.summary.as_ref().map(|summary| summary.as_str().as_bytes().to_vec()));
+        if heard.index <= index {
+            (heard.index, heard.changed, heard.observers) = (index, news.changed, observers);
+            heard.next = Duration::from_millis(news.next_ms);
+            if let Some(text) = text.filter(|text| text.len() <= VALUE_BYTES_MAX) {
+                let summary = serde_json::from_slice::<Summary>(&text).ok();
+                heard.summary = summary.filter(|summary| summary.region == region && summary.check().is_ok());
+                heard.bases.retain(|(base, _)| *base != index);
+                heard.bases.push_back((index, text));
+                heard.bases.drain(..heard.bases.len().saturating_sub(BASES_MAX));
+            }
+        }
+        RegionNewsAck { route: news.route.clone(), region, index, lacks_base, was_whole: news.summary.is_some() }
+    }
+
+    /// The newest news of a region.
+    pub fn of(&self, region: &RegionId) -> Option<&Heard> {
+        self.0.get(region)
+    }
+
+    /// The newest summary of each region.
+    pub fn summaries(&self) -> impl Iterator<Item = &Summary> {
+        self.0.values().filter_map(|heard| heard.summary.as_ref())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::id::Term;
+    use crate::time::Wall;
+
+    const RETRY: Duration = Duration::from_secs(3);
+
+    fn commit(outbox: &mut Outbox, index: u64, body: &[u8]) -> Summary {
+        let (region, index, hash) = (RegionId::new("eu").unwrap(), Index(index), Hash::of(body));
+        let taken = Wall::from_millis(index.get());
+        let summary = Summary { region: region.clone(), index, taken, parts: Vec::new(), omitted: 0 };
+        let (taken_at, counts) = Default::default();
+        let checkpoint = CheckpointRef { region, index, hash, taken_at, counts, observers: None };
+        outbox.on_committed(checkpoint, (Some(hash), 0, None), Some(Value::of(&summary)));
+        summary
+    }
+
+    fn take(outbox: &mut Outbox, now: Mono, term: u64) -> Option<RegionNews> {
+        let (me, leader) = (NodeId::new("me").unwrap(), Claim { term: Term(term), node: NodeId::new("top").unwrap() });
+        outbox.take(now, &me, leader, RETRY)
+    }
+
+    #[test]
+    fn news_are_repeated_until_acknowledged_and_then_go_as_differences() {
+        let (mut outbox, mut inbox) = (Outbox::default(), Inbox::default());
+        commit(&mut outbox, 1, b"a");
+        assert!(take(&mut outbox, Mono::ZERO, 1).is_some() && take(&mut outbox, Mono::ZERO, 1).is_none());
+        let later = Mono::ZERO + RETRY;
+        let again = take(&mut outbox, later, 1).unwrap();
+        outbox.on_ack(&inbox.on_news(&again));
+        assert_eq!(take(&mut outbox, later + RETRY, 1), None);
+
+        commit(&mut outbox, 2, b"b");
+        let newest = commit(&mut outbox, 3, b"b");
+        let news = take(&mut outbox, later, 1).unwrap();
+        assert_eq!((&news.summary, news.base, news.changed), (&None, Some(Index(1)), Index(2)));
+        assert!(!inbox.on_news(&news).lacks_base);
+        inbox.on_news(&again);
+        assert_eq!(inbox.summaries().collect::<Vec<_>>(), [&newest], "older news change nothing");
+    }
+
+    #[test]
+    fn a_leader_that_lacks_the_base_or_is_new_gets_the_whole_summary() {
+        let mut outbox = Outbox::default();
+        commit(&mut outbox, 1, b"a");
+        let first = take(&mut outbox, Mono::ZERO, 1).unwrap();
+        outbox.on_ack(&Inbox::default().on_news(&first));
+        commit(&mut outbox, 2, b"b");
+        let ack = Inbox::default().on_news(&take(&mut outbox, Mono::ZERO, 1).unwrap());
+        assert!(ack.lacks_base);
+        outbox.on_ack(&ack);
+        let whole = take(&mut outbox, Mono::ZERO, 1).unwrap();
+        assert!(whole.summary.is_some());
+        outbox.on_ack(&Inbox::default().on_news(&whole));
+        assert!(take(&mut outbox, Mono::ZERO, 2).unwrap().summary.is_some());
+    }
+}

@@ -1,0 +1,65 @@
+//! The history of a gateway that is alone in a metered region, kept at its hub (M6).
+//!
+//! The gateway at the other end of the uplink, its *host*, gets the tail and fetches the blocks. Two more gateways of the hub
+//! fetch the blocks from the host, as they would those of any member.
+
+use crate::cx::Cx;
+use crate::history::{History, REPLACED_AFTER};
+use crate::id::{NodeId, Voter};
+use crate::system::Chains;
+use crate::time::Mono;
+
+impl History {
+    /// Says who keeps our history at the hub. Returns true if that is another gateway than before.
+    pub(crate) fn set_host(&mut self, cx: &mut Cx<'_>, host: Option<NodeId>) -> bool {
+        if self.host == host {
+            return false;
+        }
+        if let Some(former) = std::mem::replace(&mut self.host, host) {
+            self.on_chains(cx, &former, &Chains::default());
+        }
+        // From the newest piece the host learns which ones it lacks.
+        self.tell_host();
+        true
+    }
+
+    /// The gateway that keeps our history at the hub.
+    pub(crate) fn host(&self) -> Option<&NodeId> {
+        self.host.as_ref()
+    }
+
+    /// Sends the newest piece to the host.
+    pub(super) fn tell_host(&mut self) {
+        if let Some((host, piece)) = self.host.clone().zip(self.tail.back().cloned()) {
+            self.send_tail(host, self.me.clone(), vec![piece]);
+        }
+    }
+
+    /// The only gateway of a metered region says which chains it holds. Returns true if it was no guest until now.
+    pub(crate) fn on_guest(&mut self, cx: &mut Cx<'_>, guest: Voter, mut chains: Chains) -> bool {
+        let node = guest.node.clone();
+        let is_new = self.guests.insert(guest, Mono::NEVER) != Some(Mono::NEVER);
+        chains.chains.retain(|chain| chain.node == node);
+        self.on_chains(cx, &node, &chains);
+        is_new
+    }
+
+    /// The link to a peer is gone. If that is a guest and stays away, its tail goes into our own history.
+    pub(crate) fn on_guest_gone(&mut self, cx: &mut Cx<'_>, guest: &Voter) {
+        if let Some(until) = self.guests.get_mut(guest) {
+            *until = cx.now.mono + REPLACED_AFTER;
+            self.on_chains(cx, &guest.node, &Chains::default());
+        }
+    }
+
+    pub(crate) fn is_guest(&self, node: &NodeId) -> bool {
+        self.guests.keys().any(|guest| guest.node == *node)
+    }
+
+    /// The chains of one gateway, as far as they are held here.
+    pub(crate) fn chains_of(&self, node: &NodeId) -> Chains {
+        let mut held = self.chains();
+        held.chains.retain(|chain| chain.node == *node);
+        held
+    }
+}

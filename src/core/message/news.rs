@@ -1,0 +1,45 @@
+//! A region's newest checkpoint on its way to the top's leader, and the answer (H13).
+
+use serde::{Deserialize, Serialize};
+
+use crate::base64_bytes;
+use crate::id::{Index, NodeId, RegionId};
+use crate::state::entry::Value;
+use crate::system::CheckpointRef;
+
+/// A region has committed a checkpoint.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct RegionNews {
+    /// The top's leader.
+    pub to: NodeId,
+    /// The region's leader, and the gateways that have passed this on.
+    pub route: Vec<NodeId>,
+    pub checkpoint: CheckpointRef,
+    /// The newest checkpoint that differs from the one before it in more than its time.
+    pub changed: Index,
+    /// Milliseconds within which the next news follow, unless the region is in trouble.
+    pub next_ms: u64,
+    /// The checkpoint's summary, whole.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub summary: Option<Value>,
+    /// Or the earlier checkpoint from whose summary `difference` makes it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub base: Option<Index>,
+    #[serde(default, with = "base64_bytes", skip_serializing_if = "Vec::is_empty")]
+    pub difference: Vec<u8>,
+}
+
+/// The top's leader has got news.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RegionNewsAck {
+    /// The rest of the way back.
+    pub route: Vec<NodeId>,
+    pub region: RegionId,
+    pub index: Index,
+    /// True if it lacks the base of the difference, and needs the whole summary.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub lacks_base: bool,
+    /// True if the news were no difference. A metered region sends all such at once, so this answer goes at once, too.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub was_whole: bool,
+}

@@ -1,0 +1,94 @@
+//! Messages on the link between a metered region and its hub (M3 to M5).
+
+use miniz_oxide::deflate::compress_to_vec;
+use miniz_oxide::inflate::decompress_to_vec_with_limit;
+use serde::{Deserialize, Serialize};
+
+use crate::base64_bytes;
+use crate::message::gossip::Rest;
+use crate::message::{Message, UplinkMessage};
+use crate::system::Chains;
+
+/// The best compression of deflate. Batches are small and rare.
+const LEVEL: u8 = 9;
+
+/// Makes the link an uplink, and asks for the entries that the sender lacks.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UplinkSync {
+    /// A filter of the entries that the sender holds. Without one it does not need the link, and the receiver closes it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub held: Option<Rest>,
+}
+
+/// Number and sum of the fingerprints of the entries that both ends are to hold, and what the sender has of the history.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UplinkDigest {
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub entries: Option<(u64, u64)>,
+    /// The chains of the site's only gateway, as far as the sender holds them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub history: Option<Chains>,
+}
+
+/// Messages, one on each line, deflated.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UplinkBatch {
+    #[serde(with = "base64_bytes")]
+    pub data: Vec<u8>,
+    /// True if the receiver is to send what it has collected, too.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub poll: bool,
+}
+
+impl UplinkBatch {
+    /// A batch of these messages.
+    pub fn of(messages: &[Message], poll: bool) -> Self {
+        let mut text = Vec::new();
+        for message in messages {
+            message.encode(&mut text);
+            text.push(b'\n');
+        }
+        Self { data: if text.is_empty() { text } else { compress_to_vec(&text, LEVEL) }, poll }
+    }
+
+    /// The messages, which may take `bytes_max` together.
+    ///
+    /// # Errors
+    /// What is wrong with the batch.
+    pub fn messages(&self, bytes_max: usize) -> Result<Vec<Message>, String> {
+        if self.data.is_empty() {
+            return Ok(Vec::new());
+        }
+        let text = decompress_to_vec_with_limit(&self.data, bytes_max)
+            .map_err(|_| format!("a batch is not deflated, or has more than {bytes_max} bytes"))?;
+        let lines = text.split(|byte| *byte == b'\n').filter(|line| !line.is_empty());
+        let read = |line| match Message::decode(line).map_err(|error| error.to_string())? {
+            Message::Uplink(UplinkMessage::UplinkBatch(_)) | Message::Session(_) => {
+                Err("a batch holds no batch, and nothing that opens or closes a link".to_owned())
+            }
+            message => Ok(message),
+        };
+        lines.map(read).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn digest() -> Message {
+        UplinkMessage::UplinkDigest(UplinkDigest { entries: Some((1, 2)), history: None }).into()
+    }
+
+    #[test]
+    fn a_batch_gives_back_its_messages_unless_it_is_too_long_nested_or_garbage() {
+        let many = vec![digest(); 1000];
+        let batch = UplinkBatch::of(&many, false);
+        assert!(batch.data.len() < 1000);
+        assert_eq!(batch.messages(1 << 20), Ok(many));
+        assert!(batch.messages(10_000).unwrap_err().contains("more than 10000 bytes"));
+        assert_eq!(UplinkBatch::of(&[], true).messages(0), Ok(Vec::new()));
+        assert!(UplinkBatch::of(&[UplinkMessage::UplinkBatch(batch).into()], false).messages(1 << 20).is_err());
+        assert!(UplinkBatch { data: vec![0xff; 9], poll: false }.messages(1 << 20).is_err());
+    }
+}

@@ -1,0 +1,214 @@
+//! What keeps a cluster with regions quiet: who gets heartbeats when, which leaders are linked, where global documents come
+//! from, and who fetches them at all (H12, H14 to H16).
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use crate::consensus::Group;
+use crate::cx::Cx;
+use crate::hard_state::Position;
+use crate::hierarchy::Claim;
+use crate::hierarchy::news::{Inbox, Outbox};
+use crate::id::{NodeId, RegionId};
+use crate::message::agreement::CheckpointPropose;
+use crate::message::relay::Carried;
+use crate::message::{AgreementMessage, Message, RelayMessage};
+use crate::node::Node;
+use crate::state::entry::Value;
+use crate::system;
+use crate::system::{LeaderClaim, Outline, TopClaim};
+use crate::time::Mono;
+use crate::view::Liveness;
+
+/// Number of first regions to whose leaders all others keep a link, and which campaign first.
+const PREFERRED: usize = 3;
+/// Among more regions than these, the others campaign later, and observers do not fetch each global document.
+const FEW_REGIONS: usize = 8;
+/// Among more regions than these, leaders pass global documents on to each other.
+const MANY_REGIONS: usize = 32;
+/// Number of regions to which a leader passes them on.
+const FANOUT: usize = 8;
+/// Rounds of heartbeats are this many keepalive intervals apart.
+const IDLE_KEEPALIVES: u32 = 2;
+
+/// What this node keeps for that.
+#[derive(Debug, Default)]
+pub(super) struct Quiet {
+    /// What this node has last published as its region's leader.
+    pub claim: Option<LeaderClaim>,
+    /// The `@top` with the newest checkpoint.
+    pub top: Option<TopClaim>,
+    /// True if the region of the top's leader has had an election since that one was last heard.
+    pub is_leader_deposed: bool,
+    /// True if no reading of the region has changed since its last checkpoint was begun.
+    pub awaits_change: bool,
+    /// When this node has last proposed a global document, since it leads the top.
+    pub proposed: Option<Mono>,
+    pub outbox: Outbox,
+    pub inbox: Inbox,
+}
+
+impl Node {
+    /// True if the cluster has a top level, and no gateway of an older version as far as is known (H12).
+    pub(super) fn is_quiet(&self) -> bool {
+        self.hierarchy.as_ref().is_some_and(|top| top.regions().is_quiet(top.group().newest().header()))
+    }
+
+    pub(super) fn count_regions(&self) -> usize {
+        let header = self.top().map(|top| top.newest().header());
+        header.map_or(1, |header| header.voters.regions().len() + header.metered.len())
+    }
+
+    /// True if this node fetches every global document. Otherwise the top's leader answers for that ledger (H16).
+    #[doc(hidden)]
+    pub fn follows_top(&self) -> bool {
+        let votes = || self.group().into_iter().chain(self.top()).any(Group::is_voter);
+        !self.sharing.is_metered() && (self.count_regions() <= FEW_REGIONS || votes() || !self.is_quiet())
+    }
+
+    /// Does what depends on who leads the top: called every second, and whenever that may have changed.
+    pub(super) fn mind_top(&mut self, cx: &mut Cx<'_>) {
+        let (is_quiet, lead) = (self.is_quiet(), self.region.lead());
+        let leader = self.top().and_then(Group::leader).filter(|_| is_quiet && !self.quiet.is_leader_deposed);
+        let trusted = leader.filter(|leader| self.sharing.life_of(leader) == Some(Liveness::Alive));
+        let theirs = trusted.and_then(|leader| self.sharing.info_of(leader)?.cross_ms);
+        let theirs = Duration::from_millis(theirs.map_or(0, |(keepalive, _)| keepalive.into())) * IDLE_KEEPALIVES;
+        let own = if is_quiet { self.params.uplink.keepalive_interval * IDLE_KEEPALIVES } else { Duration::ZERO };
+        let Some(hierarchy) = &mut self.hierarchy else { return };
+        let top = hierarchy.group_mut(cx, lead);
+        top.set_idle_interval(cx.now.mono, own);
+        top.set_leader_interval(cx, theirs);
+        self.send_news(cx);
+    }
+
+    /// Publishes that this node leads its region, unless it has said the same already.
+    pub(super) fn say_leader(&mut self, cx: &mut Cx<'_>) {
+        let lead = self.region.lead();
+        if !lead.leads {
+            self.quiet.claim = None;
+            return;
+        }
+        let members = self.sharing.members_at_home().map(|(_, info)| info).filter(|info| !info.left);
+        let (quiet, metered) = members.fold((true, self.params.uplink.metered), |(quiet, metered), info| {
+            (quiet && info.cross_ms.is_some(), metered && info.metered.is_some())
+        });
+        let claim = LeaderClaim { region: self.params.region.clone(), term: lead.term, quiet, metered };
+        if self.quiet.claim.as_ref() != Some(&claim) {
+            self.sharing.publish(cx, system::channel(system::LEADER), Value::of(&claim));
+            self.on_leader_claim(cx, &self.me.node.clone(), &claim);
+            self.quiet.claim = Some(claim);
+        }
+    }
+
+    /// A gateway says that it leads a region.
+    pub(super) fn on_leader_claim(&mut self, cx: &mut Cx<'_>, origin: &NodeId, claim: &LeaderClaim) {
+        let was_quiet = self.is_quiet();
+        let Some(hierarchy) = &mut self.hierarchy else { return };
+        let top = hierarchy.group();
+        let is_of_top_leader = top.leader().is_some_and(|leader| top.voters().region_of(leader) == Some(&claim.region));
+        let is_election = hierarchy.regions().leader(&claim.region).is_some_and(|known| known.term < claim.term);
+        // Whoever loses its region steps down at the top (H1).
+        self.quiet.is_leader_deposed |= is_of_top_leader && is_election;
+        hierarchy.on_region_leader(&claim.region, claim.term, origin);
+        hierarchy.regions_mut().describe(claim);
+        if was_quiet && !self.is_quiet() {
+            // An older version waits for a checkpoint that gossip tells of.
+            self.region.group_mut().into_iter().for_each(|group| group.hasten(cx));
+        }
+        self.mind_top(cx);
+    }
+
+    /// The top's leader, and its term.
+    pub(super) fn top_claim(&self) -> Option<Claim> {
+        let hierarchy = self.hierarchy.as_ref()?;
+        let (top, claimed) = (hierarchy.group(), hierarchy.regions().top_claim());
+        let followed = top.leader().map(|leader| Claim { term: top.hard().term, node: leader.clone() });
+        // A gateway that has lost its vote hears no heartbeat of later leaders.
+        let claimed =
+            claimed.filter(|claim| !top.is_voter() && followed.as_ref().is_none_or(|it| it.term < claim.term));
+        claimed.cloned().or(followed)
+    }
+
+    /// Learns the global checkpoint that `@top` names, unless this node can do without it (H16).
+    pub(super) fn follow_top(&mut self, cx: &mut Cx<'_>, claim: &TopClaim, from: &NodeId) {
+        let Some((index, hash)) = claim.committed else { return };
+        let held = || self.top().and_then(Group::committed).map(Outline::layout_of);
+        if self.follows_top() || claim.outline.as_ref().is_none_or(|outline| Some(outline.layout) != held()) {
+            let Some(hierarchy) = &mut self.hierarchy else { return };
+            hierarchy.group_mut(cx, self.region.lead()).learn(cx, &mut self.archive, Position { index, hash }, from);
+        }
+    }
+
+    /// The first regions that vote, as many as are preferred.
+    pub(super) fn preferred_regions(&self) -> Vec<RegionId> {
+        let Some(voters) = self.top().map(Group::voters) else { return Vec::new() };
+        let first = self.params.initial_voters.keys().filter(|region| voters.regions().contains_key(*region));
+        let first: Vec<RegionId> = first.take(PREFERRED).cloned().collect();
+        if first.is_empty() { voters.regions().keys().take(PREFERRED).cloned().collect() } else { first }
+    }
+
+    /// The place of our region among those that vote.
+    fn rank(&self) -> Option<usize> {
+        self.top()?.voters().regions().keys().position(|region| *region == self.params.region)
+    }
+
+    /// The leader of the region from which ours gets global documents, unless that is the top's leader (H15).
+    fn source(&self) -> Option<&NodeId> {
+        let hierarchy = self.hierarchy.as_ref().filter(|_| self.passes_documents_on())?;
+        let voters = hierarchy.group().voters();
+        let region = voters.regions().keys().nth((self.rank()? / FANOUT).checked_sub(1)?)?;
+        hierarchy.regions().leader(region).map(|claim| &claim.node)
+    }
+
+    fn passes_documents_on(&self) -> bool {
+        self.is_quiet() && self.top().is_some_and(|top| top.voters().regions().len() > MANY_REGIONS)
+    }
+
+    /// The leaders of other regions to which this leader keeps a link (H15). It also takes its place among the candidates.
+    pub(super) fn leaders_to_pin(&mut self) -> BTreeSet<NodeId> {
+        let (preferred, is_quiet) = (self.preferred_regions(), self.is_quiet());
+        let waits = is_quiet && self.count_regions() > FEW_REGIONS && !preferred.contains(&self.params.region);
+        let rank = if waits { self.rank() } else { None };
+        let Some(hierarchy) = &mut self.hierarchy else { return BTreeSet::new() };
+        hierarchy.set_rank(rank);
+        let Some(hierarchy) = self.hierarchy.as_ref().filter(|_| self.is_leader()) else { return BTreeSet::new() };
+        if !is_quiet || hierarchy.group().is_leader() {
+            return hierarchy.regions().leaders().cloned().collect();
+        }
+        let preferred = preferred.iter().filter_map(|region| hierarchy.regions().leader(region));
+        let leaders = preferred.map(|claim| &claim.node).chain(self.source()).cloned();
+        leaders.chain(self.top_claim().map(|claim| claim.node)).collect()
+    }
+
+    /// A message of the top as it is sent to `to`. Among many regions a proposal goes without its document (H15).
+    pub(super) fn shortened_for_top(&mut self, to: &NodeId, mut message: Message) -> Message {
+        let agreement = match &mut message {
+            Message::Agreement(message) => Some(message),
+            Message::Relay(RelayMessage::Relay(relay)) => match &mut relay.message {
+                Carried::Agreement(message) => Some(&mut **message),
+                Carried::Content(_) => None,
+            },
+            _ => None,
+        };
+        match agreement {
+            Some(AgreementMessage::CheckpointPropose(propose))
+                if propose.leader == self.me.node && self.passes_documents_on() =>
+            {
+                propose.document = "".into();
+                message
+            }
+            _ => self.archive.shortened(&self.me.node, to, message),
+        }
+    }
+
+    /// Begins to fetch the document of a proposal that came without one, from the `sender` if that is of our region.
+    pub(super) fn fetch_proposed(&mut self, cx: &Cx<'_>, sender: &NodeId, propose: &CheckpointPropose) {
+        let Some(top) = self.top().filter(|_| propose.document.is_empty() && propose.difference.is_empty()) else {
+            return;
+        };
+        let source =
+            self.source().filter(|source| self.sharing.is_abroad(sender) && self.sessions.link_of(source).is_some());
+        let (source, base) = (source.unwrap_or(sender).clone(), top.newest().clone());
+        self.archive.fetch_passed_on(cx, propose.hash, &base, source, propose.leader.clone());
+    }
+}

@@ -1,0 +1,64 @@
+//! What gossip and liveness do together for links between regions.
+
+use crate::cx::Cx;
+use crate::gossip::Gossip;
+use crate::id::{LinkId, NodeId};
+use crate::message::gossip::SensorUpdate;
+use crate::message::uplink::UplinkSync;
+use crate::node::sharing::{Part, Sharing};
+use crate::time::Mono;
+
+impl Sharing {
+    /// Gossip, for its uplinks.
+    pub fn gossip(&self) -> &Gossip {
+        &self.gossip
+    }
+
+    /// The same, to change them.
+    pub fn gossip_mut(&mut self) -> &mut Gossip {
+        &mut self.gossip
+    }
+
+    /// True while our region is metered.
+    pub fn is_metered(&self) -> bool {
+        self.gossip.is_metered()
+    }
+
+    /// Says whether our region is metered, and tells the others of a change.
+    pub fn set_metered(&mut self, cx: &mut Cx<'_>, metered: bool, part: Part) {
+        if self.is_metered() != metered {
+            self.gossip.set_metered(cx, metered);
+            self.publish_self(cx, part, self.is_leaving());
+        }
+    }
+
+    /// Gives a link the timers of an uplink, if it is one.
+    pub(super) fn time_uplink(&mut self, link: LinkId) {
+        if self.gossip.is_uplink(link) {
+            self.liveness.on_metered(link);
+        }
+    }
+
+    pub fn on_uplink_sync(&mut self, cx: &mut Cx<'_>, link: LinkId, sync: UplinkSync) {
+        self.gossip.on_uplink_sync(cx, &self.replica, link, sync);
+        self.time_uplink(link);
+    }
+
+    pub fn on_uplink_digest(&mut self, cx: &mut Cx<'_>, link: LinkId, theirs: (u64, u64)) {
+        self.gossip.on_uplink_digest(cx, &self.replica, link, theirs);
+    }
+
+    pub fn on_batched(&mut self, cx: &mut Cx<'_>, link: LinkId, update: SensorUpdate) {
+        self.gossip.on_batched(cx, &mut self.replica, link, update);
+    }
+
+    /// A peer has greeted again on a link in use (T9).
+    pub fn on_greeted_again(&mut self, now: Mono, link: LinkId) {
+        self.liveness.hurry(now, link);
+    }
+
+    /// Suspects a gateway that no link leads to (M7).
+    pub fn suspect(&mut self, now: Mono, node: &NodeId) {
+        self.liveness.suspect(now, node);
+    }
+}

@@ -1,0 +1,178 @@
+//! Metered regions (M1 to M7).
+
+use super::top::{names, region};
+use super::*;
+use crate::alarm::rule::Rule;
+use crate::message::UplinkMessage;
+use crate::message::uplink::UplinkBatch;
+use crate::params::AlarmParams;
+use crate::view::Liveness;
+
+fn first() -> BTreeMap<RegionId, Vec<NodeId>> {
+    BTreeMap::from([(region("main"), THREE.map(name).to_vec())])
+}
+
+/// A hub of three, of which `gw-1` can tell of alarms, and metered sites of these sizes. All keep a history.
+fn hub_and(sites: &[(&str, usize)]) -> World {
+    let mut world = World::empty();
+    for (store, node) in (1..).zip(THREE) {
+        let mut params = params_of(node, "main");
+        (params.bootstrap, params.initial_voters) = (THREE.map(Into::into).to_vec(), first());
+        if node == "gw-1" {
+            let rule = Rule { name: "warm".into(), sensor: Some("temp".into()), above: Some(5.0), ..Rule::default() };
+            params.alarms = AlarmParams { rules: vec![rule], sends: ["duty".to_owned()].into() };
+        }
+        world.pasts.insert(node.to_owned(), MemoryHistory::default());
+        world.start_with(node, params, store);
+    }
+    world.run_until(SECONDS(30), |w| THREE.iter().all(|node| w.committed(node) >= Some(Index(1))));
+    world.insist("gw-1", &Command::Grow);
+    let mut stores = 10..;
+    for (site, size) in sites {
+        for node in names(site, *size) {
+            world.metered.insert(node.to_string());
+            world.pasts.insert(node.to_string(), MemoryHistory::default());
+            world.start_at(node.as_str(), site, &first(), stores.next().unwrap(), &["gw-2".to_owned()]);
+        }
+        world.pass(SECONDS(6));
+        world.insist("gw-1", &Command::AddRegion { region: region(site), voters: names(site, 1) });
+    }
+    world.pass(SECONDS(60));
+    world
+}
+
+/// The links between a site and other regions, by their ends.
+fn uplinks(world: &World, site: &str) -> Vec<(String, String)> {
+    let crosses = |(from, to, _): &&(String, String, LinkId)| from.starts_with(site) && !to.starts_with(site);
+    world.links.values().filter(crosses).map(|(from, to, _)| (from.clone(), to.clone())).collect()
+}
+
+fn put(world: &mut World, node: &str, value: f64, ack: Ack) -> RequestId {
+    let readings = vec![(Channel::new("temp").unwrap(), Reading::new(value, world.now.wall))];
+    world.ask(node, Command::Put { readings, ack })
+}
+
+fn held(world: &World, at: &str, origin: &str) -> Option<f64> {
+    world.nodes[at].replica().get(&Key::new(name(origin), Channel::new("temp").unwrap()))?.value.reading()?.value
+}
+
+fn global(world: &World) -> Document {
+    world.global_document(&world.top_leader().unwrap())
+}
+
+#[test]
+fn a_site_has_one_link_is_never_dialed_and_does_not_stop_the_top() {
+    let mut world = hub_and(&[("a", 3), ("b", 1)]);
+    assert_eq!((uplinks(&world, "a").len(), uplinks(&world, "b").len()), (1, 1));
+    let header = global(&world).header().clone();
+    assert_eq!(header.voters.regions().keys().collect::<Vec<_>>(), [&region("main")]);
+    assert_eq!(header.metered.values().map(BTreeSet::len).collect::<Vec<_>>(), [3, 1]);
+    assert!(header.regions.len() == 3 && header.regions.values().all(|named| named.stale_ms.is_none()));
+    world.dialed.clear();
+    ["a1", "a2", "a3", "b1"].into_iter().for_each(|node| world.kill(node));
+    world.run_until(SECONDS(30), |w| {
+        ["a1", "a2", "a3", "b1"].iter().all(|n| w.nodes["gw-3"].life_of(&name(n)) == Some(Liveness::Dead))
+    });
+    world.run_until(SECONDS(30), |w| {
+        global(w).header().regions.values().filter(|it| it.stale_ms.is_some()).count() == 2
+    });
+    assert_eq!(world.dialed, []);
+}
+
+#[test]
+fn readings_wait_for_the_next_batch_and_only_go_up() {
+    let mut world = hub_and(&[("a", 3), ("b", 1)]);
+    world.said.clear();
+    for _ in 0..96 {
+        for node in ["a3", "b1", "gw-3"] {
+            put(&mut world, node, 1.0, Ack::Memory);
+        }
+        world.pass(SECONDS(5));
+    }
+    assert!(world.said.iter().filter(|(from, _)| from == "b1").count() <= 24, "two frames in 48 s");
+    put(&mut world, "a3", 2.0, Ack::Memory);
+    world.run_until(SECONDS(49), |w| THREE.iter().all(|node| held(w, node, "a3") == Some(2.0)));
+    assert_eq!((held(&world, "b1", "a3"), held(&world, "a1", "gw-3")), (None, None));
+    world.run_until(SECONDS(65), |w| global(w).header().fused.as_ref().is_some_and(|fused| fused.of.is_empty()));
+    assert_eq!(global(&world).header().counts.readings, 3);
+}
+
+#[test]
+fn alarms_and_writers_that_wait_go_at_once() {
+    let mut world = hub_and(&[("a", 3), ("b", 1)]);
+    let request = put(&mut world, "b1", 1.0, Ack::Peers(1));
+    world.run_until(SECONDS(1), |w| matches!(w.reply(request), Some(Reply::Put { .. })));
+    assert_eq!(held(&world, "gw-1", "b1"), Some(1.0));
+    put(&mut world, "a3", 9.0, Ack::Memory);
+    world.run_until(SECONDS(3), |w| w.told.iter().any(|(by, letter)| by == "gw-1" && letter.id.starts_with("a:")));
+    assert_eq!(held(&world, "gw-1", "a3"), Some(9.0));
+}
+
+#[test]
+fn either_end_of_an_uplink_is_replaced_and_nothing_is_lost() {
+    let mut world = hub_and(&[("a", 3)]);
+    for (value, is_hub) in [(1.0, true), (2.0, false)] {
+        let (holder, hub) = uplinks(&world, "a").remove(0);
+        let writer = ["a1", "a2"].into_iter().find(|node| *node != holder).unwrap();
+        put(&mut world, writer, value, Ack::Memory);
+        let gone = if is_hub { hub } else { holder };
+        world.kill(&gone);
+        let all_hold = |w: &World| w.nodes.keys().all(|node| held(w, node, writer) == Some(value));
+        world.run_until(SECONDS(20), all_hold);
+        world.pass(SECONDS(60));
+        assert_eq!(uplinks(&world, "a").len(), 1);
+        for (at, node) in &world.nodes {
+            assert_eq!(node.life_of(&name(&gone)), Some(Liveness::Dead), "{gone} at {at}");
+            assert!(
+                world.nodes.keys().all(|other| other == at || node.life_of(&name(other)) == Some(Liveness::Alive)),
+                "{at}"
+            );
+        }
+    }
+}
+
+#[test]
+fn an_entry_that_a_batch_has_lost_comes_after_the_next_comparison() {
+    let mut world = hub_and(&[("b", 1)]);
+    put(&mut world, "b1", 1.0, Ack::Memory);
+    world.tamper = Box::new(|from, _, message| match message {
+        Message::Uplink(_) if from == "b1" => Some(UplinkMessage::UplinkBatch(UplinkBatch::of(&[], true)).into()),
+        other => Some(other),
+    });
+    world.pass(SECONDS(48));
+    world.tamper = Box::new(|_, _, message| Some(message));
+    assert_eq!(held(&world, "gw-1", "b1"), None);
+    world.run_until(SECONDS(660), |w| held(w, "gw-1", "b1") == Some(1.0));
+}
+
+#[test]
+fn the_hub_keeps_the_history_of_a_site_of_one_gateway() {
+    let mut world = hub_and(&[("b", 1)]);
+    let chain = world.nodes["b1"].identity().clone();
+    put(&mut world, "b1", 1.0, Ack::Memory);
+    let tail = |w: &World, node: &str| w.nodes[node].history().unwrap().pieces_after(&chain, Default::default());
+    world.pass(SECONDS(50));
+    assert!(tail(&world, "b1").len() == 2 && tail(&world, "gw-2") == tail(&world, "b1"));
+    let holders =
+        |w: &World| THREE.iter().filter(|node| w.pasts[**node].blocks.contains_key(&(chain.clone(), 1))).count();
+    world.run_until(SECONDS(3800), |w| holders(w) >= 2);
+    assert!(world.pasts["b1"].blocks.keys().all(|(of, _)| *of == chain), "and the site none of the hub's");
+}
+
+#[test]
+fn a_region_gives_up_its_vote_when_all_its_gateways_are_metered_and_gets_it_back() {
+    let voters: BTreeMap<_, _> = [("a", 1), ("b", 3)].map(|(home, size)| (region(home), names(home, size))).into();
+    let mut world = World::empty();
+    (1..).zip(["a1", "b1", "b2", "b3"]).for_each(|(store, node)| world.start_in(node, &node[..1], &voters, store));
+    world.run_until_named(&["a", "b"]);
+    for (node, is_metered, votes) in [("b1", true, true), ("b2", true, true), ("b3", true, false), ("b2", false, true)]
+    {
+        let _ = if is_metered { world.metered.insert(node.to_owned()) } else { world.metered.remove(node) };
+        world.kill(node);
+        world.restart_in(node, "b", &voters);
+        world.pass(SECONDS(45));
+        assert_eq!(global(&world).header().voters.regions().contains_key(&region("b")), votes, "after {node}");
+        assert_eq!(uplinks(&world, "b").len() == 1, !votes, "after {node}");
+        assert!(world.nodes.values().all(|node| node.view(world.now).regions.len() == 2));
+    }
+}

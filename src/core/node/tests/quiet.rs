@@ -1,0 +1,151 @@
+//! What crosses between regions while nothing happens, and how soon something does when it must (H12 to H16).
+
+use super::top::{names, region};
+use super::*;
+use crate::ledger::rules::RuleSet;
+use crate::message::RelayMessage;
+use crate::message::relay::Carried;
+use crate::system::LeaderClaim;
+
+/// Regions `r0-`, `r1-` and so on with this many voters and observers each, and default intervals.
+fn regions(count: usize, voters: usize, observers: usize) -> World {
+    let homes = (0..count).map(|n| format!("r{n}-"));
+    let first: BTreeMap<_, _> = homes.map(|home| (region(&home), names(&home, voters))).collect();
+    let mut world = World::empty();
+    let all =
+        first.keys().flat_map(|home| names(home.as_str(), voters + observers).into_iter().map(move |n| (home, n)));
+    for (store, (home, node)) in (1..).zip(all) {
+        let mut params = params_of(node.as_str(), home.as_str());
+        params.bootstrap = first.values().flatten().map(|n| n.as_str().into()).collect();
+        params.initial_voters = first.clone();
+        (params.consensus.checkpoint_interval, params.consensus.voters_max) = (SECONDS(60), voters);
+        world.start_with(node.as_str(), params, store);
+    }
+    world.pass(SECONDS(40));
+    world
+}
+
+fn global(world: &World) -> Document {
+    world.global_document(&world.top_leader().unwrap())
+}
+
+fn put(world: &mut World, node: &str) {
+    let readings = vec![(Channel::new("temp").unwrap(), Reading::new(4.0, world.now.wall))];
+    world.ask(node, Command::Put { readings, ack: Ack::Memory });
+}
+
+/// The channels of the entries that were pushed.
+fn pushed(world: &World) -> BTreeSet<&str> {
+    let updates = world.said.iter().filter_map(|(_, message)| match message {
+        Message::Gossip(GossipMessage::SensorUpdate(update)) => Some(&update.entries),
+        _ => None,
+    });
+    updates.flatten().map(|entry| entry.channel.as_str()).collect()
+}
+
+#[test]
+fn idle_regions_make_a_global_checkpoint_a_minute_and_a_new_reading_is_in_one_within_the_usual_time() {
+    let mut world = regions(3, 1, 0);
+    let before = global(&world).header().index.get();
+    world.said.clear();
+    world.pass(SECONDS(300));
+    assert_eq!(global(&world).header().index.get() - before, 5);
+    assert_eq!(pushed(&world), BTreeSet::from([system::TOP]));
+    assert!(global(&world).header().regions.values().all(|named| named.stale_ms.is_none()));
+    put(&mut world, "r2-1");
+    world.run_until(SECONDS(16), |w| global(w).header().counts.readings == 1);
+    assert_eq!(global(&world).header().fused.as_ref().unwrap().of, BTreeMap::new(), "with the summary of each region");
+}
+
+#[test]
+fn a_top_leader_that_is_killed_between_two_heartbeats_is_replaced_within_an_election_timeout() {
+    for wait in [0, 4, 8] {
+        let mut world = regions(3, 3, 0);
+        world.pass(SECONDS(wait));
+        let (leader, index) = (world.top_leader().unwrap(), global(&world).header().index);
+        world.kill(&leader);
+        world.run_until(SECONDS(7), |w| w.top_leader().is_some_and(|_| global(w).header().index > index));
+    }
+}
+
+#[test]
+fn a_region_that_falls_silent_is_stale_before_its_next_news_are_due() {
+    let mut world = regions(3, 1, 0);
+    let silent = ["r0-1", "r1-1"].into_iter().find(|node| world.top_leader().unwrap() != *node).unwrap();
+    world.tamper = Box::new(move |from, to, message| (from != silent && to != silent).then_some(message));
+    world.run_until(SECONDS(30), |w| global(w).header().regions[&region(&silent[..3])].stale_ms.is_some());
+}
+
+#[test]
+fn all_regions_tell_everybody_again_while_one_has_a_gateway_of_an_older_version() {
+    let mut world = regions(3, 1, 0);
+    let claim = LeaderClaim { region: region("r2-"), term: crate::id::Term(9), quiet: false, metered: false };
+    let entry = Entry { value: Value::of(&claim), stamp: Hlc::new(world.now.wall, 0), scope: Scope::Global };
+    let entries = vec![KeyedEntry::new(&Key::new(name("old"), system::channel(system::LEADER)), &entry)];
+    let link = world.nodes["r2-1"].sessions.link_of(&name("r0-1")).unwrap();
+    let message = GossipMessage::SensorUpdate(crate::message::gossip::SensorUpdate { entries }).into();
+    world.perform("r2-1", Effect::Send { link, message, notify: false });
+    world.pass(SECONDS(5));
+    let before = global(&world).header().index.get();
+    world.pass(SECONDS(60));
+    assert_eq!(global(&world).header().index.get() - before, 6);
+    for node in world.nodes.values() {
+        let view = node.view(world.now);
+        let age = |at: &crate::view::RegionView| world.now.wall.millis_after(at.checkpoint.as_ref().unwrap().taken_at);
+        assert!(!view.quiet && view.regions.iter().all(|at| age(at) <= 5_100), "{:?}", view.regions);
+    }
+}
+
+#[test]
+fn observers_of_many_regions_know_the_newest_global_checkpoint_and_the_rules_without_fetching_each() {
+    let mut world = regions(9, 1, 1);
+    let held = world.global_document("r4-2").header().index;
+    put(&mut world, "r3-1");
+    world.pass(SECONDS(20));
+    assert_eq!(world.global_document("r4-2").header().index, held);
+    let shown = world.nodes["r4-2"].view(world.now).top.unwrap().checkpoint.unwrap();
+    assert_eq!((shown.position.hash, shown.counts.readings), (global(&world).hash(), 1));
+    let request = world.ask("r4-2", Command::Latest { linearizable: false, top: true });
+    assert_eq!(world.reply(request), Some(&Reply::Redirect { leader: name(&world.top_leader().unwrap()) }));
+    world.insist("r4-2", &Command::ApplyRules { set: Arc::new(RuleSet { number: 1, ..RuleSet::default() }) });
+    world.run_until(SECONDS(2), |w| w.nodes.values().all(|node| node.rules_in_use().number == 1));
+}
+
+#[test]
+fn among_many_regions_the_top_leader_hands_its_document_to_a_few() {
+    let mut world = regions(34, 1, 0);
+    let leader = world.top_leader().unwrap();
+    world.said.clear();
+    put(&mut world, "r20-1");
+    world.run_until(SECONDS(20), |w| w.nodes.keys().all(|node| w.global_document(node).header().counts.readings == 1));
+    let has_document = |message: &Message| match message {
+        Message::Content(ContentMessage::CheckpointBody(_)) => true,
+        Message::Relay(RelayMessage::Relay(relay)) => matches!(
+            &relay.message,
+            Carried::Agreement(carried) if matches!(&**carried, AgreementMessage::CheckpointPropose(it) if it.difference.len() + it.document.len() > 0)
+        ),
+        _ => false,
+    };
+    let sent = world.said.iter().filter(|(from, message)| *from == leader && has_document(message)).count();
+    assert!((1..=16).contains(&sent), "{sent}");
+}
+
+#[test]
+fn a_second_gateway_of_one_name_is_refused_although_the_link_to_the_first_is_quiet() {
+    let mut world = regions(2, 1, 0);
+    let mut params = world.nodes["r1-1"].params().clone();
+    (params.addr, params.bootstrap) = ("twin".into(), vec!["r0-1".into()]);
+    world.start_with("twin", params, 9);
+    world.notices.clear();
+    world.pass(SECONDS(5));
+    eprintln!("{:#?}", world.notices.iter().map(|n| format!("{n:?}")).collect::<Vec<_>>());
+    world.run_until(SECONDS(10), |w| !w.nodes.contains_key("twin"));
+    assert!(
+        world.nodes["r0-1"]
+            .sessions
+            .peer_on(world.nodes["r0-1"].sessions.link_of(&name("r1-1")).unwrap())
+            .unwrap()
+            .store
+            == StoreId(2)
+    );
+}

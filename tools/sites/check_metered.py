@@ -1,0 +1,105 @@
+#!/usr/bin/env python3
+"""check_metered.py PROGRAM: metered sites keep one link, give complete answers, and are missed when they are gone.
+
+The fleet is closed: a hub of three gateways, and two metered sites behind NAT, of one gateway and of three.
+"""
+
+import json
+import sys
+import time
+from pathlib import Path
+
+sys.dont_write_bytecode = True
+import fleet  # noqa: E402
+from fleet import Fleet, Machine, eventually  # noqa: E402
+
+UNHEALTHY, UNREACHABLE = 3, 4
+ALARM = '\n[[alarm]]\nname = "freezer warm"\nsensor = "**/freezer/temp"\nabove = -15.0\n'
+BEGAN = time.monotonic()
+
+
+def passed(what: str) -> None:
+    print(f"ok after {time.monotonic() - BEGAN:.0f} s: {what}", flush=True)
+
+
+def says(machine: Machine, command: str, text: str, code: int = 0, seconds: float = 60) -> None:
+    def check() -> None:
+        said = machine.sensorctl(*command.split(), code=code)
+        assert text in said, f"{machine.name}: `{command}` lacks {text!r}:\n{said}"
+
+    eventually(check, seconds)
+
+
+def uplinks(site: list[Machine]) -> list[Machine]:
+    """The machines of a site, once for each of their connections to the hub."""
+    command = "ss -Htn state established dst 10.77.0.0/16"
+    return [machine for machine in site for _ in fleet.run(f"ip netns exec {machine.namespace} {command}").splitlines()]
+
+
+def settle(machines: list[Machine], sites: list[list[Machine]]) -> None:
+    def has_one_link_each() -> None:
+        assert [len(uplinks(site)) for site in sites] == [1] * len(sites)
+
+    eventually(has_one_link_each)
+    for machine in machines:
+        says(machine, "status", "healthy", seconds=120)
+
+
+def main(bed: Fleet) -> None:
+    hub, kiosk, shop = bed.hub("hub", 3), bed.site("kiosk", 1), bed.site("shop", 3)
+    hub[0].sensorctl("init", "fleet", "--name", hub[0].name, "--region", "hub")
+    hub[0].configure(ALARM)
+    for machines, flags in (hub[1:], []), (kiosk, ["--metered"]), (shop, ["--metered"]):
+        token = hub[0].token("gateway", "--region", machines[0].region, "--uses", str(len(machines)), *flags)
+        for machine in machines:
+            machine.sensorctl("join", token, "--name", machine.name)
+    settle(hub + kiosk + shop, [kiosk, shop])
+    says(hub[2], "status", "uplink to hub-")
+    passed("each site has one link, and all are healthy")
+
+    hub[1].sensorctl("put", "door/temp", "11.5")
+    kiosk[0].sensorctl("put", "door/temp", "12.5")
+    for command, text in [
+        ("get hub-2:door/temp", "11.5"),
+        ("get kiosk-1:door/temp --since 10m", "12.5"),
+        ("checkpoint ls --group top", "hub-"),
+        ("checkpoint verify --group top", ""),
+    ]:
+        says(shop[2], command, text, seconds=10)
+    says(hub[2], "get kiosk-1:door/temp", "12.5", seconds=55)
+    passed("a site reads the hub, another site and the global ledger, and the hub has its readings within a minute")
+
+    kiosk[0].sensorctl("put", "freezer/temp", "3.25")
+    says(hub[2], "alarms", "freezer warm", code=UNHEALTHY, seconds=10)
+    says(hub[2], "get kiosk-1:freezer/temp", "3.25", seconds=10)
+    passed("an alarm takes its reading along at once")
+
+    holder = uplinks(shop)[0]
+    killed = [kiosk[0], holder]
+    for machine in killed:
+        machine.kill()
+    says(hub[1], "status", "kiosk-1 is dead", code=UNHEALTHY)
+    says(hub[1], "get kiosk-1:door/temp --since 10m", "12.5", code=UNREACHABLE, seconds=10)
+    says(next(machine for machine in shop if machine is not holder), "get hub-2:door/temp", "11.5")
+    for machine in killed:
+        machine.sensorctl("cluster", "start", "--name", "fleet", "--detach")
+    settle(hub + kiosk + shop, [kiosk, shop])
+    passed("after kill -9 the hub has the past of the kiosk and calls it incomplete, and another gateway takes the shop's link")
+
+    status = json.loads(hub[1].sensorctl("-o", "json", "status"))
+    host = next(machine for machine in hub if any(machine.name == (it.get("uplink") or {}).get("hub") for it in status["regions"]))
+    host.kill()
+    says(kiosk[0], "--node shop-2 sensors", "")
+    host.sensorctl("cluster", "start", "--name", "fleet", "--detach")
+    settle(hub + kiosk + shop, [kiosk, shop])
+    says(hub[1], "get kiosk-1:door/temp --since 10m", "12.5", seconds=10)
+    passed("after kill -9 at the hub the sites dial another gateway")
+
+
+if len(sys.argv) != 2:
+    sys.exit(__doc__)
+if not fleet.is_possible():
+    print("SKIPPED: metered sites in network namespaces, since that needs root, iproute2 and nftables")
+    sys.exit(0)
+with fleet.start(Path(sys.argv[1])) as started:
+    main(started)
