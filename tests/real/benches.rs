@@ -1,6 +1,10 @@
 //! The benchmarks measure what they say; how fast that is, no test asserts.
 
+use std::fs::File;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use rustix::process::{Pid, Signal, kill_process};
 
 use crate::harness::Cluster;
 
@@ -43,6 +47,43 @@ fn a_sweep_in_one_process_leaves_a_page_a_baseline_and_a_verdict() {
     assert!(said.contains("p99<0ms") && said.contains("P99 WAS"), "{said}");
     let said = c.fails(2, &["bench", "convergence", "--threshold", "p98<1ms"]);
     assert!(said.contains("no figure \"p98\""), "{said}");
+}
+
+#[test]
+fn a_rate_that_cannot_be_kept_is_lowered_and_passes_no_threshold() {
+    let c = Cluster::prepare();
+    let (log, out) = (c.home.path().join("stderr"), c.home.path().join("stdout"));
+    let few = ["bench", "convergence", "--rate", "500", "--writes", "40", "--repetitions", "1", "--no-raw"];
+    let mut command = c.command(&[&few[..], &["--threshold", "p99<100s", "-o", "json"]].concat());
+    let mut bench = command.stdout(File::create(&out).unwrap()).stderr(File::create(&log).unwrap()).spawn().unwrap();
+    let (pid, said) = (Pid::from_child(&bench), || std::fs::read_to_string(&log).unwrap());
+    // As on a busy machine, it gets the processor only now and then.
+    c.until("the rate is lowered", || {
+        for signal in [Signal::STOP, Signal::CONT] {
+            kill_process(pid, signal).unwrap();
+            std::thread::park_timeout(Duration::from_millis(10));
+        }
+        said().contains("trying 200/s").then_some(())
+    });
+    let (status, said) = (bench.wait().unwrap(), said());
+    let report: serde_json::Value = serde_json::from_slice(&std::fs::read(out).unwrap()).unwrap();
+    let run = &report["runs"][0];
+    assert!(run["rate"] == 500.0 && run["kept_schedule"] == false, "{report}");
+    assert!(run["lowered_rate"].as_f64().unwrap() <= 200.0 && run["to_all"]["p50_us"].as_u64() > Some(0), "{report}");
+    assert_eq!(status.code(), Some(5), "{said}");
+    assert!(said.contains("p99<100s is unknown") && said.contains("so it was measured at"), "{said}");
+}
+
+#[test]
+fn flat_and_hierarchical_are_drawn_in_the_terminal_and_on_the_page() {
+    let c = Cluster::prepare();
+    let page = c.home.path().join("sweep.html");
+    let few = ["--sweep", "--transport", "sim", "--nodes", "3,6", "--writes", "10", "--repetitions", "1"];
+    let rest = ["--report", page.to_str().unwrap(), "--threshold", "p99<0ms"];
+    let said = c.fails(5, &[&["bench", "convergence"], &few[..], &rest].concat());
+    assert!(said.contains("A p99: flat") && said.contains("B p99: hierarchical"), "{said}");
+    assert!(said.contains(&format!("report: {}", page.display())) && said.contains("sim N=6 R=2"), "{said}");
+    assert!(std::fs::read_to_string(page).unwrap().contains("Flat against hierarchical"));
 }
 
 #[test]

@@ -10,6 +10,7 @@ mod failover;
 mod fusion;
 pub mod host;
 mod mark;
+mod progress;
 mod reconcile;
 mod svg;
 mod throughput;
@@ -18,11 +19,12 @@ mod world;
 use clap::{Args, Subcommand};
 use futures_util::future::LocalBoxFuture;
 use hdrhistogram::Histogram;
-use indicatif::{ProgressBar, ProgressStyle};
 use serde::{Deserialize, Serialize};
 
 use sensorctl_cli::context::Context;
 use sensorctl_cli::error::{CliError, Kind};
+
+pub use progress::bar;
 
 #[derive(Args)]
 pub struct BenchArgs {
@@ -131,12 +133,6 @@ pub fn histogram() -> Histogram<u64> {
 /// Notes a time.
 pub fn record(times: &mut Histogram<u64>, us: u64) {
     times.record(us).expect("the histogram grows");
-}
-
-/// A bar on the terminal: how much is done and how long the rest will take.
-pub fn bar(length: u64, what: &'static str) -> ProgressBar {
-    let style = ProgressStyle::with_template("{msg} {bar:30} {percent}% {elapsed}, {eta} to go");
-    ProgressBar::new(length).with_style(style.expect("a good template")).with_message(what)
 }
 
 #[cfg(test)]

@@ -60,7 +60,7 @@ impl Axis {
     }
 
     /// Place of a value on the axis, from 0 to 1.
-    fn place(&self, value: f64) -> f64 {
+    pub fn place(&self, value: f64) -> f64 {
         let place = match self.log {
             true => (value.max(self.lo) / self.lo).ln() / (self.hi / self.lo).ln(),
             false => (value - self.lo) / (self.hi - self.lo),
@@ -69,7 +69,7 @@ impl Axis {
     }
 
     /// Values that get a grid line.
-    fn ticks(&self) -> Vec<f64> {
+    pub fn ticks(&self) -> Vec<f64> {
         if let Some(marks) = &self.marks {
             return marks.clone();
         }

@@ -13,7 +13,7 @@ type Pair<'a> = (Option<&'a Run>, &'a Run);
 
 fn columns<'a>() -> [Column<Pair<'a>>; 9] {
     [
-        text("against the baseline", |(_, run)| run.setting.to_string()),
+        text("against the baseline", |(_, run)| run.as_run().to_string()),
         number("p50 was", |pair| was(pair, "p50")),
         number("is", |(_, run)| run.shown("p50")),
         number("change", |pair| change(pair, "p50")),
@@ -39,7 +39,7 @@ pub fn read(path: &Path) -> Result<Report, CliError> {
 
 /// The run of the baseline with the same settings.
 pub fn same<'a>(baseline: &'a Report, run: &Run) -> Option<&'a Run> {
-    baseline.runs.iter().find(|old| old.setting == run.setting && old.complaint().is_none())
+    baseline.runs.iter().find(|old| old.as_run() == run.as_run() && old.complaint().is_none())
 }
 
 /// A row for each run: the earlier figures, the new ones, and the change in percent.

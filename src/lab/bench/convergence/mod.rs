@@ -1,11 +1,13 @@
 //! `bench convergence`: how long it takes until a write on one gateway has reached all gateways.
 
 mod compare;
+mod curve;
 pub(super) mod held;
 mod real;
 mod report;
 mod result;
 mod setting;
+mod table;
 mod virtual_time;
 
 use std::path::PathBuf;
@@ -21,7 +23,7 @@ use crate::threshold::Threshold;
 use sensorctl_cli::context::Context;
 use sensorctl_cli::error::CliError;
 use sensorctl_cli::print::output;
-use sensorctl_cli::print::output::{Column, NONE, duration_us, number, text, wide};
+use sensorctl_cli::print::output::say;
 use sensorctl_runtime::task;
 
 use real::Effort;
@@ -33,12 +35,15 @@ pub use setting::List;
 #[derive(Args)]
 #[command(
     after_help = "Lists of values between commas are swept in every combination. Latency counts from when a write \
-    was due, not from when it was sent; a run that could not keep its schedule says so. What is measured and what is \
-    not: src/docs/measuring.md."
+    was due, not from when it was sent; a run that cannot keep its schedule lowers its rate, and says so. What is \
+    measured and what is not: src/docs/measuring.md."
 )]
 pub struct ConvergenceArgs {
+    /// Measure each number of gateways flat and in regions; without --nodes from 3 to 1,000 gateways
+    #[arg(long, conflicts_with = "regions")]
+    sweep: bool,
     /// Number of gateways
-    #[arg(long, default_value = "3", value_name = "N,...")]
+    #[arg(long, default_value = "3", default_value_if("sweep", "true", "3,10,30,100,300,1000"), value_name = "N,...")]
     nodes: List<usize>,
     /// How the gateways are connected
     #[arg(long, value_enum, value_delimiter = ',', default_value = "tcp")]
@@ -80,8 +85,9 @@ pub struct ConvergenceArgs {
     /// Number of writes in each repetition
     #[arg(long, default_value_t = 400, value_parser = clap::value_parser!(u64).range(10..=10_000_000))]
     writes: u64,
-    /// Number of repetitions of each setting; the figures are medians
+    /// Number of repetitions of each setting; the figures are medians. With --sweep the default is 3
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u64).range(1..=1000))]
+    #[arg(default_value_if("sweep", "true", "3"))]
     repetitions: u64,
     /// Seed from which the gateway of each write is drawn
     #[arg(long, default_value_t = 1)]
@@ -99,43 +105,6 @@ pub struct ConvergenceArgs {
     #[arg(long, value_name = "FILE")]
     baseline: Option<PathBuf>,
 }
-
-/// Columns that say what was measured.
-const SETTING: &[Column<Run>] = &[
-    text("transport", |run| run.setting.transport.as_str().to_owned()),
-    number("nodes", |run| run.setting.nodes.to_string()),
-    wide(number("regions", |run| run.setting.regions.to_string())),
-    wide(number("processes", |run| run.setting.processes.to_string())),
-    wide(number("degree", |run| run.setting.degree.to_string())),
-    number("rate", |run| match run.setting.transport {
-        Transport::Model => NONE.to_owned(),
-        _ => format!("{}/s", run.setting.rate),
-    }),
-    wide(number("payload", |run| run.setting.payload.to_string())),
-];
-
-/// Columns of figures, for the table and for the page of `--report`.
-const MEASURED: &[Column<Run>] = &[
-    number("p50 to all", |run| run.shown("p50")),
-    wide(number("p90", |run| run.shown("p90"))),
-    number("p99", |run| run.shown("p99")),
-    number("max", |run| run.shown("max")),
-    number("p50 to 50%", |run| run.shown("to_50_p50")),
-    wide(number("p99 to 99%", |run| run.shown("to_99_p99"))),
-    wide(number("own region p50", |run| run.shown("own_p50"))),
-    wide(number("own region p99", |run| run.shown("own_p99"))),
-    wide(number("other regions p50", |run| run.shown("others_p50"))),
-    wide(number("other regions p99", |run| run.shown("others_p99"))),
-    number("plain TCP p50", |run| run.shown("raw_p50")),
-    number("ratio", |run| run.shown("ratio")),
-    number("messages", |run| run.shown("messages")),
-    number("bytes", |run| run.shown("bytes")),
-    number("CPU", |run| run.shown("cpu_us")),
-    number("memory", |run| run.shown("rss_kib")),
-    number("late", |run| run.missed_sends.to_string()),
-];
-
-const NOTE: &[Column<Run>] = &[text("note", |run| run.complaint().unwrap_or_default())];
 
 pub async fn run(cx: &Context, args: ConvergenceArgs) -> Result<(), CliError> {
     let settings = settings(&args)?;
@@ -162,20 +131,32 @@ pub async fn run(cx: &Context, args: ConvergenceArgs) -> Result<(), CliError> {
         host,
         history: args.history,
         closed: args.closed,
+        sweep: args.sweep,
         runs,
     };
-    if let Some(path) = &args.report {
-        let page = report::page(&report, baseline.as_ref());
-        std::fs::write(path, page).map_err(|error| CliError::because(path.display().to_string(), &error))?;
-    }
-    output::print(cx.format, &report, &report.runs, &[SETTING, MEASURED, NOTE].concat())?;
+    show(cx, &report, baseline.as_ref(), &args)?;
+    judge(&report, &args)
+}
+
+/// Prints the result, and then writes the page: a wrong path does not cost the figures.
+fn show(cx: &Context, report: &Report, baseline: Option<&Report>, args: &ConvergenceArgs) -> Result<(), CliError> {
+    let printed = output::print_with(cx.format, report, &report.runs, |wide| table::runs(&report.runs, wide));
     if cx.format.is_for_people() {
-        words(&report, &args);
-        if let Some(baseline) = &baseline {
-            eprintln!("\n{}", compare::shown(&report, baseline));
+        if let Some(chart) = curve::chart(&curve::curves(&report.runs, report.sweep)) {
+            say(&format!("\n{chart}"));
+        }
+        say("");
+        table::notes(report).iter().for_each(|note| table::note(note));
+        if let Some(baseline) = baseline {
+            say(&format!("\n{}", compare::shown(report, baseline)));
         }
     }
-    judge(&report, &args)
+    if let Some(path) = &args.report {
+        let page = report::page(report, baseline);
+        std::fs::write(path, page).map_err(|error| CliError::because(path.display().to_string(), &error))?;
+        say(&format!("report: {}", path.display()));
+    }
+    printed
 }
 
 /// All settings to measure. An error if one of them is impossible.
@@ -190,7 +171,11 @@ fn settings(args: &ConvergenceArgs) -> Result<Vec<Setting>, CliError> {
         loss: args.loss.clone(),
         links: (args.link_ms, args.far_ms, args.jitter),
     };
-    let settings = setting::grid(&args.transport, &lists);
+    let mut settings = setting::grid(&args.transport, &lists);
+    if args.sweep {
+        let in_regions: Vec<Setting> = settings.iter().filter_map(Setting::in_regions).collect();
+        settings.extend(in_regions);
+    }
     settings.iter().try_for_each(|setting| setting.check()).map_err(CliError::usage)?;
     Ok(settings)
 }
@@ -213,54 +198,9 @@ async fn measure(setting: Setting, effort: Effort, progress: &ProgressBar) -> Ru
     measured.unwrap_or_else(|error| Run::failed(setting, error.message))
 }
 
-/// Prints what does not fit into the table.
-fn words(report: &Report, args: &ConvergenceArgs) {
-    eprintln!("\n{}", report.host.line());
-    eprintln!(
-        "medians of {} repetitions of {} writes, from when each write was due; messages and bytes are what a node \
-         receives for each update, CPU and memory what it uses; the ratio is that of the median from accepted to held \
-         by all over that of plain TCP to as many receivers",
-        args.repetitions, args.writes
-    );
-    if report.runs.iter().any(|run| run.setting.transport.is_virtual()) {
-        eprintln!(
-            "sim and model: virtual time, links of {} ms on average ({} ms between regions); model is push alone, a model \
-             and no measurement",
-            args.link_ms, args.far_ms
-        );
-    }
-    for model in report.runs.iter().filter(|run| run.setting.transport == Transport::Model) {
-        let full = report.runs.iter().find(|run| is_full_twin(run, model));
-        if let Some(full) = full.filter(|full| full.complaint().is_none()) {
-            let ratio = model.to_all.p50_us as f64 / full.to_all.p50_us.max(1) as f64;
-            eprintln!("N={}: the model's median is {ratio:.2} times that of full nodes", model.setting.nodes);
-        }
-    }
-    for run in &report.runs {
-        if let Some((own, others)) = run.own_region.zip(run.other_regions) {
-            eprintln!(
-                "{}: own region p50 {} p99 {}, other regions p50 {} p99 {}",
-                run.setting,
-                duration_us(own.p50_us),
-                duration_us(own.p99_us),
-                duration_us(others.p50_us),
-                duration_us(others.p99_us)
-            );
-        }
-    }
-}
-
-/// True if `run` has simulated full gateways with the same settings as the run of the model.
-fn is_full_twin(run: &Run, model: &Run) -> bool {
-    let (full, model) = (&run.setting, &model.setting);
-    full.transport == Transport::Sim
-        && (full.nodes, full.degree, full.regions) == (model.nodes, model.degree, model.regions)
-        && (full.link_ms, full.jitter, full.loss) == (model.link_ms, model.jitter, model.loss)
-}
-
 fn judge(report: &Report, args: &ConvergenceArgs) -> Result<(), CliError> {
     let measured = report.runs.iter().map(|run| {
-        let (setting, complaint) = (run.setting.to_string(), run.complaint());
+        let (setting, complaint) = (run.setting.to_string(), run.caveat());
         Measured { setting, of: run, complaint }
     });
     figure::judge(&args.threshold, FIGURES, &measured.collect::<Vec<_>>())?;

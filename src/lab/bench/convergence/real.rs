@@ -5,13 +5,14 @@ use std::time::Duration;
 use indicatif::ProgressBar;
 
 use crate::bench::convergence::held::Times;
-use crate::bench::convergence::result::{Repetition, Run};
+use crate::bench::convergence::result::{Repetition, Run, is_on_schedule};
 use crate::bench::convergence::setting::{Setting, Transport};
 use crate::bench::crew::orders::{Order, Share, WorkerMessage};
 use crate::bench::crew::plan::{Schedule, Traffic};
 use crate::bench::crew::{Crew, CrewPlan, Hosting};
 use sensorctl_cli::error::CliError;
 use sensorctl_cli::open_files;
+use sensorctl_cli::print::output::say;
 use sensorctl_core::params::crowd_factor;
 use sensorctl_runtime::clock::machine_micros;
 
@@ -67,7 +68,7 @@ pub fn warm_up_rate(setting: &Setting) -> f64 {
     setting.rate.min(WARM_UP_DELIVERIES / setting.nodes as f64)
 }
 
-/// Measures a setting.
+/// Measures a setting, at a lower rate if the machine cannot keep its own.
 ///
 /// # Errors
 /// If the gateways do not become one cluster, or an update does not reach all of them.
@@ -100,7 +101,8 @@ pub async fn measure(setting: Setting, effort: Effort, progress: &ProgressBar) -
     let measured = bench.repetitions(effort, progress).await;
     bench.crew.stop().await;
     let repetitions = measured?;
-    Ok(Run::of(setting, bench.frame_bytes, effort.writes, &repetitions))
+    let run = Run::of(setting, bench.frame_bytes, effort.writes, &repetitions);
+    Ok(if bench.setting.rate < setting.rate { run.lowered_to(bench.setting.rate) } else { run })
 }
 
 /// Most open files of one process: both ends of every link and of every plain TCP connection.
@@ -142,7 +144,27 @@ impl Bench {
         if self.raw {
             self.plain(count.min(WARM_UP)).await?;
         }
-        let mut repetitions = Vec::new();
+        let warmed_up = progress.position();
+        loop {
+            let lower = self.setting.lower_rate();
+            if let Some(repetitions) = self.at_rate(effort, lower.is_some(), progress).await? {
+                return Ok(repetitions);
+            }
+            let rate = lower.unwrap_or(self.setting.rate);
+            progress.suspend(|| say(&format!("{}: too many writes began late; trying {rate}/s", self.setting)));
+            self.setting.rate = rate;
+            progress.set_position(warmed_up);
+        }
+    }
+
+    /// All repetitions at the present rate. With `may_give_up`, `None` as soon as too many writes have begun late.
+    async fn at_rate(
+        &mut self,
+        effort: Effort,
+        may_give_up: bool,
+        progress: &ProgressBar,
+    ) -> Result<Option<Vec<Repetition>>, CliError> {
+        let mut repetitions: Vec<Repetition> = Vec::new();
         for i in 0..effort.repetitions {
             progress.set_message(format!("{}: {} of {}", self.setting, i + 1, effort.repetitions));
             let mut repetition = Repetition::default();
@@ -152,10 +174,14 @@ impl Bench {
                     self.turn(count, &mut repetition).await?;
                     progress.inc(count);
                 }
+                let late = repetitions.iter().chain([&repetition]).map(|repetition| repetition.missed).sum();
+                if may_give_up && !is_on_schedule(late, effort.writes * effort.repetitions as u64) {
+                    return Ok(None);
+                }
             }
             repetitions.push(repetition);
         }
-        Ok(repetitions)
+        Ok(Some(repetitions))
     }
 
     async fn turn(&mut self, count: u64, repetition: &mut Repetition) -> Result<(), CliError> {

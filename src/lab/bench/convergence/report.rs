@@ -1,13 +1,13 @@
 //! The HTML page of `--report`: one file that contains its charts and loads nothing.
 
+use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
+use crate::bench::convergence::curve::{Curve, curves};
 use crate::bench::convergence::result::{Report, Run};
-use crate::bench::convergence::setting::Transport;
-use crate::bench::convergence::{MEASURED, compare};
+use crate::bench::convergence::{compare, table};
 use crate::bench::svg::{Axis, Line, STYLE, escape, percent, trim, us};
 use crate::bench::{Percentiles, svg};
-use sensorctl_cli::print::output::duration_us;
 
 /// The whole page. With a baseline, it shows both results.
 pub fn page(report: &Report, baseline: Option<&Report>) -> String {
@@ -18,26 +18,35 @@ pub fn page(report: &Report, baseline: Option<&Report>) -> String {
     );
     let _ = write!(html, "<h1>How long until every node holds an update</h1><p class=\"sub\">{}</p>", lead(report));
     html.push_str(&tiles(report));
-    let measured: Vec<&Run> = report.runs.iter().filter(|run| run.complaint().is_none()).collect();
     html.push_str("<div class=\"charts\">");
-    for series in series(&measured) {
+    let curves = curves(&report.runs, report.sweep);
+    if curves.len() > 1 && curves.iter().any(|curve| curve.runs.len() > 1) {
+        figure(
+            &mut html,
+            if report.sweep { "Flat against hierarchical" } else { "All settings by number of nodes" },
+            &side_by_side(&curves),
+            "From when an update was due until all nodes held it. Medians of the repetitions.",
+        );
+    }
+    for series in &curves {
+        let title = |what: &str| format!("{what}: {}", series.label());
         if series.runs.len() > 1 {
             figure(
                 &mut html,
-                &series.title("Latency by number of nodes"),
+                &title("Latency by number of nodes"),
                 &latency_by_nodes(&series.runs, baseline),
                 "From when an update was due until that share of the nodes held it. Medians of the repetitions.",
             );
         }
         figure(
             &mut html,
-            &series.title("Distribution of the time to all nodes"),
+            &title("Distribution of the time to all nodes"),
             &distribution(&series.runs),
             "Share of the updates that all nodes held within a time.",
         );
         figure(
             &mut html,
-            &series.title("Bytes received per node and update"),
+            &title("Bytes received per node and update"),
             &traffic(&series.runs),
             "All frames, by type: heartbeats, repair and agreement are in it, and weigh more when updates are rare.",
         );
@@ -48,7 +57,7 @@ pub fn page(report: &Report, baseline: Option<&Report>) -> String {
             let chart = svg::heat(run.heat.bins, &run.heat.means(), row, column, us);
             figure(
                 &mut html,
-                &format!("Mean time from each {what} to each, {}", run.setting),
+                &format!("Mean time from each {what} to each, {}", run.as_run()),
                 &chart,
                 "A column that stands out is a node that hears late, a row that stands out one that is heard late.",
             );
@@ -61,7 +70,8 @@ pub fn page(report: &Report, baseline: Option<&Report>) -> String {
         "<footer><p>{}</p><p>Writes were due at fixed times whether or not earlier ones had arrived, and every time counts from \
          when the write was <em>due</em>: a stall is charged to all writes that it delayed. An update counts as held by a \
          node once the node holds it or a newer one of the same writer. All clocks are one: the machine's monotonic clock. \
-         A run that began more than 1% of its writes late shows no figures.</p></footer></main></body></html>",
+         A run that began more than 1% of its writes late was repeated at a lower rate. The ratio is \
+         <em>accepted p50</em>, which counts from when the first node held an update, divided by <em>plain TCP</em>.</p></footer></main></body></html>",
         escape(&report.host.line())
     );
     html
@@ -81,66 +91,24 @@ fn tiles(report: &Report) -> String {
     let mut shown: Vec<&Run> = measured.first().into_iter().chain(measured.last()).copied().collect();
     shown.dedup_by(|a, b| std::ptr::eq(*a, *b));
     for run in shown {
-        let ratio = run.ratio_p50.map(|r| format!(", {r:.1} × plain TCP")).unwrap_or_default();
-        let _ = write!(
-            html,
-            "<div class=\"tile\"><b>{}</b><span>p99 to all, {}{}</span></div>",
-            duration_us(run.to_all.p99_us),
-            escape(&run.setting.to_string()),
-            ratio
-        );
-        let _ = write!(
-            html,
-            "<div class=\"tile\"><b>{:.2}</b><span>data messages per node and update, {}</span></div>",
-            run.data_messages_per_node_update,
-            escape(&run.setting.to_string())
-        );
+        let setting = run.as_run();
+        let p50 = run.shown("p50");
+        tile(&mut html, &run.shown("p99"), &format!("p99 to all, {setting}; the median is {p50}"));
+        if run.ratio_p50.is_some() {
+            let (accepted, raw) = (run.shown("accepted_p50"), run.shown("raw_p50"));
+            let what = format!("{accepted} from accepted to all against {raw}, medians, {setting}");
+            tile(&mut html, &format!("{} × plain TCP", run.shown("ratio")), &what);
+        }
+        if run.data_messages_per_node_update > 0.0 {
+            tile(&mut html, &run.shown("copies"), &format!("messages per update and receiving node, {setting}"));
+        }
     }
     html.push_str("</div>");
     html
 }
 
-/// Runs that differ only in the number of gateways.
-struct Series<'a> {
-    name: String,
-    runs: Vec<&'a Run>,
-}
-
-impl Series<'_> {
-    fn title(&self, what: &str) -> String {
-        if self.name.is_empty() { what.to_owned() } else { format!("{what}: {}", self.name) }
-    }
-}
-
-fn series<'a>(runs: &[&'a Run]) -> Vec<Series<'a>> {
-    let mut all: Vec<Series<'a>> = Vec::new();
-    for &run in runs {
-        let s = &run.setting;
-        let mut name = match s.transport {
-            Transport::Model => "model of push".to_owned(),
-            Transport::Sim => format!("full nodes in virtual time, {}/s", s.rate),
-            real => format!("{}, {}/s", real.as_str(), s.rate),
-        };
-        if s.transport.is_virtual() {
-            let _ = write!(name, ", links of {} ms", s.link_ms);
-        }
-        if s.loss > 0.0 {
-            let _ = write!(name, ", loss {}%", s.loss * 100.0);
-        }
-        if s.regions > 1 {
-            let _ = write!(name, ", {} regions", s.regions);
-        }
-        let _ = write!(name, ", degree {}", s.degree);
-        if s.payload > 0 {
-            let _ = write!(name, ", {} B", s.payload);
-        }
-        match all.iter_mut().find(|series| series.name == name) {
-            Some(series) => series.runs.push(run),
-            None => all.push(Series { name, runs: vec![run] }),
-        }
-    }
-    all.iter_mut().for_each(|series| series.runs.sort_by_key(|run| run.setting.nodes));
-    all
+fn tile(html: &mut String, figure: &str, what: &str) {
+    let _ = write!(html, "<div class=\"tile\"><b>{}</b><span>{}</span></div>", escape(figure), escape(what));
 }
 
 fn count(value: f64) -> String {
@@ -149,6 +117,22 @@ fn count(value: f64) -> String {
 
 fn bytes(value: f64) -> String {
     if value >= 10_000.0 { format!("{} kB", trim(value / 1000.0)) } else { format!("{} B", trim(value)) }
+}
+
+/// Median and p99 of all curves in one chart.
+fn side_by_side(curves: &[Curve<'_>]) -> String {
+    let both = |(i, curve): (usize, &Curve<'_>)| {
+        let line = |what: &str, dashed, points| Line {
+            name: format!("{what}: {}", curve.label()),
+            style: i % 8,
+            dashed,
+            dots: true,
+            points,
+        };
+        let (p50, p99) = (curve.points(|run| run.to_all.p50_us), curve.points(|run| run.to_all.p99_us));
+        [line("p50", false, p50), line("p99", true, p99)]
+    };
+    by_nodes(&curves.iter().enumerate().flat_map(both).collect::<Vec<_>>())
 }
 
 fn latency_by_nodes(runs: &[&Run], baseline: Option<&Report>) -> String {
@@ -161,6 +145,7 @@ fn latency_by_nodes(runs: &[&Run], baseline: Option<&Report>) -> String {
         line("to all, p99", 0, false, &|run| Some(run.to_all.p99_us)),
         line("to all, p50", 1, false, &|run| Some(run.to_all.p50_us)),
         line("to half the nodes, p50", 2, false, &|run| Some(run.to_50.p50_us)),
+        line("from accepted to all, p50", 6, false, &|run| Some(run.accepted_to_all.p50_us)),
         line("plain TCP to all, p50", 3, true, &|run| run.raw_tcp.map(|raw| raw.p50_us)),
     ];
     if let Some(baseline) = baseline {
@@ -169,10 +154,15 @@ fn latency_by_nodes(runs: &[&Run], baseline: Option<&Report>) -> String {
         lines.push(line("baseline p50", 5, true, &|run| old(run, |p| p.p50_us)));
     }
     lines.retain(|line| !line.points.is_empty());
+    by_nodes(&lines)
+}
+
+fn by_nodes(lines: &[Line]) -> String {
     let values = |pick: fn(&(f64, f64)) -> f64| lines.iter().flat_map(move |line| line.points.iter().map(pick));
-    let x = Axis::log(values(|p| p.0), "nodes", count).marked(runs.iter().map(|run| nodes(run)));
+    let sizes: BTreeSet<u64> = values(|p| p.0).map(|nodes| nodes as u64).collect();
+    let x = Axis::log(values(|p| p.0), "nodes", count).marked(sizes.into_iter().map(|nodes| nodes as f64));
     let y = Axis::log(values(|p| p.1), "time", us);
-    svg::lines(&x, &y, &lines)
+    svg::lines(&x, &y, lines)
 }
 
 fn distribution(runs: &[&Run]) -> String {
@@ -227,18 +217,20 @@ fn figure(html: &mut String, title: &str, chart: &str, note: &str) {
 
 fn table(report: &Report, baseline: Option<&Report>) -> String {
     let mut html = String::from("<div class=\"scroll\"><table><thead><tr><th>setting</th>");
-    for column in MEASURED {
+    let columns = table::measured(&report.runs);
+    for column in &columns {
         let _ = write!(html, "<th>{}</th>", escape(column.name()));
     }
     html.push_str("</tr></thead><tbody>");
     for run in &report.runs {
-        let _ = write!(html, "<tr><td>{}</td>", escape(&run.setting.to_string()));
+        let asked = run.lowered_rate.map(|_| format!("<small>{}/s could not be kept</small>", run.setting.rate));
+        let _ = write!(html, "<tr><td>{}{}</td>", escape(&run.as_run().to_string()), asked.unwrap_or_default());
         if let Some(why) = run.complaint() {
-            let _ = write!(html, "<td class=\"bad\" colspan=\"{}\">{}</td></tr>", MEASURED.len(), escape(&why));
+            let _ = write!(html, "<td class=\"bad\" colspan=\"{}\">{}</td></tr>", columns.len(), escape(&why));
             continue;
         }
         let old = baseline.and_then(|baseline| compare::same(baseline, run));
-        for column in MEASURED {
+        for column in &columns {
             let (is, was) = (column.text(run), old.map(|old| column.text(old)));
             let was = was.filter(|was| *was != is).map(|was| format!("<small>was {}</small>", escape(&was)));
             let _ = write!(html, "<td>{}{}</td>", escape(&is), was.unwrap_or_default());
@@ -253,7 +245,7 @@ fn table(report: &Report, baseline: Option<&Report>) -> String {
 mod tests {
     use super::*;
     use crate::bench::convergence::result::Repetition;
-    use crate::bench::convergence::setting::Setting;
+    use crate::bench::convergence::setting::{Setting, Transport};
 
     fn run(nodes: usize) -> Run {
         let setting =
@@ -272,6 +264,7 @@ mod tests {
             host: Default::default(),
             history: false,
             closed: false,
+            sweep: false,
             runs: vec![run(3), run(10), failed],
         };
         let page = page(&report, Some(&report));

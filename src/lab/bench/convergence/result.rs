@@ -27,6 +27,9 @@ pub struct Report {
     /// True if the cluster was closed.
     #[serde(default)]
     pub closed: bool,
+    /// True if each number of gateways was measured flat and in regions.
+    #[serde(default)]
+    pub sweep: bool,
     /// One run for each setting.
     pub runs: Vec<Run>,
 }
@@ -44,8 +47,11 @@ pub struct Run {
     pub repetitions: usize,
     /// Number of writes that began more than one interval late, in all repetitions.
     pub missed_sends: u64,
-    /// False if more than 1% of the writes began late. Then the figures are those of a lower rate.
+    /// False if more than 1% of the writes began late at `rate`. Then the figures are those of a lower rate.
     pub kept_schedule: bool,
+    /// The rate of the figures, if `rate` could not be kept and this one could.
+    #[serde(default)]
+    pub lowered_rate: Option<f64>,
     /// Why there are no figures; `None` if there are.
     pub failed: Option<String>,
     /// Time from when an update was due until it reached all gateways.
@@ -133,6 +139,11 @@ pub const FIGURES: &[Figure<Run>] = &[
     time("raw_p50", |run| us(run.raw_tcp?.p50_us)),
     number("ratio", 2, |run| run.ratio_p50),
     number("messages", 3, |run| Some(run.data_messages_per_node_update)),
+    // The writer receives nothing.
+    number("copies", 2, |run| {
+        let nodes = run.setting.nodes as f64;
+        (nodes > 1.0).then(|| run.data_messages_per_node_update * nodes / (nodes - 1.0))
+    }),
     number("bytes", 0, |run| Some(run.bytes_per_node_update).filter(|bytes| *bytes > 0.0)),
     time("cpu_us", |run| run.cpu_us_per_node_update),
     memory("rss_kib", |run| us(run.rss_per_node_kib?)),
@@ -143,8 +154,10 @@ fn us(value: u64) -> Option<f64> {
     Some(value as f64)
 }
 
-/// If a larger share of the writes begins late, the report says that the rate was not reached.
-const LATE_MAX: f64 = 0.01;
+/// True if at most 1% of all `writes` began late.
+pub fn is_on_schedule(late: u64, writes: u64) -> bool {
+    late * 100 <= writes
+}
 
 impl Run {
     /// A run without figures.
@@ -173,7 +186,8 @@ impl Run {
             writes,
             repetitions: repetitions.len(),
             missed_sends,
-            kept_schedule: missed_sends as f64 <= all_writes as f64 * LATE_MAX,
+            kept_schedule: is_on_schedule(missed_sends, all_writes),
+            lowered_rate: None,
             failed: None,
             to_all: median_of(|r| &r.times.to_all),
             to_99: median_of(|r| &r.times.to_99),
@@ -198,19 +212,38 @@ impl Run {
         }
     }
 
+    /// The same figures, which were measured at `rate` since that of the setting could not be kept.
+    pub fn lowered_to(self, rate: f64) -> Self {
+        Self { kept_schedule: false, lowered_rate: Some(rate).filter(|_| self.kept_schedule), ..self }
+    }
+
+    /// The setting with the rate that was used.
+    pub fn as_run(&self) -> Setting {
+        Setting { rate: self.lowered_rate.unwrap_or(self.setting.rate), ..self.setting }
+    }
+
     /// A figure by its name, for people; a dash if it was not measured, or does not hold for the setting.
     pub fn shown(&self, name: &str) -> String {
         if self.complaint().is_some() { NONE.to_owned() } else { figure::shown(FIGURES, name, self) }
     }
 
-    /// Why the figures do not hold for the settings; `None` if they do.
+    /// Why there are no figures to show; `None` if there are.
     pub fn complaint(&self) -> Option<String> {
         if let Some(why) = &self.failed {
             return Some(why.clone());
         }
         let writes = self.writes * self.repetitions as u64;
-        let why = format!("did not keep its schedule: {} of {writes} writes began late", self.missed_sends);
-        (!self.kept_schedule).then_some(why)
+        let why = format!(
+            "did not keep its schedule at any rate: {} of {writes} writes began late; take fewer gateways or a quieter machine",
+            self.missed_sends
+        );
+        (!self.kept_schedule && self.lowered_rate.is_none()).then_some(why)
+    }
+
+    /// Why the figures do not hold for the setting that was asked for; `None` if they do.
+    pub fn caveat(&self) -> Option<String> {
+        let lowered = |rate| format!("more than 1% of the writes began late, so it was measured at {rate}/s");
+        self.complaint().or(self.lowered_rate.map(lowered))
     }
 }
 

@@ -84,7 +84,22 @@ impl fmt::Display for Setting {
     }
 }
 
+/// Most regions of a sweep.
+const SWEEP_REGIONS_MAX: usize = 10;
+
 impl Setting {
+    /// The same gateways in about as many regions as each has gateways; `None` if they cannot have regions.
+    pub fn in_regions(&self) -> Option<Self> {
+        let regions = ((self.nodes as f64).sqrt().round() as usize).clamp(2, SWEEP_REGIONS_MAX);
+        (self.nodes > 1 && self.transport != Transport::Model).then_some(Self { regions, ..*self })
+    }
+
+    /// The next round rate below this one: 50 after 100, then 20 and 10. `None` from one write a second on.
+    pub fn lower_rate(&self) -> Option<f64> {
+        let round = (0..7).flat_map(|power| [1.0, 2.0, 5.0].map(|digit| digit * 10f64.powi(power)));
+        round.take_while(|rate| *rate <= self.rate / 2.0).last()
+    }
+
     /// Checks that a run with these settings is possible.
     ///
     /// # Errors
@@ -206,6 +221,19 @@ impl<T: FromStr<Err: fmt::Display>> FromStr for List<T> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn rates_are_lowered_in_round_steps_and_not_for_ever() {
+        let lower = |rate: &f64| Setting { rate: *rate, ..Setting::default() }.lower_rate();
+        let rates: Vec<f64> = std::iter::successors(Some(130.0), lower).collect();
+        assert_eq!(rates, [130.0, 50.0, 20.0, 10.0, 5.0, 2.0, 1.0]);
+    }
+
+    #[test]
+    fn the_regions_of_a_sweep_grow_with_the_gateways() {
+        let regions = |nodes| Some(Setting { nodes, ..Setting::default() }.in_regions()?.regions);
+        assert_eq!([1, 3, 10, 30, 100, 1000].map(regions), [None, Some(2), Some(3), Some(5), Some(10), Some(10)]);
+    }
 
     #[test]
     fn a_grid_is_every_combination() {

@@ -1,0 +1,171 @@
+//! Latency by number of gateways: which runs form a curve, and the chart of the curves in the terminal.
+
+use std::fmt::Write as _;
+
+use crate::bench::convergence::result::Run;
+use crate::bench::convergence::setting::Transport;
+use crate::bench::svg::{Axis, trim, us};
+
+/// Size of the chart without its labels, in characters.
+const COLUMNS: usize = 80;
+const ROWS: usize = 16;
+/// Marks of the first curves: a small letter for the median, a capital for p99. Further curves are only on the page.
+const MARKS: &[char] = &['a', 'b', 'c', 'd', 'e', 'f'];
+/// Mark of a place that several points share.
+const SHARED: char = '*';
+/// Mark of the line between two medians.
+const LINE: char = '·';
+
+/// Runs that differ only in the number of gateways, in ascending order of it.
+pub struct Curve<'a> {
+    pub name: String,
+    pub runs: Vec<&'a Run>,
+}
+
+/// The curves of all runs that have figures. In a sweep, the number of regions grows along a curve.
+pub fn curves(runs: &[Run], is_sweep: bool) -> Vec<Curve<'_>> {
+    let mut all: Vec<Curve<'_>> = Vec::new();
+    for run in runs.iter().filter(|run| run.complaint().is_none()) {
+        let name = name(run, is_sweep);
+        match all.iter_mut().find(|curve| curve.name == name) {
+            Some(curve) => curve.runs.push(run),
+            None => all.push(Curve { name, runs: vec![run] }),
+        }
+    }
+    all.iter_mut().for_each(|curve| curve.runs.sort_by_key(|run| run.setting.nodes));
+    all
+}
+
+fn name(run: &Run, is_sweep: bool) -> String {
+    let s = &run.setting;
+    let mut name = match (is_sweep, s.regions) {
+        (true, 1) => "flat, ".to_owned(),
+        (true, _) => "hierarchical, ".to_owned(),
+        (false, 1) => String::new(),
+        (false, regions) => format!("{regions} regions, "),
+    };
+    let _ = match s.transport {
+        Transport::Model => write!(name, "model of push"),
+        Transport::Sim => write!(name, "full nodes in virtual time, {}/s", s.rate),
+        real => write!(name, "{}, {}/s", real.as_str(), s.rate),
+    };
+    if s.transport.is_virtual() {
+        let _ = write!(name, ", links of {} ms", s.link_ms);
+    }
+    if s.loss > 0.0 {
+        let _ = write!(name, ", loss {}%", s.loss * 100.0);
+    }
+    let _ = write!(name, ", degree {}", s.degree);
+    if s.payload > 0 {
+        let _ = write!(name, ", {} B", s.payload);
+    }
+    name
+}
+
+impl Curve<'_> {
+    /// Its name, with the points that were measured at a lower rate.
+    pub fn label(&self) -> String {
+        let lowered =
+            self.runs.iter().filter_map(|run| Some(format!("N={} at {}/s", run.setting.nodes, run.lowered_rate?)));
+        let lowered: Vec<String> = lowered.collect();
+        if lowered.is_empty() { self.name.clone() } else { format!("{} ({})", self.name, lowered.join(", ")) }
+    }
+
+    /// Number of gateways and time in µs of each run.
+    pub fn points(&self, pick: fn(&Run) -> u64) -> Vec<(f64, f64)> {
+        self.runs.iter().map(|run| (run.setting.nodes as f64, pick(run) as f64)).collect()
+    }
+}
+
+/// Median and p99 of the time to all, on logarithmic axes; `None` unless a curve has two points.
+pub fn chart(curves: &[Curve<'_>]) -> Option<String> {
+    curves.iter().find(|curve| curve.runs.len() > 1)?;
+    let runs = || curves.iter().take(MARKS.len()).flat_map(|curve| &curve.runs);
+    let x = Axis::log(runs().map(|run| run.setting.nodes as f64), "", trim);
+    let y = Axis::log(runs().flat_map(|run| [run.to_all.p50_us as f64, run.to_all.p99_us as f64]), "", us);
+    let column = |nodes: f64| (x.place(nodes) * (COLUMNS - 1) as f64).round() as usize;
+    let row = |time: f64| ((1.0 - y.place(time)) * (ROWS - 1) as f64).round() as usize;
+    let cells = |curve: &Curve<'_>, pick| -> Vec<(usize, usize)> {
+        curve.points(pick).into_iter().map(|(nodes, time)| (column(nodes), row(time))).collect()
+    };
+    let mut grid = [[' '; COLUMNS]; ROWS];
+    let mut legend = String::new();
+    for (curve, &mark) in curves.iter().zip(MARKS) {
+        let (medians, capital) = (cells(curve, |run| run.to_all.p50_us), mark.to_ascii_uppercase());
+        medians.windows(2).for_each(|pair| draw_line(&mut grid, pair[0], pair[1]));
+        for (points, mark) in [(medians, mark), (cells(curve, |run| run.to_all.p99_us), capital)] {
+            for (column, row) in points {
+                let cell = &mut grid[row][column];
+                *cell = if [' ', LINE].contains(cell) { mark } else { SHARED };
+            }
+        }
+        let _ = write!(legend, "\n{mark} p50, {capital} p99: {}", curve.label());
+    }
+    if grid.as_flattened().contains(&SHARED) {
+        let _ = write!(legend, "\n{SHARED} several points");
+    }
+    let mut text = String::from("time to all gateways\n");
+    let ticks = y.ticks();
+    for (at, cells) in grid.iter().enumerate() {
+        let (label, edge) =
+            ticks.iter().find(|tick| row(**tick) == at).map_or((String::new(), '│'), |tick| (us(*tick), '┤'));
+        let _ = writeln!(text, "{}", format!("{label:>8} {edge}{}", String::from_iter(cells)).trim_end());
+    }
+    let mut sizes: Vec<usize> = runs().map(|run| run.setting.nodes).collect();
+    sizes.sort_unstable();
+    let mut labels = String::new();
+    for nodes in sizes {
+        let label = nodes.to_string();
+        let begin = column(nodes as f64).saturating_sub(label.len() / 2);
+        // A label that would touch the one before is left out.
+        if labels.is_empty() || begin > labels.len() {
+            labels = format!("{labels:begin$}{label}");
+        }
+    }
+    Some(format!("{text}{:8} └{}\n{:>8}  {labels}{legend}", "", "─".repeat(COLUMNS), "gateways"))
+}
+
+/// Fills the empty cells between two points, of which `from` is the left one.
+fn draw_line(grid: &mut [[char; COLUMNS]; ROWS], from: (usize, usize), to: (usize, usize)) {
+    for column in from.0 + 1..to.0 {
+        let share = (column - from.0) as f64 / (to.0 - from.0) as f64;
+        let row = (from.1 as f64 + share * (to.1 as f64 - from.1 as f64)).round() as usize;
+        if grid[row][column] == ' ' {
+            grid[row][column] = LINE;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::bench::convergence::setting::Setting;
+    use crate::bench::convergence::table::WIDTH;
+
+    fn run(nodes: usize, regions: usize, p50_us: u64) -> Run {
+        let mut run = Run::of(Setting { nodes, regions, rate: 100.0, ..Setting::default() }, 0, 0, &[]);
+        (run.to_all.p50_us, run.to_all.p99_us) = (p50_us, 3 * p50_us);
+        run
+    }
+
+    #[test]
+    fn a_sweep_has_two_curves_that_rise_to_the_right() {
+        let runs = [run(3, 1, 100), run(1000, 1, 20_000).lowered_to(20.0), run(3, 2, 1000), run(1000, 10, 200_000)];
+        assert_eq!((curves(&runs, true).len(), curves(&runs, false).len()), (2, 3));
+        let chart = chart(&curves(&runs, true)).unwrap();
+        let places = |mark: char| -> Vec<usize> {
+            let rows = chart.lines().filter_map(|line| line.split_once(['│', '┤']));
+            rows.filter_map(|(_, cells)| cells.chars().position(|cell| cell == mark)).collect()
+        };
+        for mark in ['a', 'A', 'b', 'B'] {
+            assert!(matches!(places(mark)[..], [upper, lower] if upper > lower), "{mark}\n{chart}");
+        }
+        assert!(chart.contains("flat, tcp, 100/s, degree 0 (N=1000 at 20/s)"), "{chart}");
+        assert!(chart.lines().all(|line| line.chars().count() <= WIDTH), "{chart}");
+    }
+
+    #[test]
+    fn single_points_make_no_chart() {
+        assert_eq!(chart(&curves(&[run(3, 1, 100), run(3, 2, 100)], false)), None);
+    }
+}

@@ -1,0 +1,149 @@
+//! The table of results, and the notes below it.
+
+use crate::bench::convergence::result::{Report, Run};
+use crate::bench::convergence::setting::Transport;
+use sensorctl_cli::print::output;
+use sensorctl_cli::print::output::{Column, NONE, duration_us, number, say, text, wide};
+use sensorctl_cli::print::wrap;
+
+/// Columns of the terminal that table, chart and notes fit into.
+pub const WIDTH: usize = 100;
+
+/// Columns that say what was measured.
+const SETTING: &[Column<Run>] = &[
+    text("transport", |run| run.setting.transport.as_str().to_owned()),
+    number("nodes", |run| run.setting.nodes.to_string()),
+    number("regions", |run| run.setting.regions.to_string()),
+    wide(number("processes", |run| run.setting.processes.to_string())),
+    wide(number("degree", |run| run.setting.degree.to_string())),
+    number("rate", |run| match run.setting.transport {
+        Transport::Model => NONE.to_owned(),
+        _ => format!("{}/s", run.as_run().rate),
+    }),
+    wide(number("payload", |run| run.setting.payload.to_string())),
+];
+
+/// Columns of figures, for the table and for the page of `--report`.
+const MEASURED: &[Column<Run>] = &[
+    number("p50 to all", |run| run.shown("p50")),
+    wide(number("p90", |run| run.shown("p90"))),
+    number("p99", |run| run.shown("p99")),
+    wide(number("max", |run| run.shown("max"))),
+    wide(number("p50 to 50%", |run| run.shown("to_50_p50"))),
+    wide(number("p99 to 99%", |run| run.shown("to_99_p99"))),
+    wide(number("own region p50", |run| run.shown("own_p50"))),
+    wide(number("own region p99", |run| run.shown("own_p99"))),
+    wide(number("other regions p50", |run| run.shown("others_p50"))),
+    wide(number("other regions p99", |run| run.shown("others_p99"))),
+    number("accepted p50", |run| run.shown("accepted_p50")),
+    number("plain TCP", |run| run.shown("raw_p50")),
+    number("ratio", |run| run.shown("ratio")),
+    number("copies", |run| run.shown("copies")),
+    wide(number("messages", |run| run.shown("messages"))),
+    wide(number("bytes", |run| run.shown("bytes"))),
+    wide(number("CPU", |run| run.shown("cpu_us"))),
+    wide(number("memory", |run| run.shown("rss_kib"))),
+    wide(number("late", |run| run.missed_sends.to_string())),
+];
+
+/// The columns of figures that at least one run has.
+pub fn measured(runs: &[Run]) -> Vec<Column<Run>> {
+    MEASURED.iter().filter(|column| runs.iter().any(|run| column.text(run) != NONE)).copied().collect()
+}
+
+/// A row for each run.
+pub fn runs(runs: &[Run], wide: bool) -> String {
+    output::table(&[SETTING, &measured(runs)].concat(), runs, wide)
+}
+
+/// Prints a paragraph on standard error.
+pub fn note(text: &str) {
+    say(&wrap::folded(text, WIDTH).join("\n"));
+}
+
+/// What does not fit into the table.
+pub fn notes(report: &Report) -> Vec<String> {
+    let mut notes = vec![report.host.line()];
+    if let Some(run) = report.runs.iter().find(|run| run.failed.is_none()) {
+        notes.push(format!(
+            "Medians of {} repetitions of {} writes, from when each write was due. ACCEPTED counts from when the first \
+             gateway held it. COPIES is the number of messages that brought it to each other gateway.",
+            run.repetitions, run.writes
+        ));
+    }
+    if report.runs.iter().any(|run| run.raw_tcp.is_some()) {
+        notes.push("RATIO is ACCEPTED P50 divided by PLAIN TCP, the median from a send to as many receivers.".into());
+    }
+    if let Some(run) = report.runs.iter().find(|run| run.setting.transport.is_virtual()) {
+        notes.push(format!(
+            "sim and model: virtual time, links of {} ms on average ({} ms between regions); model is push alone, a model \
+             and no measurement",
+            run.setting.link_ms, run.setting.far_ms
+        ));
+    }
+    for model in report.runs.iter().filter(|run| run.setting.transport == Transport::Model) {
+        let full = report.runs.iter().find(|run| is_full_twin(run, model));
+        if let Some(full) = full.filter(|full| full.complaint().is_none()) {
+            let (ours, theirs) = (model.to_all.p50_us, full.to_all.p50_us.max(1));
+            let ratio = ours as f64 / theirs as f64;
+            notes.push(format!("N={}: the model's P50 TO ALL is {ratio:.2} times that of sim", model.setting.nodes));
+        }
+    }
+    for run in &report.runs {
+        if let Some((own, others)) = run.own_region.zip(run.other_regions).filter(|_| run.complaint().is_none()) {
+            notes.push(format!(
+                "{}: own region p50 {} p99 {}, other regions p50 {} p99 {}",
+                run.as_run(),
+                duration_us(own.p50_us),
+                duration_us(own.p99_us),
+                duration_us(others.p50_us),
+                duration_us(others.p99_us)
+            ));
+        }
+    }
+    notes.extend(report.runs.iter().filter_map(|run| Some(format!("{}: {}", run.setting, run.caveat()?))));
+    notes
+}
+
+/// True if `run` has simulated full gateways with the same settings as the run of the model.
+fn is_full_twin(run: &Run, model: &Run) -> bool {
+    let (full, model) = (&run.setting, &model.setting);
+    full.transport == Transport::Sim
+        && (full.nodes, full.degree, full.regions) == (model.nodes, model.degree, model.regions)
+        && (full.link_ms, full.jitter, full.loss) == (model.link_ms, model.jitter, model.loss)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::bench::convergence::result::Repetition;
+    use crate::bench::convergence::setting::Setting;
+
+    fn run() -> Run {
+        let setting = Setting { nodes: 3, regions: 1, rate: 1_000_000.0, ..Setting::default() };
+        let mut repetition = Repetition { raw: vec![200], ..Repetition::default() };
+        repetition.times.to_all.record(999_000).unwrap();
+        repetition.times.accepted_to_all.record(300).unwrap();
+        repetition.received.0.insert("SENSOR_UPDATE".into(), (200, 0));
+        Run::of(setting, 200, 100, &[repetition])
+    }
+
+    fn cells(table: &str) -> Vec<&str> {
+        table.lines().nth(1).unwrap().split("  ").map(str::trim).filter(|cell| !cell.is_empty()).collect()
+    }
+
+    #[test]
+    fn the_table_fits_and_shows_both_sides_of_its_ratio() {
+        let table = runs(&[run()], false);
+        assert!(table.lines().all(|line| line.chars().count() <= WIDTH), "{table}");
+        assert_eq!(cells(&table)[6..], ["300 µs", "200 µs", "1.50", "1.00"], "{table}");
+    }
+
+    #[test]
+    fn a_lowered_rate_is_shown_with_its_figures() {
+        let lowered = run().lowered_to(20.0);
+        assert!(lowered.caveat().unwrap().contains("measured at 20/s") && !lowered.kept_schedule);
+        let table = runs(&[lowered], false);
+        assert_eq!((cells(&table)[3], cells(&table)[6]), ("20/s", "300 µs"), "{table}");
+    }
+}
