@@ -10,6 +10,7 @@ use crate::id::{Channel, Hash, LinkId, NodeId, PersistSeq, RegionId, RequestId, 
 use crate::keeping::Block;
 use crate::ledger::rules::RuleSet;
 use crate::message::content::Content;
+use crate::message::probe::Arrival;
 use crate::message::{Message, QueryMessage};
 use crate::reading::Reading;
 use crate::roster::{Closed, Grant, Newcomer, NotAdmitted, Welcome};
@@ -109,6 +110,9 @@ pub enum Command {
     OffHours { receivers: BTreeSet<String> },
     /// A test message has reached this receiver of this node.
     ReceiverWorks { name: String },
+    /// Write a probe, and answer when it is known to have reached the `awaited` nodes, or after `timeout`.
+    #[doc(hidden)]
+    Probe { timeout: Duration, awaited: Vec<NodeId> },
 }
 
 /// When a write is acknowledged.
@@ -137,6 +141,9 @@ pub enum Reply {
     Latest { latest: Option<crate::hard_state::Position> },
     /// The gateway is let in, and this is what it needs to know.
     Admitted(Box<Welcome>),
+    /// The nodes that a probe is known to have reached, by name. Times count from when it was written.
+    #[doc(hidden)]
+    Probed { arrivals: Vec<Arrival> },
     /// Done.
     Done,
     /// Only the leader can do it. This is the leader, as far as this node knows.
@@ -247,6 +254,10 @@ pub enum RefusedCommand {
     /// The leader cannot use these rules.
     #[error("the rules are refused: {0}")]
     Rules(String),
+    /// The limits on probes are reached.
+    #[doc(hidden)]
+    #[error("too many probes are under way; send fewer a second, or wait for another measurement to end")]
+    TooManyProbes,
     /// This node stopped leading before it was done.
     #[error("this node stopped leading before it could answer; try again")]
     Deposed,

@@ -48,6 +48,8 @@ pub mod gossip;
 pub mod liveness;
 pub mod history;
 pub mod queries;
+#[doc(hidden)]
+pub mod probes;
 // Floor 4: what spans regions.
 pub mod hierarchy;
 // Floor 5: the whole.

@@ -48,6 +48,10 @@ pub struct NodeInfo {
     /// True if it answers and passes on `QUERY`. An older version does not.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub queries: bool,
+    /// True if it answers probes, and passes `PROBE_ANSWER` on. An older version does not.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub probes: bool,
     /// True if it signs its entries while the cluster has an outpost. An older version does not.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub signs: bool,
@@ -317,6 +321,14 @@ pub struct Upgrade {
     pub finished: u32,
 }
 
+/// `@probe`: the writer measures how long this entry takes to each node.
+#[doc(hidden)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Probe {
+    /// How long the writer waits for answers.
+    pub timeout_ms: u64,
+}
+
 /// All system channels begin with this, and so they stand together in the order of names.
 pub const FIRST: &str = "@";
 /// Channel of [`NodeInfo`].
@@ -351,6 +363,9 @@ pub const UPGRADE: &str = "@upgrade";
 /// Channel of [`UplinkReport`].
 #[doc(hidden)]
 pub const UPLINK: &str = "@uplink";
+/// Channel of [`Probe`].
+#[doc(hidden)]
+pub const PROBE: &str = "@probe";
 /// Channel of [`Waiting`].
 pub const WAITING: &str = "@waiting";
 /// Channels of [`Serving`] begin with this, and end with a digest of the target.
@@ -430,6 +445,9 @@ pub enum Meaning {
     Turn(Turn),
     /// `@upgrade`.
     Upgrade(Upgrade),
+    /// `@probe`.
+    #[doc(hidden)]
+    Probe(Probe),
     /// `@output/<target>`.
     Serving(Serving),
     /// `@forget/<node>`.
@@ -478,6 +496,7 @@ fn understand_any(channel: &Channel, value: &Value) -> Result<Meaning, ValueErro
         TELL => Meaning::Tell(value.read().map_err(json)?),
         WAITING => Meaning::Waiting(value.read().map_err(json)?),
         TURN => Meaning::Turn(value.read().map_err(json)?),
+        PROBE => Meaning::Probe(value.read().map_err(json)?),
         UPGRADE => Meaning::Upgrade(value.read().map_err(json)?),
         other => match (other.strip_prefix(SUSPECT), other.strip_prefix(FORGET)) {
             (Some(node), _) => Meaning::Suspect(name(node)?, value.read().map_err(json)?),

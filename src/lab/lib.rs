@@ -18,7 +18,7 @@ use sensorctl_cli::error::CliError;
 // A doc comment here would become the description in `--help`.
 #[derive(Subcommand)]
 pub enum Verb {
-    /// Measure a cluster of real processes on this machine
+    /// Measure gateways on this machine, or convergence in the running cluster
     Bench(bench::BenchArgs),
     /// Measure latency under load through the API of a running cluster
     Load(Box<load::LoadArgs>),

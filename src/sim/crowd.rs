@@ -10,9 +10,9 @@ use std::collections::BTreeMap;
 
 use crate::queue::Queue;
 use sensorctl_core::effect::Effect;
-use sensorctl_core::event::Event;
+use sensorctl_core::event::{Command, Event, Reply};
 use sensorctl_core::hard_state::{Record, Recovered, StoreIdentity};
-use sensorctl_core::id::{Channel, Hash, LinkId, NodeId, PersistSeq, RegionId, StoreId};
+use sensorctl_core::id::{Channel, Hash, LinkId, NodeId, PersistSeq, RegionId, RequestId, StoreId};
 use sensorctl_core::message::Message;
 use sensorctl_core::message::content::Content;
 use sensorctl_core::node::Node;
@@ -165,6 +165,8 @@ pub struct Crowd {
     held: Vec<Vec<(u64, usize, u64)>>,
     /// What was sent since the last [`Crowd::take_traffic`].
     traffic: Traffic,
+    /// Answers to commands since the last [`Crowd::take_replies`].
+    replies: Vec<(RequestId, Reply)>,
     onlooker: Option<Onlooker>,
     scratch: Vec<u8>,
     steps: u64,
@@ -189,6 +191,7 @@ impl Crowd {
             channel: Channel::new("bench").expect("a good name"),
             held: vec![Vec::new(); plan.nodes],
             traffic: Traffic::new(),
+            replies: Vec::new(),
             onlooker: None,
             scratch: Vec::new(),
             steps: 0,
@@ -231,6 +234,18 @@ impl Crowd {
     /// Lets a gateway write an update at a later time. The value of the reading is the number of the update.
     pub fn write_at(&mut self, at_us: u64, node: usize, update: Reading) {
         self.queue.at(at_us, CrowdEvent::Write { node, update: Box::new(update) });
+    }
+
+    /// Hands a gateway a command of a client.
+    #[doc(hidden)]
+    pub fn ask(&mut self, node: usize, request: RequestId, command: Command) {
+        self.step(node, Event::Asked { request, command });
+    }
+
+    /// Takes the answers to commands.
+    #[doc(hidden)]
+    pub fn take_replies(&mut self) -> Vec<(RequestId, Reply)> {
+        std::mem::take(&mut self.replies)
     }
 
     /// What the wall clocks show at a virtual time.
@@ -391,7 +406,8 @@ impl Crowd {
                 }
             }
             Effect::Notice(notice) => self.show(node, Activity::Notice(&notice)),
-            Effect::Reply { .. } | Effect::Roster { .. } | Effect::Tell { .. } | Effect::Query { .. } => {}
+            Effect::Reply { request, reply } => self.replies.push((request, reply)),
+            Effect::Roster { .. } | Effect::Tell { .. } | Effect::Query { .. } => {}
             Effect::Stop { why } => panic!("n{node} stops in a crowd without faults: {why:?}"),
         }
     }
@@ -453,6 +469,9 @@ fn keep(member: &mut Gateway, record: Record) {
 }
 
 #[cfg(test)]
+mod probe_tests;
+
+#[cfg(test)]
 mod tests {
     use super::*;
 
@@ -468,7 +487,7 @@ mod tests {
     }
 
     /// A crowd in which every gateway has joined and written three updates.
-    fn taught(plan: Plan) -> Crowd {
+    pub(super) fn taught(plan: Plan) -> Crowd {
         let mut crowd = Crowd::new(plan, 1000);
         while !crowd.is_whole() {
             assert!(crowd.now() < 60_000_000, "the gateways never hold the same");

@@ -87,6 +87,24 @@ fn flat_and_hierarchical_are_drawn_in_the_terminal_and_on_the_page() {
 }
 
 #[test]
+fn the_running_cluster_is_measured_and_a_stopped_gateway_is_named() {
+    let c = Cluster::start();
+    let page = c.home.path().join("live.html");
+    let live = ["--node", "gw-1", "bench", "convergence", "--live", "--writes", "10", "--rate", "20"];
+    let said = c.ok(&[&live[..], &["--timeout", "1m", "--report", page.to_str().unwrap()]].concat());
+    assert!(said.contains("live") && said.contains("3 of 3"), "{said}");
+    assert!(std::fs::read_to_string(&page).unwrap().contains("Slowest link: "));
+    assert!(!c.ok(&["--node", "gw-2", "get", "**", "-o", "json"]).contains("@probe"));
+
+    c.ok(&["cluster", "kill", "gw-3"]);
+    let said = c.fails(4, &[&live[..], &["--timeout", "1s", "--threshold", "p99<100s"]].concat());
+    assert!(said.contains("gw-3 (10 of 10 probes)"), "{said}");
+    for wrong in [&["--live", "--nodes", "5"][..], &["--timeout", "1s"], &["--live", "--timeout", "1h"]] {
+        c.fails(2, &[&["bench", "convergence"], wrong].concat());
+    }
+}
+
+#[test]
 fn failover_is_measured_from_the_kill_to_the_next_commit() {
     let c = Cluster::prepare();
     let report = c.json(&["bench", "failover", "--kills", "2"]);

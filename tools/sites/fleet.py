@@ -10,6 +10,7 @@ import re
 import shutil
 import signal
 import subprocess
+import sys
 import tempfile
 import time
 from collections.abc import Callable, Iterator
@@ -21,6 +22,8 @@ COMMAND_TIMEOUT = 90
 FIREWALL = """table ip firewall { chain forward { type filter hook forward priority 0;
   ct state established accept; ip daddr 10.77.0.0/16 tcp dport 7401 accept; reject; }; }"""
 NAT = 'table ip nat { chain postrouting { type nat hook postrouting priority 100; oifname "eth0" masquerade; }; }'
+DELAY = """table ip delay { chain prerouting { type nat hook prerouting priority -100;
+  iifname "lan" ip daddr 10.77.0.0/16 tcp dport 7401 dnat to 192.168.1.1:7400; }; }"""
 
 
 def run(command: str, text: str | None = None) -> str:
@@ -132,6 +135,14 @@ class Fleet:
             run(f"ip -n {router} link set {name} master lan")
             machines.append(self.machine(name, region, namespace))
         return machines
+
+    def delay_uplink(self, region: str, out_ms: int, back_ms: int) -> None:
+        """Delays the connections that a site makes from now on. The relay ends with the site's router."""
+        router = next(namespace for namespace in self.namespaces if namespace.endswith(f"-{region}"))
+        command = ["ip", "netns", "exec", router, sys.executable, str(Path(__file__).with_name("delay.py"))]
+        relay = subprocess.Popen([*command, "7400", str(out_ms), str(back_ms)], stdout=subprocess.PIPE)
+        assert relay.stdout and relay.stdout.readline(), "the relay does not start"
+        run(f"ip netns exec {router} nft -f -", DELAY)
 
     @contextlib.contextmanager
     def without_uplink(self, region: str) -> Iterator[None]:

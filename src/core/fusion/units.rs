@@ -359,8 +359,8 @@ mod tests {
         let spellings = [
             ("°C", "C c ℃ ºC ˚C degC deg_C degc Cel celsius Celsius CELSIUS celcius °c 'C"),
             ("°F", "F ℉ ºF degF fahrenheit"),
-            ("µg/m³", "\u{b5}g/m³ \u{3bc}g/m³ ug/m3 ug/m^3 \u{b5}g/m3 UG/E3"),
-            ("m³", "m3 m^3 E3"),
+            ("µg/m³", "\u{b5}g/m³ \u{3bc}g/m³ ug/m3 ug/m^3 \u{b5}g/m3 UG/M3"),
+            ("m³", "m3 m^3 M3"),
             ("kWh", "KWH kwh kW·h kW*h"),
             ("%", "%RH %rh percent pct ％"),
             ("hPa", "hpa HPA"),

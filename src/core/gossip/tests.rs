@@ -133,6 +133,7 @@ fn info(region: &str) -> NodeInfo {
         key: None,
         region_label: None,
         queries: false,
+        probes: false,
         signs: false,
         confirms: false,
         regional: false,

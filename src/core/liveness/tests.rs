@@ -44,6 +44,7 @@ impl World {
             key: None,
             region_label: None,
             queries: false,
+            probes: false,
             signs: false,
             confirms: false,
             regional: false,

@@ -15,6 +15,8 @@ pub mod query;
 pub mod news;
 #[doc(hidden)]
 pub mod uplink;
+#[doc(hidden)]
+pub mod probe;
 mod quick;
 
 use serde::{Deserialize, Serialize};
@@ -25,6 +27,7 @@ use content::{CheckpointBody, CheckpointFetch};
 use gossip::{Confirm, Graft, Prune, Release, SensorUpdate, StateDigest, StateRequest, StateUpdate};
 use history::{HistoryBlock, HistoryConfirm, HistoryFetch, HistoryReturn, HistoryTail};
 use news::{RegionNews, RegionNewsAck};
+use probe::ProbeAnswer;
 use query::{Query, QueryAnswer};
 use relay::{Relay, RelayAnswer};
 use session::{ErrorMessage, Hello, Keepalive};
@@ -203,6 +206,12 @@ messages! {
         Query(Query) = "QUERY",
         /// A part of the answer on its way back.
         QueryAnswer(QueryAnswer) = "QUERY_ANSWER",
+    }
+    /// Measuring how long entries take.
+    #[doc(hidden)]
+    Probe(ProbeMessage) {
+        /// When a probe has reached the sender, and those behind it.
+        ProbeAnswer(ProbeAnswer) = "PROBE_ANSWER",
     }
 }
 

@@ -36,6 +36,7 @@ impl Node {
             Command::OffHours { receivers } => self.on_off_hours(cx, request, receivers),
             Command::ReceiverWorks { name } => self.on_receiver_works(cx, request, &name),
             Command::Close { closed } => self.on_close(cx, request, closed),
+            Command::Probe { timeout, awaited } => self.on_probe_asked(cx, request, timeout, awaited),
             Command::TakeTurn => self.on_take_turn(cx, request),
             Command::FinishUpgrade => self.on_finish_upgrade(cx, request),
         }

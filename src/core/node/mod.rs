@@ -11,7 +11,8 @@
 //! The other files pass facts between them: [`agreement`] those of groups and archive, [`spreading`] those of gossip,
 //! [`access`] those of the roster, [`history`] those of the past, [`alarms`] what people are told, [`alone`] the same while nobody
 //! leads, [`top`] those of the top level, [`turns`] who may restart. [`commands`] carries out what clients ask, [`queries`] routes
-//! requests for other gateways, [`quiet`], [`news`] and [`metered`] keep the traffic between regions low, [`rules`] has the agreed rules, and [`viewing`] makes what is shown.
+//! requests for other gateways, [`quiet`], [`news`] and [`metered`] keep the traffic between regions low, [`probes`] measures
+//! spreading, [`rules`] has the agreed rules, and [`viewing`] makes what is shown.
 
 mod access;
 mod alarms;
@@ -36,6 +37,7 @@ mod commands;
 mod delivery;
 mod history;
 mod queries;
+mod probes;
 mod viewing;
 #[cfg(test)]
 mod tests;
@@ -59,6 +61,7 @@ use crate::id::{ClusterId, GroupId, LinkId, NodeId, PersistSeq, Voter};
 use crate::message::{Message, SessionMessage};
 use crate::notice::Notice;
 use crate::params::Params;
+use crate::probes::Probes;
 use crate::queries::Queries;
 use crate::replica::Replica;
 use crate::rng::Rng;
@@ -107,6 +110,7 @@ pub struct Node {
     ruling: Ruling,
     turns: Turns,
     queries: Queries,
+    probes: Probes,
     /// What this node has last published of each target of outputs. Unlike the entries, it does not expire.
     deliveries: VecMap<Channel, Serving>,
     /// `None` if the driver keeps no history.
@@ -149,6 +153,7 @@ impl Node {
             ruling: Ruling::new(&params),
             turns: Turns::default(),
             queries: Queries::default(),
+            probes: Probes::new(&params),
             deliveries: VecMap::new(),
             history: recovered.history.map(|found| History::recover(&me, params.history.clone(), found)),
             leave_due: Mono::NEVER,
@@ -187,6 +192,7 @@ impl Node {
         }
         for effect in &cx.fx[before..] {
             if let Effect::Send { link, message, .. } = effect {
+                self.probes.on_sent(now.mono, *link, message);
                 self.sharing.on_sent(now.mono, *link);
                 self.count_metered(now.mono, *link, message);
             } else if let Effect::Changed { key, entry } = effect {
@@ -298,6 +304,7 @@ impl Node {
             self.region.deadline(),
             self.hierarchy.as_ref().map_or(Mono::NEVER, Hierarchy::deadline),
             self.clients.deadline(),
+            self.probes.deadline(),
             self.history.as_ref().map_or(Mono::NEVER, History::deadline),
         ];
         parts.into_iter().fold(self.leave_due, Mono::min)
@@ -319,6 +326,7 @@ impl Node {
         }
         self.sharing.on_deadline(cx, self.region.part());
         self.confirm_again(cx);
+        self.answer_probes(cx);
         if let Some(history) = self.history.as_mut().filter(|history| history.deadline() <= cx.now.mono) {
             history.on_deadline(cx);
         }
@@ -395,6 +403,7 @@ impl Node {
                 if self.access.is_outpost_on(link) {
                     self.verify_entries(cx, link, &mut message);
                 }
+                self.probes.on_gossip(&message);
                 self.sharing.on_message(cx, link, message);
             }
             Message::Agreement(message) if self.is_heard(cx, link, is_in_use, kind) => {
@@ -418,6 +427,9 @@ impl Node {
             Message::Uplink(message) if self.is_heard(cx, link, is_in_use, kind) => {
                 self.on_uplink_message(cx, link, message);
             }
+            Message::Probe(message) if self.is_heard(cx, link, is_in_use, kind) => {
+                self.on_probe_message(cx, link, message);
+            }
             // These came on a link that is no longer in use. Repair brings what they contained.
             Message::Gossip(_)
             | Message::Agreement(_)
@@ -426,6 +438,7 @@ impl Node {
             | Message::Uplink(_)
             | Message::Access(_)
             | Message::History(_)
+            | Message::Probe(_)
             | Message::Query(_) => {}
         }
     }

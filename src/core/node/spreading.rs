@@ -138,6 +138,7 @@ impl Node {
                     history.on_chains(cx, &key.origin, chains);
                 }
             }
+            Meaning::Probe(probe) => self.on_probe(cx, from, &key.origin, entry.stamp, probe),
             Meaning::Upgrade(upgrade) => finish_upgrade(cx, upgrade),
             Meaning::Forget(node, forget) => self.sharing.forget(cx, node, forget.up_to, self.region.part()),
             Meaning::ForgetChannel(forget) => self.sharing.on_channel_forgotten(cx, forget),

@@ -9,6 +9,7 @@ mod history;
 mod lasting;
 mod metered;
 mod own;
+mod probes;
 mod queries;
 mod quiet;
 mod set_back;

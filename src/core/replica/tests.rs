@@ -44,6 +44,7 @@ fn info(n: u8) -> system::NodeInfo {
         key: None,
         region_label: None,
         queries: false,
+        probes: false,
         signs: false,
         confirms: false,
         regional: false,

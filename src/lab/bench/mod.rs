@@ -1,4 +1,4 @@
-//! `sensorctl bench`: measures gateways on this machine.
+//! `sensorctl bench`: measures gateways that it starts on this machine, or a running cluster.
 
 mod catchup;
 mod checkpoint;
@@ -34,7 +34,7 @@ pub struct BenchArgs {
 
 #[derive(Subcommand)]
 enum Benchmark {
-    /// Time from a write on a random gateway until all gateways hold it, for many settings
+    /// Time from a write on a random gateway until all gateways hold it, for many settings or in the running cluster
     Convergence(Box<convergence::ConvergenceArgs>),
     /// Time from killing a leader, or a whole leading region, until the next checkpoint is committed
     Failover(failover::FailoverArgs),
@@ -59,7 +59,8 @@ enum Benchmark {
 }
 
 pub fn run(cx: &Context, args: BenchArgs) -> Result<(), CliError> {
-    if !matches!(args.what, Benchmark::Worker) {
+    let is_live = matches!(&args.what, Benchmark::Convergence(args) if args.is_live());
+    if !is_live && !matches!(args.what, Benchmark::Worker) {
         crate::profile::warn_if_unoptimized();
     }
     match args.what {

@@ -11,6 +11,8 @@ pub mod history_csv;
 pub mod model;
 pub mod overview;
 #[doc(hidden)]
+pub mod probes;
+#[doc(hidden)]
 pub mod rules;
 #[doc(hidden)]
 pub mod uplink;

@@ -112,7 +112,7 @@ impl Cluster {
             // The machine has been set up anew since it asked.
             Reply::Admitted(_) | Reply::Refused { why: RefusedCommand::NotAdmitted(_) } => {}
             Reply::Refused { .. } => self.queue.after(TRY_AGAIN_US, SimEvent::Start { member }),
-            Reply::Put { .. } | Reply::Latest { .. } | Reply::Redirect { .. } => {}
+            Reply::Put { .. } | Reply::Latest { .. } | Reply::Probed { .. } | Reply::Redirect { .. } => {}
         }
         None
     }

@@ -192,7 +192,7 @@ impl Cluster {
                 self.oracles.history.refused(id);
             }
             Reply::Done if matches!(operation, Some(Command::TakeTurn)) => self.take_turn(m),
-            Reply::Admitted(_) | Reply::Done => {}
+            Reply::Admitted(_) | Reply::Probed { .. } | Reply::Done => {}
         }
     }
 

@@ -482,6 +482,7 @@ fn route(registry: &mut Registry, place: u8, fact: hierarchy::Fact) -> Vec<u32> 
             message:
                 Message::Session(_)
                 | Message::Access(_)
+                | Message::Probe(_)
                 | Message::Query(_)
                 | Message::News(_)
                 | Message::Uplink(_)

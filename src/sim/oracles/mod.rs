@@ -171,6 +171,7 @@ impl Oracles {
             | Message::History(_)
             | Message::Query(_)
             | Message::News(_)
+            | Message::Probe(_)
             | Message::Uplink(_) => Ok(()),
         }
     }

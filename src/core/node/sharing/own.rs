@@ -242,6 +242,7 @@ impl Sharing {
             key: self.params.key,
             region_label: self.params.region_label.clone().map(Arc::new),
             queries: true,
+            probes: true,
             signs: self.signing.signer.is_some(),
             confirms: self.keeps_history,
             regional: self.params.scope == Scope::Region,

@@ -39,6 +39,7 @@ fn introduce(node: &mut Node, other: &str) {
         key: None,
         region_label: None,
         queries: false,
+        probes: false,
         signs: false,
         confirms: false,
         regional: false,

@@ -657,6 +657,7 @@ fn doubted(suspect: &str, home: &str, now: Wall) -> Message {
         key: None,
         region_label: None,
         queries: false,
+        probes: false,
         signs: false,
         confirms: false,
         regional: false,

@@ -55,7 +55,9 @@ fn name(run: &Run, is_sweep: bool) -> String {
     if s.loss > 0.0 {
         let _ = write!(name, ", loss {}%", s.loss * 100.0);
     }
-    let _ = write!(name, ", degree {}", s.degree);
+    if s.transport != Transport::Live {
+        let _ = write!(name, ", degree {}", s.degree);
+    }
     if s.payload > 0 {
         let _ = write!(name, ", {} B", s.payload);
     }

@@ -3,6 +3,7 @@
 mod compare;
 mod curve;
 pub(super) mod held;
+mod live;
 mod real;
 mod report;
 mod result;
@@ -24,6 +25,7 @@ use sensorctl_cli::context::Context;
 use sensorctl_cli::error::CliError;
 use sensorctl_cli::print::output;
 use sensorctl_cli::print::output::say;
+use sensorctl_cli::values::seconds;
 use sensorctl_runtime::task;
 
 use real::Effort;
@@ -32,6 +34,26 @@ use setting::{Lists, Setting, Transport};
 
 pub use setting::List;
 
+/// Options for the gateways that this command starts.
+const OF_STARTED_CLUSTERS: [&str; 16] = [
+    "sweep",
+    "nodes",
+    "transport",
+    "processes",
+    "history",
+    "closed",
+    "regions",
+    "degree",
+    "payload",
+    "loss",
+    "link_ms",
+    "far_ms",
+    "jitter",
+    "repetitions",
+    "seed",
+    "no_raw",
+];
+
 #[derive(Args)]
 #[command(
     after_help = "Lists of values between commas are swept in every combination. Latency counts from when a write \
@@ -39,6 +61,13 @@ pub use setting::List;
     measured and what is not: src/docs/measuring.md."
 )]
 pub struct ConvergenceArgs {
+    /// Measure the running cluster instead of starting one. The gateway that is asked writes probes; in a closed cluster
+    /// that needs the role admin
+    #[arg(long, conflicts_with_all = OF_STARTED_CLUSTERS)]
+    live: bool,
+    /// With --live: how long a probe waits for answers, up to 3m. Gateways that take longer are named, with exit code 4
+    #[arg(long, default_value = "5s", value_parser = seconds, requires = "live", value_name = "TIME")]
+    timeout: f64,
     /// Measure each number of gateways flat and in regions; without --nodes from 3 to 1,000 gateways
     #[arg(long, conflicts_with = "regions")]
     sweep: bool,
@@ -64,8 +93,8 @@ pub struct ConvergenceArgs {
     /// Number of neighbours that a gateway keeps in its region
     #[arg(long, default_value = "6", value_name = "D,...")]
     degree: List<usize>,
-    /// Writes per second in the whole cluster
-    #[arg(long, default_value = "100", value_name = "RATE,...")]
+    /// Writes per second in the whole cluster. With --live the default is 10
+    #[arg(long, default_value = "100", default_value_if("live", "true", "10"), value_name = "RATE,...")]
     rate: List<f64>,
     /// Size of a written value in bytes, 0 to 250; 0 is a reading without a note. The model ignores it
     #[arg(long, default_value = "0", value_name = "BYTES,...")]
@@ -82,8 +111,9 @@ pub struct ConvergenceArgs {
     /// In virtual time: a message takes longer than the least latency of its link by up to this share
     #[arg(long, default_value_t = 0.1, value_name = "SHARE")]
     jitter: f64,
-    /// Number of writes in each repetition
+    /// Number of writes in each repetition. With --live the default is 100
     #[arg(long, default_value_t = 400, value_parser = clap::value_parser!(u64).range(10..=10_000_000))]
+    #[arg(default_value_if("live", "true", "100"))]
     writes: u64,
     /// Number of repetitions of each setting; the figures are medians. With --sweep the default is 3
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u64).range(1..=1000))]
@@ -106,10 +136,34 @@ pub struct ConvergenceArgs {
     baseline: Option<PathBuf>,
 }
 
+impl ConvergenceArgs {
+    /// True if no gateways run in this program.
+    pub fn is_live(&self) -> bool {
+        self.live
+    }
+}
+
 pub async fn run(cx: &Context, args: ConvergenceArgs) -> Result<(), CliError> {
-    let settings = settings(&args)?;
     figure::check(&args.threshold, FIGURES)?;
     let baseline = args.baseline.as_deref().map(compare::read).transpose()?;
+    let host = Host::here();
+    let (runs, closed) = if args.live {
+        let (run, closed) = live::measure(cx, live::Plan::new(args.writes, &args.rate.0, args.timeout)?).await?;
+        (vec![run], closed)
+    } else {
+        (measure_all(&args).await?, args.closed)
+    };
+    let schema = "sensorctl/bench-convergence/v1".to_owned();
+    let history = args.history && !args.live;
+    let report = Report { schema, seed: args.seed, host, history, closed, sweep: args.sweep, runs };
+    let shown = show(cx, &report, baseline.as_ref(), &args);
+    // A reader that has closed the pipe does not make a partial answer a success.
+    judge(&report, &args).and(shown)
+}
+
+/// Starts and measures a cluster for each setting.
+async fn measure_all(args: &ConvergenceArgs) -> Result<Vec<Run>, CliError> {
+    let settings = settings(args)?;
     let effort = Effort {
         writes: args.writes,
         repetitions: args.repetitions as usize,
@@ -118,24 +172,13 @@ pub async fn run(cx: &Context, args: ConvergenceArgs) -> Result<(), CliError> {
         history: args.history,
         closed: args.closed,
     };
-    let host = Host::here();
     let progress = bar(settings.iter().map(|setting| real::updates(setting, effort)).sum(), "starting");
     let mut runs = Vec::new();
     for setting in settings {
         runs.push(measure(setting, effort, &progress).await);
     }
     progress.finish_and_clear();
-    let report = Report {
-        schema: "sensorctl/bench-convergence/v1".to_owned(),
-        seed: args.seed,
-        host,
-        history: args.history,
-        closed: args.closed,
-        sweep: args.sweep,
-        runs,
-    };
-    show(cx, &report, baseline.as_ref(), &args)?;
-    judge(&report, &args)
+    Ok(runs)
 }
 
 /// Prints the result, and then writes the page: a wrong path does not cost the figures.
@@ -182,16 +225,15 @@ fn settings(args: &ConvergenceArgs) -> Result<Vec<Setting>, CliError> {
 
 async fn measure(setting: Setting, effort: Effort, progress: &ProgressBar) -> Run {
     let begun = progress.position();
-    let measured = match setting.transport {
-        Transport::Tcp | Transport::Memory => real::measure(setting, effort, progress).await,
-        Transport::Sim | Transport::Model => {
-            let bar = progress.clone();
-            let computing = task::spawn_blocking(move || match setting.transport {
-                Transport::Model => virtual_time::model(setting, effort, &bar),
-                _ => virtual_time::crowd(setting, effort, &bar),
-            });
-            computing.await.unwrap_or_else(|error| Err(CliError::because("the simulation broke", &error)))
-        }
+    let measured = if setting.transport.is_virtual() {
+        let bar = progress.clone();
+        let computing = task::spawn_blocking(move || match setting.transport {
+            Transport::Model => virtual_time::model(setting, effort, &bar),
+            _ => virtual_time::crowd(setting, effort, &bar),
+        });
+        computing.await.unwrap_or_else(|error| Err(CliError::because("the simulation broke", &error)))
+    } else {
+        real::measure(setting, effort, progress).await
     };
     // One setting that fails is not the end of a sweep.
     progress.set_position(begun + real::updates(&setting, effort));
@@ -199,6 +241,9 @@ async fn measure(setting: Setting, effort: Effort, progress: &ProgressBar) -> Ru
 }
 
 fn judge(report: &Report, args: &ConvergenceArgs) -> Result<(), CliError> {
+    if let [run @ Run { live: Some(live), .. }] = &report.runs[..] {
+        live::show::verdict(run, live)?;
+    }
     let measured = report.runs.iter().map(|run| {
         let (setting, complaint) = (run.setting.to_string(), run.caveat());
         Measured { setting, of: run, complaint }

@@ -75,7 +75,7 @@ pub fn warm_up_rate(setting: &Setting) -> f64 {
 pub async fn measure(setting: Setting, effort: Effort, progress: &ProgressBar) -> Result<Run, CliError> {
     let place = match (setting.transport, setting.processes) {
         (Transport::Memory, _) => Hosting::Memory,
-        (Transport::Sim | Transport::Model, _) => unreachable!("virtual time is not measured on real nodes"),
+        (Transport::Sim | Transport::Model | Transport::Live, _) => unreachable!("these start no real nodes"),
         (Transport::Tcp, 0) => Hosting::Here,
         (Transport::Tcp, processes) => Hosting::Processes(processes),
     };

@@ -1,10 +1,12 @@
 //! The HTML page of `--report`: one file that contains its charts and loads nothing.
 
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
 use crate::bench::convergence::curve::{Curve, curves};
-use crate::bench::convergence::result::{Report, Run};
+use crate::bench::convergence::live::show;
+use crate::bench::convergence::result::{Live, Report, Run};
 use crate::bench::convergence::{compare, table};
 use crate::bench::svg::{Axis, Line, STYLE, escape, percent, trim, us};
 use crate::bench::{Percentiles, svg};
@@ -17,6 +19,10 @@ pub fn page(report: &Report, baseline: Option<&Report>) -> String {
          <style>{STYLE}</style></head><body><main>"
     );
     let _ = write!(html, "<h1>How long until every node holds an update</h1><p class=\"sub\">{}</p>", lead(report));
+    let live = report.runs.first().and_then(|run| Some((run, run.live.as_ref()?)));
+    for line in live.iter().flat_map(|(run, live)| show::missing(run, live)) {
+        let _ = write!(html, "<p class=\"bad\">Missing from the figures, {}</p>", escape(&line));
+    }
     html.push_str(&tiles(report));
     html.push_str("<div class=\"charts\">");
     let curves = curves(&report.runs, report.sweep);
@@ -44,12 +50,21 @@ pub fn page(report: &Report, baseline: Option<&Report>) -> String {
             &distribution(&series.runs),
             "Share of the updates that all nodes held within a time.",
         );
-        figure(
-            &mut html,
-            &title("Bytes received per node and update"),
-            &traffic(&series.runs),
-            "All frames, by type: heartbeats, repair and agreement are in it, and weigh more when updates are rare.",
-        );
+        match live {
+            Some((_, live)) if live.regions.len() > 1 => figure(
+                &mut html,
+                "Time to all nodes of a region",
+                &slowest_regions(live),
+                &format!("Median, and p99 above it, of the {REGION_BARS_MAX} slowest regions at most."),
+            ),
+            Some(_) => {}
+            None => figure(
+                &mut html,
+                &title("Bytes received per node and update"),
+                &traffic(&series.runs),
+                "All frames, by type: heartbeats, repair and agreement are in it, and weigh more when updates are rare.",
+            ),
+        }
         if let Some(run) = series.runs.iter().rev().find(|run| run.heat.bins > 1) {
             let what = if run.heat.bins < run.setting.nodes { "group of nodes" } else { "node" };
             let row = if run.heat.bins < run.setting.nodes { "writing group" } else { "writing node" };
@@ -65,20 +80,54 @@ pub fn page(report: &Report, baseline: Option<&Report>) -> String {
     }
     html.push_str("</div>");
     html.push_str(&table(report, baseline));
-    let _ = writeln!(
-        html,
+    html.push_str(&live.map_or_else(|| method(report), |(run, live)| regions_and_notes(run, live)));
+    html + "</main></body></html>\n"
+}
+
+fn method(report: &Report) -> String {
+    format!(
         "<footer><p>{}</p><p>Writes were due at fixed times whether or not earlier ones had arrived, and every time counts from \
          when the write was <em>due</em>: a stall is charged to all writes that it delayed. An update counts as held by a \
          node once the node holds it or a newer one of the same writer. All clocks are one: the machine's monotonic clock. \
          A run that began more than 1% of its writes late was repeated at a lower rate. The ratio is \
-         <em>accepted p50</em>, which counts from when the first node held an update, divided by <em>plain TCP</em>.</p></footer></main></body></html>",
+         <em>accepted p50</em>, which counts from when the first node held an update, divided by <em>plain TCP</em>.</p></footer>",
         escape(&report.host.line())
-    );
-    html
+    )
+}
+
+/// The end of the page of a running cluster.
+fn regions_and_notes(run: &Run, live: &Live) -> String {
+    let head: String = show::REGIONS.iter().map(|column| format!("<th>{}</th>", escape(column.name()))).collect();
+    let mut html = format!("<div class=\"scroll\"><table><thead><tr>{head}</tr></thead><tbody>");
+    for region in &live.regions {
+        let cells: String = show::REGIONS.iter().map(|it| format!("<td>{}</td>", escape(&it.text(region)))).collect();
+        let _ = write!(html, "<tr>{cells}</tr>");
+    }
+    let notes: String = show::notes(run, live).iter().map(|note| format!("<p>{}</p>", escape(note))).collect();
+    format!("{html}</tbody></table></div><footer>{notes}</footer>")
+}
+
+/// Bars that fit side by side with the names of their regions.
+const REGION_BARS_MAX: usize = 8;
+
+fn slowest_regions(live: &Live) -> String {
+    let mut regions: Vec<_> = live.regions.iter().filter_map(|it| Some((it.region.clone(), it.to_all?))).collect();
+    regions.sort_by_key(|(_, times)| Reverse(times.p99_us));
+    let (names, times): (Vec<String>, Vec<Percentiles>) = regions.into_iter().take(REGION_BARS_MAX).unzip();
+    let stack = |times: &Percentiles| vec![(1, times.p50_us as f64), (0, (times.p99_us - times.p50_us) as f64)];
+    let y = Axis::linear(times.iter().map(|times| times.p99_us as f64), "time", us);
+    let legend = [("p50".to_owned(), 1), ("from p50 to p99".to_owned(), 0)];
+    svg::bars(&y, &names, &times.iter().map(stack).collect::<Vec<_>>(), &legend)
 }
 
 fn lead(report: &Report) -> String {
     let first = report.runs.first();
+    if let Some(run @ Run { live: Some(live), .. }) = first {
+        return escape(&format!(
+            "The running cluster, {} probes from {}, {}",
+            run.writes, live.writer, report.host.started_at
+        ));
+    }
     let effort =
         first.map(|run| format!("{} repetitions of {} updates", run.repetitions, run.writes)).unwrap_or_default();
     escape(&format!("{} settings, {effort} each, seed {}, {}", report.runs.len(), report.seed, report.host.started_at))
@@ -94,6 +143,14 @@ fn tiles(report: &Report) -> String {
         let setting = run.as_run();
         let p50 = run.shown("p50");
         tile(&mut html, &run.shown("p99"), &format!("p99 to all, {setting}; the median is {p50}"));
+        if let Some(live) = &run.live {
+            tile(&mut html, &format!("± {}", run.shown("error_p99")), "error bound of that p99");
+            let answered = format!("{} of {}", setting.nodes - live.missing.len(), setting.nodes);
+            tile(&mut html, &answered, "nodes answered every probe");
+            if let Some(link) = &live.slowest_link {
+                tile(&mut html, &us(link.p50_us as f64), &format!("slowest link, {} to {}", link.from, link.to));
+            }
+        }
         if run.ratio_p50.is_some() {
             let (accepted, raw) = (run.shown("accepted_p50"), run.shown("raw_p50"));
             let what = format!("{accepted} from accepted to all against {raw}, medians, {setting}");
@@ -255,18 +312,30 @@ mod tests {
         Run::of(setting, 200, 100, &[repetition])
     }
 
-    #[test]
-    fn a_page_is_whole_and_fetches_nothing() {
-        let failed = Run::failed(run(1000).setting, "node 3 <stopped>".to_owned());
-        let report = Report {
+    fn report(runs: Vec<Run>) -> Report {
+        Report {
             schema: String::new(),
             seed: 1,
             host: Default::default(),
             history: false,
             closed: false,
             sweep: false,
-            runs: vec![run(3), run(10), failed],
-        };
+            runs,
+        }
+    }
+
+    #[test]
+    fn the_page_of_a_running_cluster_names_who_is_missing_before_any_figure() {
+        let page = page(&report(vec![crate::bench::convergence::live::example()]), None);
+        let (head, rest) = page.split_once("<div class=\"tiles\">").unwrap();
+        assert!(head.contains("b2 (1 of 3 probes)") && head.contains("c&lt;1&gt;") && !page.contains("c<1>"), "{page}");
+        assert!(rest.contains("Slowest link: a2 to b1") && rest.contains("<td>b</td><td>1 of 2</td>"), "{page}");
+    }
+
+    #[test]
+    fn a_page_is_whole_and_fetches_nothing() {
+        let failed = Run::failed(run(1000).setting, "node 3 <stopped>".to_owned());
+        let report = report(vec![run(3), run(10), failed]);
         let page = page(&report, Some(&report));
         assert!(page.ends_with("</html>\n") && page.matches("<svg").count() == 3, "{page}");
         assert!(page.contains("node 3 &lt;stopped&gt;") && page.contains("baseline p99"));

@@ -12,6 +12,7 @@ use crate::bench::host::Host;
 use crate::figure;
 use crate::figure::{Figure, memory, number, time};
 use sensorctl_cli::print::output::NONE;
+use sensorctl_shell::api::probes::TargetState;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Report {
@@ -91,6 +92,74 @@ pub struct Run {
     pub cdf: Vec<(u64, f64)>,
     /// Mean times from each writer to each receiver, over all repetitions.
     pub heat: Heat,
+    /// What only `--live` measures.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub live: Option<Live>,
+}
+
+/// Further results of probes in a running cluster. All times of the run are of the gateways that answered.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Live {
+    /// The gateway that wrote the probes.
+    pub writer: String,
+    /// True if its readings stay in its region, and only that was measured.
+    pub regional: bool,
+    /// How long each probe waited for answers.
+    pub timeout_ms: u64,
+    /// The most by which each percentile of `to_all` differs from the true one.
+    pub error: Percentiles,
+    pub regions: Vec<RegionTimes>,
+    pub slowest_link: Option<SlowLink>,
+    /// Gateways that left at least one probe unanswered.
+    pub missing: Vec<Missing>,
+    /// Regions whose list of gateways could not be had, with the reason.
+    pub silent_regions: Vec<String>,
+    /// Gateways that push did not bring every probe.
+    pub repaired: Vec<Repaired>,
+}
+
+/// Time until the last gateway of one region held a probe.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct RegionTimes {
+    pub region: String,
+    /// Number of its gateways, and of those that answered every probe.
+    pub gateways: usize,
+    pub answered: usize,
+    /// `None` if nobody there answered.
+    pub to_all: Option<Percentiles>,
+    /// The most by which each percentile differs from the true one.
+    pub error: Option<Percentiles>,
+}
+
+/// The link on which probes took longest.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct SlowLink {
+    pub from: String,
+    pub to: String,
+    /// Number of probes that it carried.
+    pub probes: u64,
+    /// Median time from when `from` held a probe until `to` did.
+    pub p50_us: u64,
+    pub round_trip_p50_us: u64,
+}
+
+/// A gateway that did not answer.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Missing {
+    pub node: String,
+    pub region: Option<String>,
+    /// What the cluster knows of it.
+    pub state: TargetState,
+    /// Number of probes without its answer.
+    pub unanswered: u64,
+}
+
+/// A gateway that got probes by repair.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Repaired {
+    pub node: String,
+    /// Number of those probes.
+    pub probes: u64,
 }
 
 /// Average traffic that a gateway received per update.
@@ -136,18 +205,20 @@ pub const FIGURES: &[Figure<Run>] = &[
     time("own_p99", |run| us(run.own_region?.p99_us)),
     time("others_p50", |run| us(run.other_regions?.p50_us)),
     time("others_p99", |run| us(run.other_regions?.p99_us)),
+    time("error_p50", |run| us(run.live.as_ref()?.error.p50_us)),
+    time("error_p99", |run| us(run.live.as_ref()?.error.p99_us)),
     time("raw_p50", |run| us(run.raw_tcp?.p50_us)),
     number("ratio", 2, |run| run.ratio_p50),
-    number("messages", 3, |run| Some(run.data_messages_per_node_update)),
+    number("messages", 3, |run| run.live.is_none().then_some(run.data_messages_per_node_update)),
     // The writer receives nothing.
     number("copies", 2, |run| {
         let nodes = run.setting.nodes as f64;
-        (nodes > 1.0).then(|| run.data_messages_per_node_update * nodes / (nodes - 1.0))
+        (nodes > 1.0 && run.live.is_none()).then(|| run.data_messages_per_node_update * nodes / (nodes - 1.0))
     }),
     number("bytes", 0, |run| Some(run.bytes_per_node_update).filter(|bytes| *bytes > 0.0)),
     time("cpu_us", |run| run.cpu_us_per_node_update),
     memory("rss_kib", |run| us(run.rss_per_node_kib?)),
-    number("missed", 0, |run| us(run.missed_sends)),
+    number("missed", 0, |run| us(run.missed_sends).filter(|_| run.live.is_none())),
 ];
 
 fn us(value: u64) -> Option<f64> {
@@ -209,6 +280,7 @@ impl Run {
             ratio_p50: raw.map(|raw| accepted_to_all.p50_us as f64 / raw.p50_us.max(1) as f64),
             cdf: cdf(&whole.to_all),
             heat: whole.heat,
+            live: None,
         }
     }
 

@@ -18,6 +18,9 @@ pub enum Transport {
     Sim,
     /// Only a model of how updates spread, for more gateways than fit into memory
     Model,
+    /// The links of a running cluster
+    #[value(skip)]
+    Live,
 }
 
 impl Transport {
@@ -28,6 +31,7 @@ impl Transport {
             Self::Memory => "memory",
             Self::Sim => "sim",
             Self::Model => "model",
+            Self::Live => "live",
         }
     }
 
@@ -107,7 +111,7 @@ impl Setting {
     pub fn check(&self) -> Result<(), String> {
         let nodes_max = match self.transport {
             Transport::Tcp | Transport::Memory | Transport::Sim => 10_000.0,
-            Transport::Model => 5_000_000.0,
+            Transport::Model | Transport::Live => 5_000_000.0,
         };
         let ranges = [
             ("nodes", self.nodes as f64, 1.0, nodes_max),

@@ -1,5 +1,6 @@
 //! The table of results, and the notes below it.
 
+use crate::bench::convergence::live::show;
 use crate::bench::convergence::result::{Report, Run};
 use crate::bench::convergence::setting::Transport;
 use sensorctl_cli::print::output;
@@ -14,13 +15,13 @@ const SETTING: &[Column<Run>] = &[
     text("transport", |run| run.setting.transport.as_str().to_owned()),
     number("nodes", |run| run.setting.nodes.to_string()),
     number("regions", |run| run.setting.regions.to_string()),
-    wide(number("processes", |run| run.setting.processes.to_string())),
-    wide(number("degree", |run| run.setting.degree.to_string())),
+    wide(number("processes", |run| chosen(run, run.setting.processes))),
+    wide(number("degree", |run| chosen(run, run.setting.degree))),
     number("rate", |run| match run.setting.transport {
         Transport::Model => NONE.to_owned(),
         _ => format!("{}/s", run.as_run().rate),
     }),
-    wide(number("payload", |run| run.setting.payload.to_string())),
+    wide(number("payload", |run| chosen(run, run.setting.payload))),
 ];
 
 /// Columns of figures, for the table and for the page of `--report`.
@@ -35,7 +36,14 @@ const MEASURED: &[Column<Run>] = &[
     wide(number("own region p99", |run| run.shown("own_p99"))),
     wide(number("other regions p50", |run| run.shown("others_p50"))),
     wide(number("other regions p99", |run| run.shown("others_p99"))),
-    number("accepted p50", |run| run.shown("accepted_p50")),
+    number("p50 error", |run| run.shown("error_p50")),
+    number("p99 error", |run| run.shown("error_p99")),
+    number("answered", |run| {
+        let nodes = run.setting.nodes;
+        run.live.as_ref().map_or(NONE.to_owned(), |live| format!("{} of {nodes}", nodes - live.missing.len()))
+    }),
+    // The times of a probe count from when it was accepted anyway.
+    number("accepted p50", |run| if run.live.is_some() { NONE.to_owned() } else { run.shown("accepted_p50") }),
     number("plain TCP", |run| run.shown("raw_p50")),
     number("ratio", |run| run.shown("ratio")),
     number("copies", |run| run.shown("copies")),
@@ -43,17 +51,25 @@ const MEASURED: &[Column<Run>] = &[
     wide(number("bytes", |run| run.shown("bytes"))),
     wide(number("CPU", |run| run.shown("cpu_us"))),
     wide(number("memory", |run| run.shown("rss_kib"))),
-    wide(number("late", |run| run.missed_sends.to_string())),
+    wide(number("late", |run| run.shown("missed"))),
 ];
+
+/// A setting that a running cluster does not take from this command.
+fn chosen(run: &Run, value: usize) -> String {
+    if run.live.is_some() { NONE.to_owned() } else { value.to_string() }
+}
 
 /// The columns of figures that at least one run has.
 pub fn measured(runs: &[Run]) -> Vec<Column<Run>> {
     MEASURED.iter().filter(|column| runs.iter().any(|run| column.text(run) != NONE)).copied().collect()
 }
 
-/// A row for each run.
+/// A row for each run, and one for each region of a running cluster.
 pub fn runs(runs: &[Run], wide: bool) -> String {
-    output::table(&[SETTING, &measured(runs)].concat(), runs, wide)
+    let lives = runs.iter().filter_map(|run| run.live.as_ref()).filter(|live| live.regions.len() > 1);
+    let regions: String =
+        lives.map(|live| format!("\n\n{}", output::table(show::REGIONS, &live.regions, wide))).collect();
+    output::table(&[SETTING, &measured(runs)].concat(), runs, wide) + &regions
 }
 
 /// Prints a paragraph on standard error.
@@ -63,6 +79,9 @@ pub fn note(text: &str) {
 
 /// What does not fit into the table.
 pub fn notes(report: &Report) -> Vec<String> {
+    if let [run @ Run { live: Some(live), .. }] = &report.runs[..] {
+        return show::notes(run, live);
+    }
     let mut notes = vec![report.host.line()];
     if let Some(run) = report.runs.iter().find(|run| run.failed.is_none()) {
         notes.push(format!(

@@ -123,7 +123,7 @@ pub(super) async fn latest(
         Reply::Latest { latest } => latest,
         Reply::Redirect { leader } => return Err(redirect(&api, leader).await?),
         Reply::Refused { why } => return Err(why.into()),
-        Reply::Put { .. } | Reply::Admitted(_) | Reply::Done => {
+        Reply::Put { .. } | Reply::Admitted(_) | Reply::Probed { .. } | Reply::Done => {
             unreachable!("latest is answered by latest, a redirect or a refusal")
         }
     };

@@ -106,7 +106,7 @@ async fn answer(api: &Api, reply: Reply) -> Result<Json<Value>, Failure> {
         Reply::Done => Ok(Json(json!({ "ok": true }))),
         Reply::Redirect { leader } => Err(redirect(api, leader).await?),
         Reply::Refused { why } => Err(why.into()),
-        Reply::Put { .. } | Reply::Latest { .. } | Reply::Admitted(_) => {
+        Reply::Put { .. } | Reply::Latest { .. } | Reply::Admitted(_) | Reply::Probed { .. } => {
             unreachable!("an operator's command is done or refused")
         }
     }

@@ -18,6 +18,7 @@ mod local_history;
 mod login;
 mod metrics;
 mod overview;
+mod probes;
 pub(super) mod readings;
 mod receivers;
 mod rekey;
@@ -73,6 +74,7 @@ pub(super) fn all() -> Routes {
         .read("/v1/documents/{hash}", checkpoints::document)
         .read("/v1/alarms", alarms::list)
         .read("/v1/rules", rules::show)
+        .read("/v1/probes", probes::targets)
         .write("/v1/readings", readings::push)
         .open("/ping", influx::ping)
         .open("/health", influx::health)
@@ -99,6 +101,7 @@ pub(super) fn all() -> Routes {
         .admin(Method::DELETE, "/v1/voters/{node}", commands::remove_voter)
         .admin(Method::PUT, "/v1/voters/{node}", commands::allow_voter)
         .admin(Method::POST, "/v1/history/corrections", corrections::correct)
+        .admin(Method::POST, "/v1/probes", probes::send)
         .admin(Method::POST, "/v1/rekey", rekey::rekey)
         .admin(Method::POST, "/v1/restart", restart::restart)
         .admin(Method::POST, "/v1/turn", restart::turn)

@@ -116,7 +116,7 @@ pub(crate) async fn push(
             ack: text,
         })),
         Reply::Refused { why } => Err(why.into()),
-        Reply::Redirect { .. } | Reply::Latest { .. } | Reply::Admitted(_) | Reply::Done => {
+        Reply::Redirect { .. } | Reply::Latest { .. } | Reply::Admitted(_) | Reply::Probed { .. } | Reply::Done => {
             unreachable!("a put is answered by stamps or refused")
         }
     }

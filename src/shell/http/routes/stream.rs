@@ -181,7 +181,9 @@ impl Taker {
         match answer {
             Ok(Reply::Put { .. }) => self.taken += count,
             Ok(Reply::Refused { why }) => self.refuse_many(lines, count, why.to_string()),
-            Ok(Reply::Redirect { .. } | Reply::Latest { .. } | Reply::Admitted(_) | Reply::Done) => {
+            Ok(
+                Reply::Redirect { .. } | Reply::Latest { .. } | Reply::Admitted(_) | Reply::Probed { .. } | Reply::Done,
+            ) => {
                 unreachable!("a put is answered by stamps or refused")
             }
             Err(error) => self.refuse_many(lines, count, error.to_string()),

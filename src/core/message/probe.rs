@@ -1,0 +1,53 @@
+//! Answers to a probe, on their way back to the gateway that wrote it.
+
+use serde::{Deserialize, Serialize};
+
+use crate::hlc::Hlc;
+use crate::id::{NodeId, RegionId};
+
+/// When a probe reached the sender, or gateways that got it through the sender.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ProbeAnswer {
+    /// The gateway that wrote the probe.
+    pub origin: NodeId,
+    /// The stamp of its `@probe` entry.
+    pub stamp: Hlc,
+    /// True if the sender got it in a repair, and not by push.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub by_repair: bool,
+    /// Time from when the sender got the probe until it sent this message.
+    pub held_us: u64,
+    /// Their times count from when the sender got the probe.
+    pub arrivals: Vec<Arrival>,
+}
+
+/// A probe has reached one gateway.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Arrival {
+    /// The gateway.
+    pub node: NodeId,
+    /// Its region.
+    pub region: RegionId,
+    /// The neighbour that sent it the probe. That one fills in this and the next four.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub from: Option<NodeId>,
+    /// Round trip of the link to that neighbour.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub round_trip_us: u64,
+    /// Time until it arrived, if each link takes equally long in both directions.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub after_us: u64,
+    /// The true time differs by at most this.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub error_us: u64,
+    /// True if a repair carried it over a link of its path.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub repaired: bool,
+    /// The last probe of the same origin that the gateway got before. This one has replaced all between the two.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub previous: Option<Hlc>,
+}
+
+fn is_zero(us: &u64) -> bool {
+    *us == 0
+}

@@ -1,0 +1,67 @@
+//! Writes probes for clients, and connects the part that times them to entries and links (E1 to E6).
+
+use std::time::Duration;
+
+use crate::cx::Cx;
+use crate::event::RefusedCommand;
+use crate::hlc::Hlc;
+use crate::id::{LinkId, NodeId, RequestId};
+use crate::message::ProbeMessage;
+use crate::node::Node;
+use crate::node::clients::refuse;
+use crate::probes::TIMEOUT_MAX;
+use crate::state::entry::{Key, Value};
+use crate::system::{self, Probe};
+
+impl Node {
+    pub(super) fn on_probe_asked(
+        &mut self,
+        cx: &mut Cx<'_>,
+        request: RequestId,
+        timeout: Duration,
+        awaited: Vec<NodeId>,
+    ) {
+        let timeout = timeout.min(TIMEOUT_MAX);
+        match self.probes.admit(cx.now.mono, awaited.len()).and_then(|()| self.write_probe(cx, timeout)) {
+            Ok(stamp) => self.probes.on_written(cx, request, stamp, timeout, awaited),
+            Err(why) => refuse(cx, request, why),
+        }
+    }
+
+    /// Publishes `@probe`, with the scope of this gateway's readings (E1).
+    fn write_probe(&mut self, cx: &mut Cx<'_>, timeout: Duration) -> Result<Hlc, RefusedCommand> {
+        let before = self.sharing.issue(cx).ok_or(RefusedCommand::DiskBehind)?;
+        let key = Key::new(self.me.node.clone(), system::channel(system::PROBE));
+        self.sharing.publish(cx, key.channel.clone(), Value::of(&Probe { timeout_ms: timeout.as_millis() as u64 }));
+        let stamp = self.replica().get(&key).map(|entry| entry.stamp);
+        stamp.filter(|stamp| *stamp > before).ok_or(RefusedCommand::DiskBehind)
+    }
+
+    /// The neighbour `from` has sent a probe that is new here.
+    pub(super) fn on_probe(&mut self, cx: &Cx<'_>, from: &NodeId, origin: &NodeId, stamp: Hlc, probe: &Probe) {
+        let timeout = Duration::from_millis(probe.timeout_ms).min(TIMEOUT_MAX);
+        // The entry stays until it expires, and nobody waits for the answer of a gateway that gets it much later (E5).
+        let is_current = cx.now.wall <= stamp.wall() + timeout + self.params.clock_skew_max * 2;
+        let takes_answers = self.sharing.info_of(from).is_none_or(|info| info.probes);
+        if let Some(link) = self.sessions.link_of(from).filter(|_| is_current && takes_answers) {
+            self.probes.on_received(cx.now.mono, link, origin, stamp, timeout);
+        }
+    }
+
+    #[inline(never)]
+    pub(super) fn on_probe_message(&mut self, cx: &mut Cx<'_>, link: LinkId, message: ProbeMessage) {
+        let ProbeMessage::ProbeAnswer(answer) = message;
+        if let Some(peer) = self.sessions.name_on(link) {
+            self.probes.on_answer(cx, link, peer, answer);
+        }
+    }
+
+    /// Sends the answers that are due. One whose link is gone is lost, and the origin names who is missing.
+    pub(super) fn answer_probes(&mut self, cx: &mut Cx<'_>) {
+        for (link, answer) in self.probes.on_deadline(cx) {
+            if self.sessions.name_on(link).and_then(|peer| self.sessions.link_of(peer)) == Some(link) {
+                cx.send(link, ProbeMessage::ProbeAnswer(answer));
+            }
+        }
+    }
+}

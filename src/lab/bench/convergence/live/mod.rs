@@ -1,0 +1,115 @@
+//! `--live`: measures a running cluster by probes that the gateway which is asked writes.
+
+pub mod show;
+mod tally;
+
+use std::time::Duration;
+
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use reqwest::Method;
+use tokio::time::MissedTickBehavior;
+
+use crate::bench::bar;
+use crate::bench::convergence::result::Run;
+use sensorctl_cli::client::Client;
+use sensorctl_cli::context::Context;
+use sensorctl_cli::error::CliError;
+use sensorctl_core::probes::TIMEOUT_MAX;
+use sensorctl_shell::api::probes::{ProbeRequest, ProbeResult, ProbeTargets, TargetState};
+
+use tally::Tally;
+#[cfg(test)]
+pub(super) use tally::tests::example;
+
+const PATH: &str = "/v1/probes";
+/// Time that the gateway may take to list the others, and to answer beyond a probe's timeout.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
+/// These two are below the limits of a gateway, since requests do not arrive evenly.
+const RATE_MAX: f64 = 20.0;
+const OPEN_MAX: u64 = 200;
+const PROBES_MAX: u64 = 10_000;
+
+/// How many probes are sent, how fast, and how long each waits for answers.
+#[derive(Clone, Copy, Debug)]
+pub struct Plan {
+    probes: u64,
+    rate: f64,
+    timeout: Duration,
+}
+
+impl Plan {
+    /// # Errors
+    /// Names the option that is out of its range.
+    pub fn new(probes: u64, rates: &[f64], timeout_s: f64) -> Result<Self, CliError> {
+        let &[rate] = rates else { return Err(CliError::usage("--live takes one --rate")) };
+        let ranges = [
+            ("rate", rate, 0.01, RATE_MAX),
+            ("writes", probes as f64, 1.0, PROBES_MAX as f64),
+            ("timeout", timeout_s, 0.1, TIMEOUT_MAX.as_secs_f64()),
+        ];
+        if let Some((name, value, lo, hi)) = ranges.iter().find(|(_, value, lo, hi)| !(lo..=hi).contains(&value)) {
+            return Err(CliError::usage(format!("with --live, --{name} {value} is not between {lo} and {hi}")));
+        }
+        if probes > OPEN_MAX && rate * timeout_s > OPEN_MAX as f64 {
+            let why = format!("more than {OPEN_MAX} probes could wait at a time");
+            return Err(CliError::usage(why).hint("lower --rate, --timeout or --writes"));
+        }
+        Ok(Self { probes, rate, timeout: Duration::from_secs_f64(timeout_s) })
+    }
+}
+
+/// Sends the probes. Returns their result, and whether the cluster is closed.
+///
+/// # Errors
+/// If the gateway that is asked does not answer, or refuses. Other gateways that do not answer are part of the result.
+pub async fn measure(cx: &Context, plan: Plan) -> Result<(Run, bool), CliError> {
+    let (client, _) = cx.client()?.settled().await?;
+    let targets: ProbeTargets = client.get_if_known(PATH, ANSWER_TIMEOUT).await?.ok_or_else(|| {
+        CliError::failed("the gateway that was asked runs a version without probes")
+            .hint("upgrade it, or ask another one with --node")
+    })?;
+    let online = targets.gateways.iter().filter(|target| target.state == TargetState::Online);
+    let wait_for = online.map(|target| target.node.clone()).collect();
+    let request = ProbeRequest { wait_for, timeout_ms: plan.timeout.as_millis() as u64 };
+    let progress = bar(plan.probes, "probing");
+    progress.set_message(format!("probing {} gateways from {}", targets.gateways.len(), targets.writer));
+
+    // Probes follow a schedule, so that a slow gateway delays no later probe.
+    let mut ticks = tokio::time::interval(Duration::from_secs_f64(1.0 / plan.rate));
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let schedule = stream::poll_fn(|cx| ticks.poll_tick(cx).map(Some)).take(plan.probes as usize);
+    let mut results = schedule.map(|_| probe(&client, &request, plan.timeout)).buffer_unordered(OPEN_MAX as usize);
+    let mut tally = Tally::new(&targets);
+    while let Some(result) = results.try_next().await? {
+        tally.add(&result.arrivals);
+        progress.inc(1);
+    }
+    progress.finish_and_clear();
+    // By now the cluster may know why a gateway has stopped answering.
+    if tally.is_anybody_missing()
+        && let Ok(now) = client.get(PATH, ANSWER_TIMEOUT).await
+    {
+        tally.update_states(&now);
+    }
+    Ok((tally.into_run(plan.rate, plan.timeout), targets.closed))
+}
+
+async fn probe(client: &Client, request: &ProbeRequest, timeout: Duration) -> Result<ProbeResult, CliError> {
+    client.command(Method::POST, PATH, Some(request), timeout + ANSWER_TIMEOUT).await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_plan_keeps_within_the_limits_of_a_gateway() {
+        let why = |probes, rates: &[f64], timeout| Plan::new(probes, rates, timeout).unwrap_err().message;
+        assert_eq!(why(100, &[100.0], 5.0), "with --live, --rate 100 is not between 0.01 and 20");
+        assert!(
+            why(100, &[10.0], f64::NAN).contains("--timeout NaN") && why(100, &[1.0, 2.0], 5.0).contains("one --rate")
+        );
+        assert!(why(1000, &[10.0], 90.0).contains("could wait at a time"));
+        assert!(Plan::new(100, &[10.0], 90.0).is_ok());
+    }
+}

@@ -1,0 +1,119 @@
+//! What a live run shows besides its row: a table of regions, notes, and who did not answer.
+
+use std::collections::BTreeMap;
+
+use crate::bench::Percentiles;
+use crate::bench::convergence::result::{Live, Missing, RegionTimes, Run};
+use sensorctl_cli::error::CliError;
+use sensorctl_cli::print::output::{Column, NONE, duration_ms, duration_us, number, text, wide};
+use sensorctl_shell::api::probes::TargetState;
+
+/// Gateways that one line names.
+const NAMES_MAX: usize = 20;
+
+/// The time until the last gateway of each region.
+pub const REGIONS: &[Column<RegionTimes>] = &[
+    text("region", |row| row.region.clone()),
+    number("answered", |row| format!("{} of {}", row.answered, row.gateways)),
+    number("p50 to all", |row| time(row.to_all, |p| p.p50_us)),
+    wide(number("p90", |row| time(row.to_all, |p| p.p90_us))),
+    number("p99", |row| time(row.to_all, |p| p.p99_us)),
+    wide(number("max", |row| time(row.to_all, |p| p.max_us))),
+    number("p50 error", |row| time(row.error, |p| p.p50_us)),
+    number("p99 error", |row| time(row.error, |p| p.p99_us)),
+];
+
+fn time(times: Option<Percentiles>, pick: fn(Percentiles) -> u64) -> String {
+    times.map_or_else(|| NONE.to_owned(), |times| duration_us(pick(times)))
+}
+
+/// The method, the slowest link, and who got probes by repair.
+pub fn notes(run: &Run, live: &Live) -> Vec<String> {
+    let mut notes = vec![format!(
+        "{} probes, written by {}. No clocks are compared: a time is the sum of the waits and of half of each round trip \
+         on its path. The true time differs by at most ERROR, and by that much only if one direction takes all of each \
+         round trip.",
+        run.writes, live.writer
+    )];
+    if live.regional {
+        notes.push(format!("Readings of {} stay in its region, so only that was measured.", live.writer));
+    }
+    notes.extend(live.slowest_link.iter().map(|link| {
+        let (time, round_trip) = (duration_us(link.p50_us), duration_us(link.round_trip_p50_us));
+        format!(
+            "Slowest link: {} to {}, {time} with a round trip of {round_trip} (medians of {}).",
+            link.from, link.to, link.probes
+        )
+    }));
+    if !live.repaired.is_empty() {
+        let names = live.repaired.iter().map(|it| format!("{} ({} of {})", it.node, it.probes, run.writes));
+        notes.push(format!("Got probes only by repair: {}.", listed(names)));
+    }
+    notes
+}
+
+/// A line for each reason why gateways are missing from the figures.
+pub fn missing(run: &Run, live: &Live) -> Vec<String> {
+    let mut by_state: BTreeMap<TargetState, Vec<&Missing>> = BTreeMap::new();
+    live.missing.iter().for_each(|it| by_state.entry(it.state).or_default().push(it));
+    let line = |(state, gateways): (TargetState, Vec<&Missing>)| {
+        let why = match state {
+            TargetState::Online => format!("no answer within {}", duration_ms(live.timeout_ms)),
+            TargetState::Offline => "offline".to_owned(),
+            TargetState::Left => "stopped".to_owned(),
+            TargetState::OlderVersion => "on a version without probes".to_owned(),
+            TargetState::Unknown => "in the cluster, but not heard of".to_owned(),
+        };
+        let names = gateways.iter().map(|it| format!("{} ({} of {} probes)", it.node, it.unanswered, run.writes));
+        format!("{why}: {}", listed(names))
+    };
+    let regions = live.silent_regions.iter().map(|why| format!("not all gateways are known of region {why}"));
+    by_state.into_iter().map(line).chain(regions).collect()
+}
+
+/// # Errors
+/// Exit code 4 if a gateway has left a probe unanswered.
+pub fn verdict(run: &Run, live: &Live) -> Result<(), CliError> {
+    let lines = missing(run, live);
+    if lines.is_empty() {
+        return Ok(());
+    }
+    let has = |state| live.missing.iter().any(|it| it.state == state);
+    let hint = if has(TargetState::OlderVersion) {
+        "upgrade them: older versions also pass on no answers of the gateways behind them"
+    } else if has(TargetState::Online) {
+        "a longer --timeout waits for slow links; an answer is also lost if a link on its way back breaks"
+    } else {
+        "start them, or take them out of the cluster with `sensorctl cluster remove`"
+    };
+    Err(CliError::unreachable(format!("the figures leave out gateways that did not answer\n{}", lines.join("\n")))
+        .hint(hint))
+}
+
+fn listed(names: impl ExactSizeIterator<Item = String>) -> String {
+    let more = names.len().saturating_sub(NAMES_MAX);
+    let rest = (more > 0).then(|| format!("and {more} more, which -o json names"));
+    names.take(NAMES_MAX).chain(rest).collect::<Vec<_>>().join(", ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::bench::convergence::live::example;
+    use sensorctl_cli::error::Kind;
+
+    #[test]
+    fn whoever_is_missing_is_named_with_the_reason_and_exit_code_4() {
+        let run = example();
+        let mut live = run.live.clone().unwrap();
+        let error = verdict(&run, &live).unwrap_err();
+        assert_eq!(error.kind, Kind::Unreachable);
+        let lines: Vec<&str> = error.message.lines().skip(1).collect();
+        assert!(lines[0].starts_with("no answer within 5") && lines[0].ends_with(": b2 (1 of 3 probes)"), "{lines:?}");
+        assert_eq!(lines[1], "on a version without probes: c<1> (3 of 3 probes)");
+        live.missing.clear();
+        assert!(verdict(&run, &live).is_ok());
+        live.silent_regions.push("barn: it is offline".into());
+        assert!(verdict(&run, &live).unwrap_err().message.contains("region barn"));
+    }
+}

@@ -1,0 +1,293 @@
+//! Sums up the answers to probes: times with their error bounds, the slowest link, and who is missing.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use hdrhistogram::Histogram;
+
+use crate::bench::convergence::held::Times;
+use crate::bench::convergence::result::{Live, Missing, RegionTimes, Repaired, Repetition, Run, SlowLink};
+use crate::bench::convergence::setting::{Setting, Transport};
+use crate::bench::{Percentiles, histogram, record};
+use sensorctl_shell::api::probes::{ProbeArrival, ProbeTargets, TargetState};
+
+/// Longer times are recorded as this: an hour, far beyond any timeout.
+const US_MAX: u64 = 3_600_000_000;
+
+pub struct Tally {
+    writer: String,
+    regional: bool,
+    silent_regions: Vec<String>,
+    probes: u64,
+    /// The gateways that should answer. One that joins meanwhile counts in the times, and is not missed.
+    gateways: BTreeMap<String, Gateway>,
+    times: Times,
+    all: Bounded,
+    regions: BTreeMap<String, Bounded>,
+    /// By sender and receiver.
+    links: BTreeMap<(String, String), Link>,
+}
+
+struct Gateway {
+    region: Option<String>,
+    state: TargetState,
+    answered: u64,
+    repaired: u64,
+}
+
+/// For each probe that crossed a link: the time from one gateway to the next, and the round trip.
+#[derive(Default)]
+struct Link {
+    times: Vec<u64>,
+    round_trips: Vec<u64>,
+}
+
+/// Times until the last of some gateways: as estimated, and the least and greatest that they can be.
+struct Bounded {
+    estimated: Histogram<u64>,
+    least: Histogram<u64>,
+    greatest: Histogram<u64>,
+}
+
+impl Tally {
+    pub fn new(targets: &ProbeTargets) -> Self {
+        let gateways = targets.gateways.iter().map(|target| {
+            (
+                target.node.clone(),
+                Gateway { region: target.region.clone(), state: target.state, answered: 0, repaired: 0 },
+            )
+        });
+        Self {
+            writer: targets.writer.clone(),
+            regional: targets.regional,
+            silent_regions: targets.silent.clone(),
+            probes: 0,
+            gateways: gateways.collect(),
+            times: Times::default(),
+            all: Bounded::default(),
+            regions: BTreeMap::new(),
+            links: BTreeMap::new(),
+        }
+    }
+
+    /// Adds the answers to one probe.
+    pub fn add(&mut self, arrivals: &[ProbeArrival]) {
+        self.probes += 1;
+        let by_name: BTreeMap<&str, &ProbeArrival> = arrivals.iter().map(|it| (it.node.as_str(), it)).collect();
+        let mut by_region: BTreeMap<&str, Vec<&ProbeArrival>> = BTreeMap::new();
+        for &arrival in by_name.values() {
+            by_region.entry(&arrival.region).or_default().push(arrival);
+            if let Some(gateway) = self.gateways.get_mut(&arrival.node) {
+                gateway.answered += 1;
+                gateway.repaired += u64::from(arrival.repaired);
+                gateway.region.get_or_insert_with(|| arrival.region.clone());
+            }
+            if let Some(sender) = arrival.from.as_deref().and_then(|from| by_name.get(from)) {
+                let link = self.links.entry((sender.node.clone(), arrival.node.clone())).or_default();
+                link.times.push(arrival.after_us.saturating_sub(sender.after_us));
+                link.round_trips.push(arrival.round_trip_us);
+            }
+        }
+        self.all.add(arrivals.iter());
+        for (region, there) in by_region {
+            self.regions.entry(region.to_owned()).or_default().add(there.into_iter());
+        }
+        self.add_times(arrivals, by_name.get(self.writer.as_str()).map(|writer| &writer.region));
+    }
+
+    /// Records the figures that every run has.
+    fn add_times(&mut self, arrivals: &[ProbeArrival], home: Option<&String>) {
+        let mut sorted: Vec<u64> = arrivals.iter().map(|arrival| arrival.after_us).collect();
+        sorted.sort_unstable();
+        let by = |share: f64| sorted.get(((sorted.len() as f64 * share).ceil() as usize).saturating_sub(1)).copied();
+        let last =
+            |is_home| arrivals.iter().filter(|it| (Some(&it.region) == home) == is_home).map(|it| it.after_us).max();
+        let times = &mut self.times;
+        let figures = [
+            (&mut times.to_all, by(1.0)),
+            (&mut times.accepted_to_all, by(1.0)),
+            (&mut times.to_99, by(0.99)),
+            (&mut times.to_90, by(0.9)),
+            (&mut times.to_50, by(0.5)),
+            (&mut times.own_region, last(true)),
+            (&mut times.other_regions, last(false)),
+        ];
+        figures.into_iter().for_each(|(times, us)| record_any(times, us));
+    }
+
+    /// True if a gateway has left a probe unanswered.
+    pub fn is_anybody_missing(&self) -> bool {
+        self.gateways.values().any(|gateway| gateway.answered < self.probes)
+    }
+
+    /// Takes over what has since become of the gateways that were online.
+    pub fn update_states(&mut self, now: &ProbeTargets) {
+        for target in &now.gateways {
+            if let Some(gateway) = self.gateways.get_mut(&target.node).filter(|it| it.state == TargetState::Online) {
+                gateway.state = target.state;
+            }
+        }
+    }
+
+    pub fn into_run(mut self, rate: f64, timeout: Duration) -> Run {
+        let (regions, slowest_link) = (self.region_times(), self.slowest_link());
+        let missing = self.gateways.iter().filter(|(_, it)| it.answered < self.probes).map(|(node, it)| Missing {
+            node: node.clone(),
+            region: it.region.clone(),
+            state: it.state,
+            unanswered: self.probes - it.answered,
+        });
+        let repaired = self.gateways.iter().filter(|(_, gateway)| gateway.repaired > 0);
+        let live = Live {
+            writer: self.writer,
+            regional: self.regional,
+            timeout_ms: timeout.as_millis() as u64,
+            error: self.all.error(),
+            slowest_link,
+            missing: missing.collect(),
+            silent_regions: self.silent_regions,
+            repaired: repaired.map(|(node, it)| Repaired { node: node.clone(), probes: it.repaired }).collect(),
+            regions,
+        };
+        let (nodes, regions) = (self.gateways.len(), live.regions.len());
+        let setting = Setting { transport: Transport::Live, nodes, regions, rate, ..Setting::default() };
+        let is_heard_abroad = !self.times.other_regions.is_empty();
+        let run = Run::of(setting, 0, self.probes, &[Repetition { times: self.times, ..Repetition::default() }]);
+        Run { live: Some(live), other_regions: run.other_regions.filter(|_| is_heard_abroad), ..run }
+    }
+
+    fn region_times(&self) -> Vec<RegionTimes> {
+        let mut counts: BTreeMap<&String, (usize, usize)> = self.regions.keys().map(|name| (name, (0, 0))).collect();
+        for gateway in self.gateways.values() {
+            if let Some(region) = &gateway.region {
+                let (all, answered) = counts.entry(region).or_default();
+                *all += 1;
+                *answered += usize::from(gateway.answered == self.probes);
+            }
+        }
+        let row = |(region, (gateways, answered)): (&String, (usize, usize))| {
+            let times = self.regions.get(region);
+            let (to_all, error) = (times.map(|times| Percentiles::of(&times.estimated)), times.map(Bounded::error));
+            RegionTimes { region: region.clone(), gateways, answered, to_all, error }
+        };
+        counts.into_iter().map(row).collect()
+    }
+
+    /// The link with the greatest median.
+    fn slowest_link(&mut self) -> Option<SlowLink> {
+        let links = self.links.iter_mut().map(|((from, to), link)| SlowLink {
+            from: from.clone(),
+            to: to.clone(),
+            probes: link.times.len() as u64,
+            p50_us: median(&mut link.times),
+            round_trip_p50_us: median(&mut link.round_trips),
+        });
+        links.max_by_key(|link| link.p50_us)
+    }
+}
+
+impl Default for Bounded {
+    fn default() -> Self {
+        Self { estimated: histogram(), least: histogram(), greatest: histogram() }
+    }
+}
+
+impl Bounded {
+    fn add<'a>(&mut self, arrivals: impl Iterator<Item = &'a ProbeArrival> + Clone) {
+        let last = |time: fn(&ProbeArrival) -> u64| arrivals.clone().map(time).max();
+        record_any(&mut self.estimated, last(|it| it.after_us));
+        record_any(&mut self.least, last(|it| it.after_us.saturating_sub(it.error_us)));
+        record_any(&mut self.greatest, last(|it| it.after_us.saturating_add(it.error_us)));
+    }
+
+    /// For each percentile, the most by which the true one differs: it lies between those of the two bounds.
+    fn error(&self) -> Percentiles {
+        let [estimated, least, greatest] = [&self.estimated, &self.least, &self.greatest].map(Percentiles::of);
+        let error = |pick: fn(Percentiles) -> u64| {
+            pick(estimated).abs_diff(pick(least)).max(pick(estimated).abs_diff(pick(greatest)))
+        };
+        Percentiles {
+            p50_us: error(|p| p.p50_us),
+            p90_us: error(|p| p.p90_us),
+            p99_us: error(|p| p.p99_us),
+            max_us: error(|p| p.max_us),
+        }
+    }
+}
+
+fn record_any(times: &mut Histogram<u64>, us: Option<u64>) {
+    if let Some(us) = us {
+        record(times, us.min(US_MAX));
+    }
+}
+
+fn median(values: &mut [u64]) -> u64 {
+    values.sort_unstable();
+    values.get(values.len() / 2).copied().unwrap_or(0)
+}
+
+#[cfg(test)]
+pub(in crate::bench::convergence) mod tests {
+    use super::*;
+    use sensorctl_shell::api::probes::ProbeTarget;
+
+    fn arrival(node: &str, from: Option<&str>, after_us: u64, error_us: u64) -> ProbeArrival {
+        let (region, from) = (node[..1].to_owned(), from.map(str::to_owned));
+        ProbeArrival {
+            node: node.into(),
+            region,
+            from,
+            round_trip_us: 2 * error_us,
+            after_us,
+            error_us,
+            repaired: false,
+        }
+    }
+
+    /// Three probes from `a1`. `b2` gets one by repair and misses the last, and `c<1>` runs an older version.
+    pub fn example() -> Run {
+        let target = |node: &str| {
+            let state = if node == "c<1>" { TargetState::OlderVersion } else { TargetState::Online };
+            ProbeTarget { node: node.into(), region: Some(node[..1].into()), state }
+        };
+        let gateways = ["a1", "a2", "b1", "b2", "c<1>"].map(target).to_vec();
+        let mut tally = Tally::new(&ProbeTargets { writer: "a1".into(), gateways, ..ProbeTargets::default() });
+        let near =
+            [arrival("a1", None, 0, 0), arrival("a2", Some("a1"), 100, 100), arrival("b1", Some("a2"), 900, 500)];
+        let far = arrival("b2", Some("b1"), 1000, 600);
+        tally.add(&[&near[..], std::slice::from_ref(&far)].concat());
+        tally.add(&[&near[..], &[ProbeArrival { repaired: true, after_us: 1400, ..far }]].concat());
+        tally.add(&near);
+        tally.into_run(10.0, Duration::from_secs(5))
+    }
+
+    #[test]
+    fn regions_have_the_time_of_their_last_gateway_and_its_error() {
+        let run = example();
+        let live = run.live.as_ref().unwrap();
+        assert_eq!((run.to_all.p50_us, run.to_all.p99_us, live.error.p50_us), (1000, 1400, 600));
+        let row = |it: &RegionTimes| (it.gateways, it.answered, it.to_all.map(|times| times.p50_us));
+        assert_eq!(
+            live.regions.iter().map(row).collect::<Vec<_>>(),
+            [(2, 2, Some(100)), (2, 1, Some(1000)), (1, 0, None)]
+        );
+        let link = live.slowest_link.as_ref().unwrap();
+        assert_eq!((link.from.as_str(), link.to.as_str(), link.p50_us), ("a2", "b1", 800));
+    }
+
+    #[test]
+    fn one_unanswered_probe_is_enough_to_be_named() {
+        let live = example().live.unwrap();
+        let missing: Vec<_> = live.missing.iter().map(|it| (it.node.as_str(), it.unanswered)).collect();
+        assert_eq!(missing, [("b2", 1), ("c<1>", 3)]);
+        assert_eq!((live.repaired.len(), live.repaired[0].node.as_str()), (1, "b2"));
+    }
+
+    #[test]
+    fn absurd_answers_cause_no_panic() {
+        let mut tally = Tally::new(&ProbeTargets::default());
+        tally.add(&[]);
+        tally.add(&[ProbeArrival { after_us: u64::MAX, error_us: u64::MAX, ..ProbeArrival::default() }]);
+        assert!(tally.into_run(1.0, Duration::ZERO).to_all.max_us >= US_MAX);
+    }
+}

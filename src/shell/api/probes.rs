@@ -1,0 +1,88 @@
+//! Probes, which measure how long an entry takes to each gateway.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// Answer of `GET /v1/probes`: the gateways that a probe of this gateway should reach.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ProbeTargets {
+    /// `sensorctl/probe-targets/v1`.
+    pub schema: String,
+    /// The gateway that was asked, and would write the probe.
+    pub writer: String,
+    /// True if its readings stay in its region, and so do its probes.
+    pub regional: bool,
+    /// True if the cluster is closed.
+    pub closed: bool,
+    /// By name, the writer included.
+    pub gateways: Vec<ProbeTarget>,
+    /// Regions that alone know all their gateways and could not be asked, with the reason.
+    pub silent: Vec<String>,
+}
+
+/// A gateway that a probe should reach.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ProbeTarget {
+    /// Its name.
+    pub node: String,
+    /// Its region, if that is known.
+    pub region: Option<String>,
+    /// Whether it can answer.
+    pub state: TargetState,
+}
+
+/// Whether a gateway can answer probes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum TargetState {
+    /// It is alive, or only suspected.
+    Online,
+    /// It is dead or cut off.
+    Offline,
+    /// It was stopped in order.
+    Left,
+    /// Its version does not know probes.
+    OlderVersion,
+    /// It votes or is on the roster, and nothing has been heard of it.
+    Unknown,
+}
+
+/// Body of `POST /v1/probes`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ProbeRequest {
+    /// The answer comes as soon as all these gateways have answered.
+    pub wait_for: Vec<String>,
+    /// Or after this time, 1 to 180,000.
+    pub timeout_ms: u64,
+}
+
+/// Its answer.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ProbeResult {
+    /// `sensorctl/probe/v1`.
+    pub schema: String,
+    /// The gateways that have answered, the writer included.
+    pub arrivals: Vec<ProbeArrival>,
+    /// Those of `wait_for` that have not.
+    pub silent: Vec<String>,
+}
+
+/// When a gateway held the probe, or a newer one of the same writer.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ProbeArrival {
+    /// The gateway.
+    pub node: String,
+    /// Its region.
+    pub region: String,
+    /// The neighbour that sent it the probe. The writer has none.
+    pub from: Option<String>,
+    /// Round trip of the link to that neighbour.
+    pub round_trip_us: u64,
+    /// Time since the probe was written, if each link takes equally long in both directions.
+    pub after_us: u64,
+    /// The true time differs by at most this.
+    pub error_us: u64,
+    /// True if a repair carried the probe over a link of its path.
+    pub repaired: bool,
+}

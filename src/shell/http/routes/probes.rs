@@ -1,0 +1,128 @@
+//! `POST /v1/probes` measures how long an entry of this gateway takes to each other one. `GET /v1/probes` says who should get it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use axum::Json;
+use axum::extract::rejection::{JsonRejection, QueryRejection};
+use axum::extract::{Query, State};
+use schemars::JsonSchema;
+use serde::Deserialize;
+
+use crate::api::probes::{ProbeArrival, ProbeRequest, ProbeResult, ProbeTarget, ProbeTargets, TargetState};
+use crate::http::error::Failure;
+use crate::http::remote::{info_of, regions};
+use crate::http::routes::commands::parse;
+use crate::http::state::Api;
+use sensorctl_core::event::{Command, Reply};
+use sensorctl_core::id::{NodeId, RegionId};
+use sensorctl_core::message::probe::Arrival;
+use sensorctl_core::node::Node;
+use sensorctl_core::probes::TIMEOUT_MAX;
+use sensorctl_core::state::entry::Scope;
+use sensorctl_core::time::Now;
+use sensorctl_core::view::Liveness;
+
+/// Time that a busy node may take beyond the probe's timeout.
+const MARGIN: Duration = Duration::from_secs(10);
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct TargetsQuery {
+    /// Only the gateways of this gateway's region.
+    #[serde(default)]
+    local: bool,
+}
+
+pub(super) async fn send(
+    State(api): State<Api>,
+    body: Result<Json<ProbeRequest>, JsonRejection>,
+) -> Result<Json<ProbeResult>, Failure> {
+    let Json(ProbeRequest { wait_for, timeout_ms }) = body.map_err(|error| Failure::bad_request(error.body_text()))?;
+    let timeout = Duration::from_millis(timeout_ms);
+    if timeout.is_zero() || timeout > TIMEOUT_MAX {
+        let why = format!("timeout_ms is {timeout_ms}, and must be between 1 and {}", TIMEOUT_MAX.as_millis());
+        return Err(Failure::bad_request(why));
+    }
+    let mut silent = wait_for.iter().map(|name| parse(name)).collect::<Result<BTreeSet<NodeId>, _>>()?;
+    let awaited = silent.iter().cloned().collect();
+    let arrivals = match api.node.ask(Command::Probe { timeout, awaited }, timeout + MARGIN).await? {
+        Reply::Probed { arrivals } => arrivals,
+        Reply::Refused { why } => return Err(why.into()),
+        Reply::Put { .. } | Reply::Latest { .. } | Reply::Admitted(_) | Reply::Done | Reply::Redirect { .. } => {
+            unreachable!("a probe is answered or refused")
+        }
+    };
+    for arrival in &arrivals {
+        silent.remove(&arrival.node);
+    }
+    Ok(Json(ProbeResult {
+        schema: "sensorctl/probe/v1".into(),
+        arrivals: arrivals.into_iter().map(row).collect(),
+        silent: silent.iter().map(NodeId::to_string).collect(),
+    }))
+}
+
+fn row(Arrival { node, region, from, round_trip_us, after_us, error_us, repaired, .. }: Arrival) -> ProbeArrival {
+    let (node, region, from) = (node.to_string(), region.to_string(), from.map(|from| from.to_string()));
+    ProbeArrival { node, region, from, round_trip_us, after_us, error_us, repaired }
+}
+
+pub(super) async fn targets(
+    State(api): State<Api>,
+    query: Result<Query<TargetsQuery>, QueryRejection>,
+) -> Result<Json<ProbeTargets>, Failure> {
+    let Query(TargetsQuery { local }) = query.map_err(|error| Failure::bad_request(error.body_text()))?;
+    let params = api.node.params();
+    let (known, closed, has_regions) =
+        api.node.inspect(|node, now| (known_to(node, now), node.roster().is_closed(), node.top().is_some())).await?;
+    let regional = has_regions && params.scope == Scope::Region;
+    let (mut gateways, mut silent) = (known, Vec::new());
+    if local || regional {
+        gateways.retain(|_, target| target.region.as_deref() == Some(params.region.as_str()));
+    } else {
+        // Of a region that keeps its readings, others know only the voters.
+        let mut others = regions::others(&api).await?;
+        others.retain(|region| region.keeps_readings);
+        let path = |_: &RegionId| "/v1/probes?local=true".to_owned();
+        for (region, answer) in regions::ask::<ProbeTargets>(&api, others, regions::TIMEOUT, path).await {
+            match answer {
+                Ok((_, theirs)) => gateways.extend(theirs.gateways.into_iter().map(|it| (it.node.clone(), it))),
+                Err(why) => silent.push(format!("{region}: {why}")),
+            }
+        }
+    }
+    let (schema, writer) = ("sensorctl/probe-targets/v1".into(), params.node.to_string());
+    Ok(Json(ProbeTargets { schema, writer, regional, closed, gateways: gateways.into_values().collect(), silent }))
+}
+
+/// All gateways that a node knows of. Voters and the roster name those that have been down for longer than entries last.
+fn known_to(node: &Node, now: Now) -> BTreeMap<String, ProbeTarget> {
+    let view = node.view(now);
+    let only_region = view.top.is_none().then_some(&node.params().region);
+    let on_roster = node.roster().lines().filter(|(_, line)| line.holds() && node.roster().is_closed());
+    let on_roster = on_roster.filter_map(|(_, line)| line.place());
+    let on_roster = on_roster.map(|place| (&place.node, place.region.as_ref().or(only_region)));
+    let voters = view.regions.iter().flat_map(|it| it.voters.iter().map(|voter| (&voter.node, Some(&it.id))));
+    let unheard = on_roster.chain(voters).map(|(name, region)| (name, region, TargetState::Unknown));
+    let members = view.members.iter().map(|member| {
+        let state = match member.liveness {
+            Liveness::Dead => TargetState::Offline,
+            Liveness::Left => TargetState::Left,
+            _ if info_of(node, &member.node).is_some_and(|info| !info.probes) => TargetState::OlderVersion,
+            Liveness::Alive | Liveness::Suspect => TargetState::Online,
+        };
+        (&member.node, Some(&member.region), state)
+    });
+    let mut known = BTreeMap::new();
+    for (name, region, state) in unheard.chain(members) {
+        let is_removed = region.is_some_and(|region| view.regions.iter().all(|other| other.id != *region));
+        if is_removed && state != TargetState::Online {
+            known.remove(name.as_str());
+        } else {
+            let region = region.map(RegionId::to_string);
+            known.insert(name.to_string(), ProbeTarget { node: name.to_string(), region, state });
+        }
+    }
+    known
+}

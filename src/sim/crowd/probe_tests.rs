@@ -1,0 +1,88 @@
+//! Compares what probes measure with the true times, which only the simulator knows (E3).
+
+use std::cell::RefCell;
+use std::rc::Rc;
+use std::time::Duration;
+
+use super::tests::{plan, taught};
+use super::*;
+use sensorctl_core::message::probe::Arrival;
+use sensorctl_core::system;
+
+const NODES: usize = 24;
+const WRITER: usize = 17;
+const PROBES: u64 = 20;
+const INTERVAL_US: u64 = 100_000;
+
+fn crowd(jitter: f64, loss: f64) -> Crowd {
+    let flat = plan(NODES);
+    taught(Plan { regions: 3, degree: 4, links: Links { jitter, loss, ..flat.links }, ..flat })
+}
+
+/// Sends probes. Returns each arrival with the true time until the gateway held that probe or a newer one.
+fn measure(crowd: &mut Crowd) -> Vec<(Arrival, u64)> {
+    let changes = Rc::new(RefCell::new(Vec::new()));
+    let noted = Rc::clone(&changes);
+    crowd.look_on(Box::new(move |now, node, seen| {
+        if let Activity::Changed(key, entry) = seen
+            && key.channel.as_str() == system::PROBE
+        {
+            noted.borrow_mut().push((node, entry.stamp, now));
+        }
+    }));
+    for probe in 0..PROBES {
+        let command = Command::Probe { timeout: Duration::from_secs(5), awaited: (0..NODES).map(name).collect() };
+        crowd.ask(WRITER, RequestId(probe), command);
+        crowd.run_until(crowd.now() + INTERVAL_US);
+    }
+    crowd.run_until(crowd.now() + 2_000_000);
+    let changes = changes.take();
+    let written: Vec<_> = changes.iter().filter(|(node, ..)| *node == WRITER).collect();
+    let mut all = Vec::new();
+    for (request, reply) in crowd.take_replies() {
+        let Reply::Probed { arrivals } = reply else { panic!("{reply:?}") };
+        let (_, stamp, began) = written[request.0 as usize];
+        for arrival in arrivals {
+            let held = changes.iter().find(|(node, held, _)| name(*node) == arrival.node && held >= stamp);
+            all.push((arrival, held.expect("only gateways that hold it answer").2 - began));
+        }
+    }
+    assert_eq!(all.len(), NODES * PROBES as usize, "every gateway answers every probe");
+    all
+}
+
+#[test]
+fn on_links_that_are_equal_both_ways_probes_measure_the_true_times() {
+    let mut crowd = crowd(0.0, 0.0);
+    let measured = measure(&mut crowd);
+    assert!(measured.iter().any(|(arrival, truth)| *truth > 15_000 && arrival.from != Some(name(WRITER))));
+    for (arrival, truth) in &measured {
+        assert_eq!(arrival.after_us, *truth, "{arrival:?}");
+    }
+    let answers = crowd.take_traffic()["PROBE_ANSWER"].0;
+    assert!(answers <= 2 * measured.len() as u64, "{answers} messages for {} arrivals", measured.len());
+}
+
+#[test]
+fn with_jitter_and_loss_the_true_times_are_within_the_error_bound() {
+    let measured = measure(&mut crowd(0.5, 0.02));
+    assert!(measured.iter().any(|(arrival, truth)| arrival.after_us.abs_diff(*truth) > 50_000), "a message was lost");
+    for (arrival, truth) in &measured {
+        assert!(arrival.after_us.abs_diff(*truth) <= arrival.error_us, "{truth} µs in truth: {arrival:?}");
+    }
+}
+
+#[test]
+fn a_probe_takes_as_long_as_a_reading_and_nothing_is_sent_afterwards() {
+    let mut crowd = crowd(0.0, 0.0);
+    let measured = measure(&mut crowd);
+    crowd.take_traffic();
+    let due = crowd.now() + 1000;
+    crowd.write_at(due, WRITER, Reading::new(1.0, Crowd::wall_at(due)));
+    crowd.run_until(due + 5_000_000);
+    for (node, held) in crowd.take_held().iter().enumerate() {
+        let mut probes = measured.iter().filter(|(arrival, _)| arrival.node == name(node));
+        assert!(probes.any(|(arrival, _)| arrival.after_us == held[0].2 - due), "n{node}: {held:?}");
+    }
+    assert!(!crowd.take_traffic().contains_key("PROBE_ANSWER"));
+}
