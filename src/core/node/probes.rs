@@ -21,6 +21,10 @@ impl Node {
         timeout: Duration,
         awaited: Vec<NodeId>,
     ) {
+        // It would know of nobody who is missing.
+        if self.group().is_none() {
+            return refuse(cx, request, self.not_joined());
+        }
         let timeout = timeout.min(TIMEOUT_MAX);
         match self.probes.admit(cx.now.mono, awaited.len()).and_then(|()| self.write_probe(cx, timeout)) {
             Ok(stamp) => self.probes.on_written(cx, request, stamp, timeout, awaited),

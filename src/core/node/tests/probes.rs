@@ -138,6 +138,14 @@ fn absurd_times_in_an_answer_do_not_overflow() {
 }
 
 #[test]
+fn a_gateway_without_a_cluster_measures_nothing() {
+    let mut world = World::empty();
+    world.start("gw-1", &THREE, 1);
+    let request = probe(&mut world, SECONDS(1));
+    assert!(matches!(world.reply(request), Some(Reply::Refused { why: RefusedCommand::NotJoined(_) })));
+}
+
+#[test]
 fn too_many_probes_are_refused() {
     let mut world = settled(World::new(&THREE));
     world.kill("gw-3");

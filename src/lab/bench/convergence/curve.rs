@@ -129,9 +129,11 @@ pub fn chart(curves: &[Curve<'_>]) -> Option<String> {
 
 /// Fills the empty cells between two points, of which `from` is the left one.
 fn draw_line(grid: &mut [[char; COLUMNS]; ROWS], from: (usize, usize), to: (usize, usize)) {
-    for column in from.0 + 1..to.0 {
+    let row = |column: usize| {
         let share = (column - from.0) as f64 / (to.0 - from.0) as f64;
-        let row = (from.1 as f64 + share * (to.1 as f64 - from.1 as f64)).round() as usize;
+        (from.1 as f64 + share * (to.1 as f64 - from.1 as f64)).round() as usize
+    };
+    for (column, row) in (from.0 + 1..to.0).map(|column| (column, row(column))) {
         if grid[row][column] == ' ' {
             grid[row][column] = LINE;
         }

@@ -155,8 +155,7 @@ fn tiles(report: &Report) -> String {
             let (accepted, raw) = (run.shown("accepted_p50"), run.shown("raw_p50"));
             let what = format!("{accepted} from accepted to all against {raw}, medians, {setting}");
             tile(&mut html, &format!("{} × plain TCP", run.shown("ratio")), &what);
-        }
-        if run.data_messages_per_node_update > 0.0 {
+        } else if run.data_messages_per_node_update > 0.0 {
             tile(&mut html, &run.shown("copies"), &format!("messages per update and receiving node, {setting}"));
         }
     }
