@@ -1,4 +1,4 @@
-//! Liveness: which nodes are alive, suspect or dead (rules L1 to L9 of the protocol page).
+//! Liveness: which nodes are alive, suspect or dead (rules L1 to L10 of the protocol page).
 //!
 //! A node watches its neighbours. If one is silent or cannot be reached, it publishes a suspicion, the entry
 //! `@suspect/<node>`. The suspect objects by publishing a newer `@node` entry. If it does not in time, it is dead. Of
@@ -227,6 +227,8 @@ impl Liveness {
         self.first.take();
         if let Some(trouble) = &mut self.member(now, &peer.node).trouble {
             trouble.broken = None;
+            // The `@node` of a new start ends a suspicion of the one before, so nothing needs to be taken back.
+            trouble.doubts.retain(|_, doubt| doubt.of >= peer.start);
         }
         self.believe(now, &peer.node);
     }
@@ -324,6 +326,14 @@ impl Liveness {
             }
             let why = if refused { SuspicionCause::Refused } else { SuspicionCause::Broken };
             self.doubt(now, own, node, why);
+        }
+    }
+
+    /// The same for a member whose own neighbours are to speak first (L10). It is suspected later, unless they have done so.
+    pub(crate) fn on_dial_failed_abroad(&mut self, now: Mono, node: &NodeId, since: Mono) {
+        if !self.is_linked(node) && self.member(now, node).told <= since {
+            self.trouble(now, node).broken.get_or_insert(now);
+            self.schedule(node);
         }
     }
 

@@ -90,6 +90,8 @@ pub enum Metering {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[doc(hidden)]
 pub struct UplinkReport {
+    /// The stamp of the writer's start. After a new one, the report is void.
+    pub start: Hlc,
     /// The gateway at the other end, and the stamp of its start; none if the writer has no such link now.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hub: Option<(NodeId, Hlc)>,
@@ -179,7 +181,7 @@ pub struct Outline {
     pub counts: Counts,
     /// A digest of which regions there are, and of the number of the agreed rules.
     pub layout: u32,
-    /// The first of the regions that it marks as stale.
+    /// The first of the regions that it marks as stale, or lacks.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub stale: Vec<RegionId>,
 }
@@ -191,8 +193,9 @@ impl Outline {
     /// The outline of a global document.
     pub fn of(document: &Document) -> Self {
         let header = document.header();
-        let stale = header.regions.iter().filter(|(region, at)| at.stale_ms.is_some() && header.has_region(region));
-        let stale = stale.map(|(region, _)| region.clone()).take(Self::STALE_MAX).collect();
+        let is_stale = |region: &&RegionId| header.regions.get(*region).is_none_or(|at| at.stale_ms.is_some());
+        let stale =
+            header.all_regions().map(|(region, _)| region).filter(is_stale).take(Self::STALE_MAX).cloned().collect();
         Self { taken_at: header.taken_at.time.wall(), counts: header.counts, layout: Self::layout_of(document), stale }
     }
 

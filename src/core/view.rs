@@ -50,6 +50,9 @@ pub struct View {
     /// True if regions tell of their checkpoints through global ones alone, which are rare while nothing changes (H12).
     #[doc(hidden)]
     pub quiet: bool,
+    /// True if it holds every global document (H16).
+    #[doc(hidden)]
+    pub follows_top: bool,
     /// True while its region is metered.
     #[doc(hidden)]
     pub metered: bool,

@@ -7,6 +7,7 @@ The fleet is closed: a hub of three gateways, and two metered sites behind NAT, 
 import json
 import sys
 import time
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 sys.dont_write_bytecode = True
@@ -45,6 +46,12 @@ def settle(machines: list[Machine], sites: list[list[Machine]]) -> None:
         says(machine, "status", "healthy", seconds=120)
 
 
+def start(machines: list[Machine]) -> None:
+    """Starts gateways together, since each command waits until the whole cluster is healthy."""
+    with ThreadPoolExecutor() as pool:
+        list(pool.map(lambda machine: machine.sensorctl("cluster", "start", "--name", "fleet", "--detach"), machines))
+
+
 def main(bed: Fleet) -> None:
     hub, kiosk, shop = bed.hub("hub", 3), bed.site("kiosk", 1), bed.site("shop", 3)
     hub[0].sensorctl("init", "fleet", "--name", hub[0].name, "--region", "hub")
@@ -63,7 +70,7 @@ def main(bed: Fleet) -> None:
         ("get hub-2:door/temp", "11.5"),
         ("get kiosk-1:door/temp --since 10m", "12.5"),
         ("checkpoint ls --group top", "hub-"),
-        ("checkpoint verify --group top", ""),
+        ("checkpoint verify --group top", "whole"),
     ]:
         says(shop[2], command, text, seconds=10)
     says(hub[2], "get kiosk-1:door/temp", "12.5", seconds=55)
@@ -81,8 +88,7 @@ def main(bed: Fleet) -> None:
     says(hub[1], "status", "kiosk-1 is dead", code=UNHEALTHY)
     says(hub[1], "get kiosk-1:door/temp --since 10m", "12.5", code=UNREACHABLE, seconds=10)
     says(next(machine for machine in shop if machine is not holder), "get hub-2:door/temp", "11.5")
-    for machine in killed:
-        machine.sensorctl("cluster", "start", "--name", "fleet", "--detach")
+    start(killed)
     settle(hub + kiosk + shop, [kiosk, shop])
     passed("after kill -9 the hub has the past of the kiosk and calls it incomplete, and another gateway takes the shop's link")
 
@@ -90,7 +96,7 @@ def main(bed: Fleet) -> None:
     host = next(machine for machine in hub if any(machine.name == (it.get("uplink") or {}).get("hub") for it in status["regions"]))
     host.kill()
     says(kiosk[0], "--node shop-2 sensors", "")
-    host.sensorctl("cluster", "start", "--name", "fleet", "--detach")
+    start([host])
     settle(hub + kiosk + shop, [kiosk, shop])
     says(hub[1], "get kiosk-1:door/temp --since 10m", "12.5", seconds=10)
     passed("after kill -9 at the hub the sites dial another gateway")

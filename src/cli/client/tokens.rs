@@ -23,7 +23,7 @@ pub async fn is_closed(client: &Client) -> Result<bool, CliError> {
 }
 
 pub fn wanted(may: &str, name: Option<String>) -> WantedToken {
-    WantedToken { may: may.to_owned(), name, region: None, uses: None, valid_ms: None, outpost: false }
+    WantedToken { may: may.to_owned(), name, region: None, uses: None, valid_ms: None, outpost: false, metered: false }
 }
 
 pub async fn make(client: &Client, wanted: &WantedToken) -> Result<MadeToken, CliError> {

@@ -57,6 +57,8 @@ struct Uplink {
     suspected: BTreeSet<NodeId>,
     /// Term and layout of the newest `@top`.
     top: Option<(Term, u32)>,
+    /// Number of the stale regions of which the site was told. It must hear at once that they are back.
+    stale: usize,
 }
 
 /// True for the channels that every site gets of all gateways.
@@ -71,8 +73,12 @@ fn concerns_all(channel: &Channel) -> bool {
 fn may_wait(channel: &Channel) -> bool {
     let name = channel.as_str();
     !channel.is_system()
-        || [system::HISTORY, system::HEALTH, system::WAITING, system::TURN].contains(&name)
+        || [system::HISTORY, system::HEALTH, system::WAITING, system::TURN, system::PROBE].contains(&name)
         || [system::OUTPUT, SIGNED].iter().any(|prefix| name.starts_with(prefix))
+}
+
+fn count_stale(claim: &TopClaim) -> usize {
+    claim.outline.as_ref().map_or(0, |outline| outline.stale.len())
 }
 
 fn region_of(replica: &Replica, node: &NodeId) -> Option<RegionId> {
@@ -128,6 +134,7 @@ impl Uplinks {
             is_filled: false,
             suspected: BTreeSet::new(),
             top: None,
+            stale: 0,
         };
         self.0.insert(link, uplink);
     }
@@ -189,6 +196,7 @@ impl Uplinks {
         let suspect = name.strip_prefix(system::SUSPECT).and_then(|name| NodeId::new(name).ok());
         let home = suspect.as_ref().and_then(|suspect| region_of(replica, suspect));
         let claim = replica.held(key).filter(|_| name == system::TOP).and_then(|top| top.value.read::<TopClaim>().ok());
+        let stale = claim.as_ref().map_or(0, count_stale);
         let top = claim.map(|claim| (claim.term, claim.outline.map_or(0, |outline| outline.layout)));
         for (_, uplink) in
             self.0.iter_mut().filter(|(link, uplink)| Some(**link) != from && (is_near || !uplink.is_own))
@@ -196,7 +204,7 @@ impl Uplinks {
             let is_urgent = match name {
                 _ if uplink.is_own => confirm || !may_wait(&key.channel),
                 system::TELL => true,
-                system::TOP => std::mem::replace(&mut uplink.top, top) != top,
+                system::TOP => std::mem::replace(&mut uplink.top, top) != top || stale < uplink.stale,
                 system::NODE => uplink.suspected.remove(&key.origin),
                 _ => home.as_ref() == Some(&uplink.site),
             };
@@ -290,6 +298,9 @@ impl Uplink {
             let suspect = key.channel.as_str().strip_prefix(system::SUSPECT).filter(|_| !self.is_own);
             self.suspected.extend(suspect.and_then(|name| NodeId::new(name).ok()));
             for entry in replica.shared_entries(&key, Share::Global) {
+                if key.channel.as_str() == system::TOP {
+                    self.stale = entry.value.read().as_ref().map_or(0, count_stale);
+                }
                 // 64 bytes for field names, quotes and the stamp.
                 bytes += 64 + key.origin.as_str().len() + key.channel.as_str().len() + entry.value.as_str().len();
                 entries.push(KeyedEntry { confirm, ..KeyedEntry::new(&key, entry) });

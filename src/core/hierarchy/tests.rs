@@ -100,6 +100,7 @@ impl Leader {
 
     /// Proposes a document that names every region's checkpoint.
     fn propose(&mut self, regions: usize, ahead: u64) {
+        (0..regions).for_each(|r| self.archive.hear_checkpoint(&checkpoint(r, regions, ahead)));
         let all = (0..regions).map(|r| checkpoint(r, regions, ahead)).map(|at| {
             let CheckpointRef { region, index, hash, taken_at, counts, .. } = at;
             (region, RegionCheckpoint { index, hash, taken_at, counts, stale_ms: None, observers: None })

@@ -123,7 +123,8 @@ impl Node {
         let mut roster = self.access.roster().clone();
         roster.merge(changes);
         let newcomer = &place.node;
-        let known = self.sharing.members().filter(|(node, info)| !info.left && *node != newcomer);
+        let is_dialed = |info: &NodeInfo| info.metered.is_none() || Some(&info.region) == place.region.as_ref();
+        let known = self.sharing.members().filter(|(node, info)| !info.left && *node != newcomer && is_dialed(info));
         let own = std::iter::once(self.params.addr.to_string());
         let others = known.map(|(_, info)| info.addr.to_string()).filter(|addr| **addr != *self.params.addr);
         let peers = own.chain(others).take(PEERS_TOLD).collect();

@@ -105,8 +105,8 @@ impl Node {
     /// The hub that a living gateway has a link to, by its report.
     fn hub_by(&self, node: &NodeId, entry: &Entry) -> Option<(NodeId, Hlc)> {
         let lives = *node == self.me.node || self.sharing.life_of(node) == Some(Liveness::Alive);
-        let is_current = lives && self.sharing.info_of(node).is_some_and(|info| info.start <= entry.stamp);
-        entry.value.read::<UplinkReport>().ok().filter(|_| is_current)?.hub
+        let report = entry.value.read::<UplinkReport>().ok().filter(|_| lives)?;
+        report.hub.filter(|_| self.sharing.info_of(node).is_some_and(|info| info.start == report.start))
     }
 
     /// The gateways that a metered region may dial: the voters of the first regions.
@@ -141,14 +141,14 @@ impl Node {
     fn own_report(&self, now: Mono) -> UplinkReport {
         let hub = self.own_uplink().and_then(|link| self.sessions.peer_on(link)).map(|peer| (peer.node, peer.start));
         let (bytes, time) = self.metered.traffic.total(now);
-        UplinkReport { hub, bytes, seconds: time.as_secs() }
+        UplinkReport { start: self.sharing.start().unwrap_or_default(), hub, bytes, seconds: time.as_secs() }
     }
 
     /// For each metered region that has an uplink now, the gateway at its end and what that reports.
     pub(super) fn uplinks(&self, now: Mono) -> BTreeMap<RegionId, (NodeId, UplinkReport)> {
         let is_there = |(hub, start): (NodeId, _)| {
             let lives = hub == self.me.node || self.sharing.life_of(&hub) == Some(Liveness::Alive);
-            self.sharing.is_metered() || (lives && self.sharing.info_of(&hub).is_some_and(|info| info.start <= start))
+            self.sharing.is_metered() || (lives && self.sharing.info_of(&hub).is_some_and(|info| info.start == start))
         };
         let uplink = |(node, entry): (&NodeId, &Entry)| {
             let report = if *node == self.me.node { self.own_report(now) } else { entry.value.read().ok()? };
@@ -227,6 +227,16 @@ impl Node {
     pub(super) fn hasten_uplink(&mut self) {
         if let Some(link) = self.own_uplink() {
             self.sharing.gossip_mut().hasten_uplink(link);
+        }
+    }
+
+    /// Counts a frame that is sent on our uplink, and times the probes in it (E2).
+    #[inline]
+    pub(super) fn on_sent_metered(&mut self, now: Mono, link: LinkId, message: &Message) {
+        self.count_metered(now, link, message);
+        if let (Message::Uplink(UplinkMessage::UplinkBatch(batch)), true) = (message, self.params.uplink.metered) {
+            let messages = batch.messages(self.params.frame_bytes_max).unwrap_or_default();
+            messages.iter().for_each(|message| self.probes.on_sent(now, link, message));
         }
     }
 

@@ -194,7 +194,7 @@ impl Node {
             if let Effect::Send { link, message, .. } = effect {
                 self.probes.on_sent(now.mono, *link, message);
                 self.sharing.on_sent(now.mono, *link);
-                self.count_metered(now.mono, *link, message);
+                self.on_sent_metered(now.mono, *link, message);
             } else if let Effect::Changed { key, entry } = effect {
                 self.alarming.on_changed(key, entry);
                 self.quicken_for(key);

@@ -74,6 +74,7 @@ impl Node {
         let theirs = trusted.and_then(|leader| self.sharing.info_of(leader)?.cross_ms);
         let theirs = Duration::from_millis(theirs.map_or(0, |(keepalive, _)| keepalive.into())) * IDLE_KEEPALIVES;
         let own = if is_quiet { self.params.uplink.keepalive_interval * IDLE_KEEPALIVES } else { Duration::ZERO };
+        self.sharing.has_many_regions = is_quiet && self.count_regions() > FEW_REGIONS;
         let Some(hierarchy) = &mut self.hierarchy else { return };
         let top = hierarchy.group_mut(cx, lead);
         top.set_idle_interval(cx.now.mono, own);

@@ -244,6 +244,8 @@ impl Node {
             self.on_region_said(cx, &from, &origin, &meaning);
         }
         self.mind_metering(cx);
+        // The top learns of the region's checkpoints from the next one on (H13).
+        self.region.group_mut().into_iter().for_each(|group| group.hasten(cx));
     }
 
     /// All regions, and whether each one is lost: so many of its voters are dead that nobody leads it, and so nobody there

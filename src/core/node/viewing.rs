@@ -33,6 +33,7 @@ impl Node {
             rules: self.newest_rules().number,
             rules_reports: self.rules_reports(),
             quiet: self.is_quiet() || self.sharing.is_metered(),
+            follows_top: self.follows_top(),
             metered: self.sharing.is_metered(),
         }
     }

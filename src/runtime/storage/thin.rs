@@ -143,6 +143,7 @@ mod tests {
                 anchor: (index >= older).then(|| last.next_anchor(&GroupId::Region(main.clone()), Index(index - 1))),
                 taken_at: Stamp { time: Hlc::new(Wall::from_millis(index * HOUR_MS), 0), node: node.clone() },
                 genesis: None,
+                metered: Default::default(),
                 ..last.header().clone()
             }));
         }

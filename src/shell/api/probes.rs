@@ -16,6 +16,8 @@ pub struct ProbeTargets {
     pub closed: bool,
     /// By name, the writer included.
     pub gateways: Vec<ProbeTarget>,
+    /// Metered regions, which get no readings of others and are left out.
+    pub metered: Vec<String>,
     /// Regions that alone know all their gateways and could not be asked, with the reason.
     pub silent: Vec<String>,
 }

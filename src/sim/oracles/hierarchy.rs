@@ -199,6 +199,7 @@ mod tests {
                 taken_at: Hlc::ZERO,
                 counts: Counts::default(),
                 stale_ms: None,
+                observers: None,
             };
             let node = NodeId::new("a").unwrap();
             Document::seal(Header {
@@ -219,6 +220,7 @@ mod tests {
                 alarms: None,
                 rules: None,
                 genesis: None,
+                metered: Default::default(),
             })
         };
         let mut oracle = Hierarchy::default();

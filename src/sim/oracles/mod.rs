@@ -307,6 +307,7 @@ pub(crate) mod samples {
             alarms: None,
             rules: None,
             genesis: None,
+            metered: Default::default(),
         })
     }
 }

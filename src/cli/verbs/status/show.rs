@@ -95,13 +95,16 @@ fn faults(status: &Status) -> Option<String> {
 /// Regions with their leaders and newest checkpoints, and under each its gateways.
 fn tree(status: &Status, wide: bool) -> String {
     let mut text = String::new();
+    let home = status.nodes.iter().find(|node| node.id == status.answered_by).map(|node| &node.region);
+    let is_metered = status.regions.iter().any(|region| Some(&region.id) == home && region.uplink.is_some());
     for region in &status.regions {
+        let is_asked_at_site = is_metered && Some(&region.id) != home;
         let leader = match &region.leader {
             Some(leader) => format!("leader \x1b[1m{leader}\x1b[0m"),
             None => "\x1b[31mno leader\x1b[0m".to_owned(),
         };
         let checkpoint = region.checkpoint.as_ref().map_or_else(
-            || "no checkpoint".to_owned(),
+            || if is_asked_at_site { "checkpoints not sent here" } else { "no checkpoint" }.to_owned(),
             |at| format!("checkpoint {} {} ago", at.index, duration_ms(at.age_ms)),
         );
         let observers = match region.observers_alive {
@@ -235,6 +238,7 @@ mod tests {
             voters_alive: 3,
             observers_alive: 2,
             lag_ms: None,
+            uplink: None,
         };
         Status {
             forwards: true,

@@ -56,6 +56,8 @@ pub(super) struct Sharing {
     own: Own,
     /// True if this node keeps a history.
     pub keeps_history: bool,
+    /// True among so many regions that a gateway's own neighbours tell the others of its death (L10).
+    pub has_many_regions: bool,
     signing: Signing,
     unverified: Unverified,
     /// Number of refused entries for each reason, with the origin of the last one.
@@ -89,6 +91,7 @@ impl Sharing {
             liveness: Liveness::new(params),
             own: Own::default(),
             keeps_history: false,
+            has_many_regions: false,
             signing: Signing::default(),
             unverified: Unverified::default(),
             refusals: VecMap::new(),
@@ -218,8 +221,10 @@ impl Sharing {
 
     /// A dial failed; `refused` if nobody listens there.
     pub fn on_dial_failed(&mut self, cx: &mut Cx<'_>, addr: &Addr, refused: bool) {
-        if let Some((node, since)) = self.gossip.on_dial_failed(cx, addr) {
-            self.liveness.on_dial_failed(cx, &self.me.node, &node, since, refused);
+        let Some((node, since)) = self.gossip.on_dial_failed(cx, addr) else { return };
+        match self.has_many_regions && self.is_abroad(&node) {
+            true => self.liveness.on_dial_failed_abroad(cx.now.mono, &node, since),
+            false => self.liveness.on_dial_failed(cx, &self.me.node, &node, since, refused),
         }
     }
 
@@ -387,12 +392,17 @@ impl Sharing {
         }
     }
 
-    /// A suspicion must reach its suspect, or that could never object (L2). Other regions watch no gateway of a metered one.
+    /// A suspicion must reach its suspect, or that could never object (L2). Other regions may rely on it, too (L10).
     fn scope_of_suspicion(&self, channel: &Channel) -> Scope {
         let suspect = channel.as_str().strip_prefix(system::SUSPECT).and_then(|name| NodeId::new(name).ok());
-        let is_abroad =
-            suspect.and_then(|node| self.info_of(&node)).is_some_and(|info| info.region != self.params.region);
-        if is_abroad || self.is_metered() { Scope::Global } else { self.params.scope }
+        let said = suspect.as_ref().and_then(|node| self.replica.get(&Key::new(node.clone(), system::node_channel())));
+        let is_known_abroad = said.is_some_and(|entry| entry.scope.is_global());
+        let speaks_for_it = (self.is_metered() || self.has_many_regions) && is_known_abroad;
+        if speaks_for_it || suspect.is_some_and(|node| self.is_abroad(&node)) {
+            Scope::Global
+        } else {
+            self.params.scope
+        }
     }
 
     /// True if this node asks a suspect directly (L3). For suspects of other regions only voters do, or every node

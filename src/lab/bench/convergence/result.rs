@@ -104,6 +104,8 @@ pub struct Live {
     pub writer: String,
     /// True if its readings stay in its region, and only that was measured.
     pub regional: bool,
+    /// Metered regions, which get no readings of others and were left out.
+    pub metered: Vec<String>,
     /// How long each probe waited for answers.
     pub timeout_ms: u64,
     /// The most by which each percentile of `to_all` differs from the true one.

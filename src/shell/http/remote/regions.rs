@@ -38,6 +38,7 @@ pub struct Region {
     pub gateways: Vec<NodeId>,
     /// Whether it has readings that do not come to this gateway.
     pub keeps_readings: bool,
+    pub is_metered: bool,
     /// Its only gateway, if it is metered: the hub keeps that one's history (M6).
     pub hosted: Option<NodeId>,
 }
@@ -56,7 +57,7 @@ impl Region {
         there.retain(|member| member.node != params.node);
         there.sort_by_key(|member| (member.liveness != Liveness::Alive, Some(&member.node) != region.leader.as_ref()));
         let gateways = there.iter().take(TRIES).map(|member| member.node.clone()).collect();
-        Self { id: region.id.clone(), gateways, keeps_readings, hosted }
+        Self { id: region.id.clone(), gateways, keeps_readings, is_metered: region.metered, hosted }
     }
 
     /// The answer of the first of its gateways that gives one, and that gateway.

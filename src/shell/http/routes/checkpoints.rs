@@ -181,7 +181,12 @@ fn document_bytes(document: &Document) -> Response {
 }
 
 pub(super) async fn body_at(State(api): State<Api>, Path(index): Path<String>) -> Result<Response, Failure> {
-    let (index, document) = find(&api, &api.group(None)?, &index)?;
+    let found = find(&api, &api.group(None)?, &index);
+    // The first document of the top's ledger may have readings, and is asked for by its hash.
+    if found.is_err() && index.parse::<Hash>().is_ok() {
+        api.hold(&GroupId::Top).await?;
+    }
+    let (index, document) = found?;
     let body = body(&api, index, &document)?;
     let text = body.map(|body| body.text()).transpose().map_err(|error| corrupt(&error))?.unwrap_or_default();
     Ok(([(header::CONTENT_TYPE, "application/x-ndjson")], text).into_response())

@@ -17,14 +17,17 @@ use crate::api::model::{ContributionRow, EstimateRow, Estimates, FromRow, Reject
 use crate::api::rfc3339;
 use crate::fusion::{EstimateFilter, EstimateView};
 use crate::http::error::Failure;
-use crate::http::remote::regions;
+use crate::http::remote::{self, regions};
 use crate::http::routes::checkpoints;
 use crate::http::routes::watch::Live;
 use crate::http::state::Api;
+use sensorctl_core::consensus::Group;
 use sensorctl_core::fusion::document::groups_of;
 use sensorctl_core::fusion::estimate::{Contribution, Estimate};
 use sensorctl_core::fusion::params::Rules;
-use sensorctl_core::id::{GroupId, RegionId};
+use sensorctl_core::id::{GroupId, Hash, RegionId};
+use sensorctl_core::ledger::document::Document;
+use sensorctl_core::node::Node;
 use sensorctl_core::spelling::{encode, written};
 use sensorctl_core::time::Wall;
 
@@ -75,7 +78,12 @@ pub(super) async fn fuse(
         }
         // Estimates across regions need the readings of all, which no gateway has. The global checkpoint has these estimates.
         estimates.retain(|row| row.region.is_some());
-        estimates.extend(across_regions(&api, &wanted, now).await?);
+        if wanted.region.is_none() {
+            match newest_global(&api).await? {
+                Ok(newest) => estimates.extend(across_regions(&api, newest.as_ref(), &wanted, now)),
+                Err(leader) => silent.push(leader),
+            }
+        }
         estimates.sort_by(|a, b| {
             (&a.quantity, &a.unit, &a.group, &a.region).cmp(&(&b.quantity, &b.unit, &b.group, &b.region))
         });
@@ -94,14 +102,30 @@ pub(super) fn of_region(wanted: &EstimateFilter, region: &RegionId) -> String {
     format!("region={region}{}", filters.collect::<String>())
 }
 
-/// The estimates of groups that span regions, from the newest global checkpoint.
-async fn across_regions(api: &Api, wanted: &EstimateFilter, now: Wall) -> Result<Vec<EstimateRow>, Failure> {
-    let newest = api.node.inspect(|node, _| node.top()?.committed().cloned()).await?;
+/// The newest global document. A gateway that does not fetch each one asks the top's leader (H16); the inner error names that.
+async fn newest_global(api: &Api) -> Result<Result<Option<Document>, String>, Failure> {
+    let known = |node: &Node, now| {
+        let top = (!node.follows_top()).then(|| node.view(now).top).flatten();
+        (node.top().and_then(Group::committed).cloned(), top.and_then(|top| top.checkpoint.zip(top.leader)))
+    };
+    let (held, newest) = api.node.inspect(known).await?;
+    let is_newer = |hash: Hash| held.as_ref().is_none_or(|held| held.hash() != hash);
+    let Some((newest, leader)) = newest.filter(|(newest, _)| is_newer(newest.position.hash)) else {
+        return Ok(Ok(held));
+    };
+    let hash = newest.position.hash;
+    let bytes = remote::bytes(api, &leader, &format!("/v1/documents/{hash}"), regions::TIMEOUT).await.ok();
+    let document = bytes.and_then(|bytes| Document::parse_as(str::from_utf8(&bytes).ok()?, hash).ok());
+    Ok(document.map(Some).ok_or_else(|| leader.to_string()))
+}
+
+/// The estimates of groups that span regions, from a global document.
+fn across_regions(api: &Api, newest: Option<&Document>, wanted: &EstimateFilter, now: Wall) -> Vec<EstimateRow> {
     let all = newest.iter().filter_map(|document| document.header().fused.as_ref()).flat_map(|fused| &fused.estimates);
     let spanning = all.filter(|estimate| estimate.subject.region.is_none() && wanted.takes(&estimate.subject));
     let plain =
         |estimate: &Estimate| EstimateView { estimate: estimate.clone(), contributions: Vec::new(), smoothed: None };
-    Ok(spanning.map(|estimate| labelled(api, plain(estimate), now)).collect())
+    spanning.map(|estimate| labelled(api, plain(estimate), now)).collect()
 }
 
 /// The estimates in a checkpoint's document. To explain them, its readings are fused again.

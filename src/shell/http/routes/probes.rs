@@ -77,12 +77,15 @@ pub(super) async fn targets(
     let (known, closed, has_regions) =
         api.node.inspect(|node, now| (known_to(node, now), node.roster().is_closed(), node.top().is_some())).await?;
     let regional = has_regions && params.scope == Scope::Region;
-    let (mut gateways, mut silent) = (known, Vec::new());
+    let (mut gateways, mut silent, mut metered) = (known, Vec::new(), Vec::new());
     if local || regional {
         gateways.retain(|_, target| target.region.as_deref() == Some(params.region.as_str()));
     } else {
         // Of a region that keeps its readings, others know only the voters.
         let mut others = regions::others(&api).await?;
+        // A metered region gets no readings of others, and so no probes.
+        metered = others.extract_if(.., |region| region.is_metered).map(|region| region.id.to_string()).collect();
+        gateways.retain(|_, target| target.region.as_ref().is_none_or(|region| !metered.contains(region)));
         others.retain(|region| region.keeps_readings);
         let path = |_: &RegionId| "/v1/probes?local=true".to_owned();
         for (region, answer) in regions::ask::<ProbeTargets>(&api, others, regions::TIMEOUT, path).await {
@@ -93,7 +96,15 @@ pub(super) async fn targets(
         }
     }
     let (schema, writer) = ("sensorctl/probe-targets/v1".into(), params.node.to_string());
-    Ok(Json(ProbeTargets { schema, writer, regional, closed, gateways: gateways.into_values().collect(), silent }))
+    Ok(Json(ProbeTargets {
+        schema,
+        writer,
+        regional,
+        closed,
+        gateways: gateways.into_values().collect(),
+        silent,
+        metered,
+    }))
 }
 
 /// All gateways that a node knows of. Voters and the roster name those that have been down for longer than entries last.

@@ -168,7 +168,7 @@ fn uplink_status((gateway, report): &(NodeId, UplinkReport)) -> UplinkStatus {
 
 /// An observer among many regions fetches no global checkpoints (H16). Its leader knows what they say of each region.
 async fn add_checkpoints(api: &Api, view: &View, regions: &mut [RegionStatus]) {
-    let is_lacking = !view.metered && !api.node.inspect(|node, _| node.follows_top()).await.unwrap_or(true);
+    let is_lacking = !view.metered && !view.follows_top;
     let Some(leader) = view.group.leader.as_ref().filter(|_| is_lacking) else { return };
     let Ok(theirs) = remote::json::<Status>(api, leader, "/v1/status", LEADER_TIMEOUT).await else { return };
     for (own, theirs) in regions.iter_mut().zip(theirs.regions).filter(|(own, theirs)| own.id == theirs.id) {

@@ -35,6 +35,13 @@ pub fn notes(run: &Run, live: &Live) -> Vec<String> {
          round trip.",
         run.writes, live.writer
     )];
+    if !live.metered.is_empty() {
+        notes.push(format!(
+            "Metered regions get no readings of others, and were left out: {}. To measure the way from one, run this there \
+             with --timeout 60s.",
+            live.metered.join(", ")
+        ));
+    }
     if live.regional {
         notes.push(format!("Readings of {} stay in its region, so only that was measured.", live.writer));
     }

@@ -17,6 +17,7 @@ const US_MAX: u64 = 3_600_000_000;
 pub struct Tally {
     writer: String,
     regional: bool,
+    metered: Vec<String>,
     silent_regions: Vec<String>,
     probes: u64,
     /// The gateways that should answer. One that joins meanwhile counts in the times, and is not missed.
@@ -60,6 +61,7 @@ impl Tally {
         Self {
             writer: targets.writer.clone(),
             regional: targets.regional,
+            metered: targets.metered.clone(),
             silent_regions: targets.silent.clone(),
             probes: 0,
             gateways: gateways.collect(),
@@ -141,6 +143,7 @@ impl Tally {
         let live = Live {
             writer: self.writer,
             regional: self.regional,
+            metered: self.metered,
             timeout_ms: timeout.as_millis() as u64,
             error: self.all.error(),
             slowest_link,
