@@ -1,6 +1,6 @@
 //! Messages on the link between a metered region and its hub (M3 to M5).
 
-use miniz_oxide::deflate::compress_to_vec;
+use miniz_oxide::deflate::core::{CompressorOxide, TDEFLFlush, compress_to_output, create_comp_flags_from_zip_params};
 use miniz_oxide::inflate::decompress_to_vec_with_limit;
 use serde::{Deserialize, Serialize};
 
@@ -10,7 +10,9 @@ use crate::message::{Message, UplinkMessage};
 use crate::system::Chains;
 
 /// The best compression of deflate. Batches are small and rare.
-const LEVEL: u8 = 9;
+const LEVEL: i32 = 9;
+/// The preset dictionary of every batch: what most of them say. It is part of the wire format.
+const DICTIONARY: &[u8] = include_bytes!("uplink_dictionary.txt");
 
 /// Makes the link an uplink, and asks for the entries that the sender lacks.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -48,7 +50,7 @@ impl UplinkBatch {
             message.encode(&mut text);
             text.push(b'\n');
         }
-        Self { data: if text.is_empty() { text } else { compress_to_vec(&text, LEVEL) }, poll }
+        Self { data: if text.is_empty() { text } else { deflate(&text) }, poll }
     }
 
     /// The messages, which may take `bytes_max` together.
@@ -59,8 +61,8 @@ impl UplinkBatch {
         if self.data.is_empty() {
             return Ok(Vec::new());
         }
-        let text = decompress_to_vec_with_limit(&self.data, bytes_max)
-            .map_err(|_| format!("a batch is not deflated, or has more than {bytes_max} bytes"))?;
+        let text = inflate(&self.data, bytes_max)
+            .ok_or_else(|| format!("a batch is not deflated, or has more than {bytes_max} bytes"))?;
         let lines = text.split(|byte| *byte == b'\n').filter(|line| !line.is_empty());
         let read = |line| match Message::decode(line).map_err(|error| error.to_string())? {
             Message::Uplink(UplinkMessage::UplinkBatch(_)) | Message::Session(_) => {
@@ -72,12 +74,42 @@ impl UplinkBatch {
     }
 }
 
+/// Raw deflate that may refer to the dictionary. The library has no call for that, so the dictionary is compressed first, up to
+/// the end of a byte, and that part is left out.
+fn deflate(text: &[u8]) -> Vec<u8> {
+    let mut compressor = Box::new(CompressorOxide::new(create_comp_flags_from_zip_params(LEVEL, -15, 0)));
+    compress_to_output(&mut compressor, DICTIONARY, TDEFLFlush::Sync, |_| true);
+    let mut data = Vec::new();
+    compress_to_output(&mut compressor, text, TDEFLFlush::Finish, |part| {
+        data.extend_from_slice(part);
+        true
+    });
+    data
+}
+
+/// The reverse, with the dictionary in a stored block (RFC 1951, 3.2.4) before the data.
+fn inflate(data: &[u8], bytes_max: usize) -> Option<Vec<u8>> {
+    let length = u16::try_from(DICTIONARY.len()).ok()?;
+    let stream = [&[0][..], &length.to_le_bytes(), &(!length).to_le_bytes(), DICTIONARY, data].concat();
+    let mut text = decompress_to_vec_with_limit(&stream, bytes_max.saturating_add(DICTIONARY.len())).ok()?;
+    Some(text.split_off(DICTIONARY.len()))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::id::Hash;
 
     fn digest() -> Message {
         UplinkMessage::UplinkDigest(UplinkDigest { entries: Some((1, 2)), history: None }).into()
+    }
+
+    #[test]
+    fn the_dictionary_is_that_of_the_wire_format_and_makes_usual_messages_short() {
+        assert_eq!(Hash::of(DICTIONARY).short(), "710025b65e84");
+        let mut text = Vec::new();
+        digest().encode(&mut text);
+        assert!(UplinkBatch::of(&[digest()], false).data.len() < text.len() / 2);
     }
 
     #[test]

@@ -14,6 +14,8 @@ use crate::time::Mono;
 
 /// How long a neighbour may take to give up a link after RELEASE.
 const ASKED_FOR: Duration = Duration::from_secs(5);
+/// Time until a gateway of another region is asked again.
+const ASK_ABROAD_AGAIN: Duration = Duration::from_secs(60);
 /// On average at most this many nodes of a region replace a neighbour in one `swap_interval`. Each time all trees over
 /// that link change, and a larger region has more of them.
 const SWAPPING: usize = 100;
@@ -189,6 +191,10 @@ impl Overlay {
             if settled {
                 cx.rng.shuffle(&mut candidates);
                 candidates.drain(..limit);
+                // A gateway of another region that has kept its link needs it, and pays for each question.
+                let may_ask =
+                    |n: &Neighbour| !foreign || n.asked == Mono::ZERO || n.asked + ASK_ABROAD_AGAIN <= cx.now.mono;
+                candidates.retain(|link| self.links.get(*link).is_some_and(may_ask));
                 candidates.into_iter().for_each(|link| self.ask_back(cx, link));
             }
             self.wait_for(self.settle_due);

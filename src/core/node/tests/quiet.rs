@@ -135,8 +135,8 @@ fn a_second_gateway_of_one_name_is_refused_although_the_link_to_the_first_is_qui
     let mut world = regions(2, 1, 0);
     let mut params = world.nodes["r1-1"].params().clone();
     (params.addr, params.bootstrap) = ("twin".into(), vec!["r0-1".into()]);
-    world.start_with("twin", params, 9);
     world.notices.clear();
+    world.start_with("twin", params, 9);
     world.pass(SECONDS(5));
     eprintln!("{:#?}", world.notices.iter().map(|n| format!("{n:?}")).collect::<Vec<_>>());
     world.run_until(SECONDS(10), |w| !w.nodes.contains_key("twin"));
