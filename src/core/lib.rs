@@ -15,6 +15,8 @@ pub mod reading;
 pub mod pattern;
 pub mod lookup;
 mod vec_map;
+#[doc(hidden)]
+pub mod lateness;
 // Floor 1: data, no protocol.
 pub mod voters;
 pub mod roster;

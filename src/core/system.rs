@@ -55,6 +55,10 @@ pub struct NodeInfo {
     /// True if it signs its entries while the cluster has an outpost. An older version does not.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub signs: bool,
+    /// True if it passes entries on along the shared tree (P17). An older version does not.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub shares_tree: bool,
     /// True if it keeps a history, and confirms the pieces of others. An older version does not.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub confirms: bool,
@@ -216,6 +220,13 @@ pub struct Waiting {
     pub region: RegionId,
 }
 
+/// `@shared-tree`: the writer is the root of its region, and says whether all readings are to travel on its tree (P16).
+#[doc(hidden)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SharedTree {
+    pub used: bool,
+}
+
 /// `@forget/<node>`: all nodes drop the entries of that node up to a stamp, and refuse them from then on.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Forget {
@@ -371,6 +382,9 @@ pub const UPLINK: &str = "@uplink";
 pub const PROBE: &str = "@probe";
 /// Channel of [`Waiting`].
 pub const WAITING: &str = "@waiting";
+/// Channel of [`SharedTree`].
+#[doc(hidden)]
+pub const SHARED_TREE: &str = "@shared-tree";
 /// Channels of [`Serving`] begin with this, and end with a digest of the target.
 pub const OUTPUT: &str = "@output/";
 /// Channels of [`Suspicion`] begin with this, and end with the suspect's name.
@@ -444,6 +458,9 @@ pub enum Meaning {
     Tell(Letters),
     /// `@waiting`.
     Waiting(Waiting),
+    /// `@shared-tree`.
+    #[doc(hidden)]
+    SharedTree(SharedTree),
     /// `@turn`.
     Turn(Turn),
     /// `@upgrade`.
@@ -498,6 +515,7 @@ fn understand_any(channel: &Channel, value: &Value) -> Result<Meaning, ValueErro
         TOLD => Meaning::Told(value.read().map_err(json)?),
         TELL => Meaning::Tell(value.read().map_err(json)?),
         WAITING => Meaning::Waiting(value.read().map_err(json)?),
+        SHARED_TREE => Meaning::SharedTree(value.read().map_err(json)?),
         TURN => Meaning::Turn(value.read().map_err(json)?),
         PROBE => Meaning::Probe(value.read().map_err(json)?),
         UPGRADE => Meaning::Upgrade(value.read().map_err(json)?),

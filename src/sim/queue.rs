@@ -18,6 +18,9 @@ use sensorctl_core::work::Done;
 /// the number of the process that the event is for: if another process runs by then, the event is dropped.
 #[derive(Debug)]
 pub enum SimEvent {
+    /// The processor has got to an event that waited for it.
+    #[doc(hidden)]
+    Served(Box<SimEvent>),
     /// The machine of a removed gateway is set up anew.
     SetUp {
         member: usize,

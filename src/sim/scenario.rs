@@ -87,6 +87,8 @@ pub struct Load {
     pub puts_per_s: f64,
     /// Linearizable reads of the newest checkpoint per second.
     pub reads_per_s: f64,
+    /// Time that a message takes on one processor that all gateways share, in microseconds. With 0 nothing takes time.
+    pub message_us: u64,
 }
 
 /// Limits on how updates and news of deaths spread. A limit that is not set is not checked.
@@ -97,6 +99,8 @@ pub struct Expect {
     pub warm_up_s: f64,
     /// Most copies of an update that reach a gateway by push, on average. Fewer than 0.95 fail as well.
     pub copies_max: Option<f64>,
+    /// Most messages of push for each update and gateway, on average.
+    pub messages_max: Option<f64>,
     /// Most entries that arrive half a second or more after they were written. The first readings of an origin do not
     /// count, since gateways still learn from them by which links to send.
     pub late_max: Option<u64>,
@@ -195,7 +199,7 @@ impl Default for Scenario {
 
 impl Default for Load {
     fn default() -> Self {
-        Self { channels: 3, period_ms: 400, puts_per_s: 4.0, reads_per_s: 4.0 }
+        Self { channels: 3, period_ms: 400, puts_per_s: 4.0, reads_per_s: 4.0, message_us: 0 }
     }
 }
 
@@ -242,6 +246,7 @@ impl Scenario {
             ("load.period_ms", self.load.period_ms as f64, 1.0, 3.6e6, "1 to 3600000"),
             ("load.puts_per_s", self.load.puts_per_s, 0.0, 1e4, "0 to 10000"),
             ("load.reads_per_s", self.load.reads_per_s, 0.0, 1e4, "0 to 10000"),
+            ("load.message_us", self.load.message_us as f64, 0.0, 1e5, "0 to 100000"),
             ("timing.heartbeat_ms", self.timing.heartbeat_ms as f64, 1.0, 6e4, "1 to 60000"),
             ("timing.election_timeout_ms", self.timing.election_timeout_ms as f64, 5.0, 6e5, "5 to 600000"),
             ("timing.checkpoint_ms", self.timing.checkpoint_ms as f64, 10.0, 3.6e6, "10 to 3600000"),

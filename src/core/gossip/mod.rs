@@ -20,9 +20,10 @@ use std::time::Duration;
 
 use crate::cx::Cx;
 use crate::gossip::overlay::Overlay;
-use crate::gossip::push::{Offer, Push};
+use crate::gossip::push::{Offer, Passing, Push};
 use crate::gossip::repair::{Merged, Repair};
 use crate::gossip::uplink::Uplinks;
+use crate::hlc::Hlc;
 use crate::id::{LinkId, NodeId};
 use crate::message::GossipMessage;
 use crate::message::gossip::{Confirm, Graft, Prune, SensorUpdate, StateDigest, StateUpdate};
@@ -35,6 +36,7 @@ use crate::time::Mono;
 use crate::vec_map::VecMap;
 use crate::view::{Footprint, Liveness as Life};
 
+pub(crate) use push::SharedTreeState;
 pub(crate) use uplink::BATCH_INTERVAL;
 
 /// Something that the node has to act on.
@@ -63,6 +65,8 @@ pub struct Gossip {
     push: Push,
     repair: Repair,
     uplinks: Uplinks,
+    /// How much too late the node is woken.
+    behind: Duration,
     facts: Vec<Fact>,
 }
 
@@ -84,6 +88,7 @@ impl Gossip {
             push: Push::new(params),
             repair: Repair::new(params),
             uplinks: Uplinks::default(),
+            behind: Duration::ZERO,
             facts: Vec::new(),
         }
     }
@@ -148,7 +153,7 @@ impl Gossip {
     /// The node is woken this much too late.
     pub fn on_behind(&mut self, by: Duration) {
         self.push.on_behind(by);
-        self.repair.on_behind(by);
+        self.behind = by;
     }
 
     /// There is room for more on a link.
@@ -202,7 +207,14 @@ impl Gossip {
     /// Sends new entries of our own. With `confirm`, neighbours confirm that they hold them.
     pub fn on_local(&mut self, cx: &mut Cx<'_>, replica: &Replica, keys: &[(Key, Scope)], confirm: bool) {
         for (key, scope) in keys {
-            self.push.offer(key, *scope, Offer::Own { confirm }, |_| false);
+            let offer = Offer::Own { confirm };
+            match replica.held(key).filter(|_| !confirm && !key.channel.is_system()) {
+                Some(entry) => {
+                    let passing = Passing { key, stamp: entry.stamp, lag: Duration::ZERO, marked_on: None };
+                    self.push.offer_shared(cx.now.mono, passing, (*scope, offer), |_| false);
+                }
+                None => self.push.offer(key, *scope, offer, |_| false),
+            }
             self.offer_to_uplinks(replica, key, *scope, None, confirm);
         }
         self.push.flush(cx, replica);
@@ -297,6 +309,10 @@ impl Gossip {
             let own = origin == self.params.node;
             let repaired = way == Mechanism::Repair || keyed.repaired;
             let asked = (keyed.confirm && origin == from).then(|| (keyed.channel.clone(), keyed.stamp));
+            let marked = (keyed.shared && way == Mechanism::Push && !abroad)
+                .then(|| (Key::new(origin.clone(), keyed.channel.clone()), keyed.stamp));
+            let is_reading = !keyed.channel.is_system();
+            let marked_on = marked.as_ref().map(|_| link);
             let outcome = match abroad && !own && keyed.scope == Scope::Region {
                 true => Outcome::Refused { key: keyed.into_parts().0, why: EntryRefusal::Foreign },
                 false => replica.admit(keyed, wall),
@@ -310,29 +326,46 @@ impl Gossip {
                     let lag = Duration::from_millis(wall.millis_after(entry.stamp.wall()).try_into().unwrap_or(0));
                     let is_settled = entry.stamp.wall() < settled_by;
                     let is_first = is_settled && settled.insert(origin.clone());
-                    if way == Mechanism::Repair && is_settled && (is_first || self.push.is_looking_for(&origin)) {
+                    let has_own_tree = !is_reading || !self.push.uses_shared_tree(cx.now.mono);
+                    let is_missed = way == Mechanism::Repair && is_settled && has_own_tree;
+                    if is_missed && (is_first || self.push.is_looking_for(&origin)) {
                         // Push should have brought it (P9).
                         self.push.on_missed(cx.now.mono, link, &origin, lag);
                     }
+                    let mut is_suitable = marked.is_some() || is_reading;
                     if let Meaning::Node(info) = &meaning {
+                        is_suitable |= self.push.is_newcomer(&origin);
                         self.push.on_start(&origin, info.start);
                     }
                     if way == Mechanism::Uplink {
                         self.push.on_entered(&origin);
+                    } else if marked.is_some() {
+                        // The shared tree says nothing about the origin's own (P17).
                     } else if !repaired && !own {
                         self.push.on_news(cx.now.mono, link, &origin, lag);
                     } else if !own {
                         self.push.on_repaired(cx.now.mono, &origin, lag);
                     }
-                    let is_off_the_tree = repaired || (!own && !self.push.is_parent(link, &origin));
-                    self.forward(&key, &entry, (link, way), is_off_the_tree && way != Mechanism::Uplink);
+                    let is_off_the_tree = repaired || marked.is_some() || (!own && !self.push.is_parent(link, &origin));
+                    let passing = is_suitable.then_some(Passing { key: &key, stamp: entry.stamp, lag, marked_on });
+                    self.forward(
+                        cx.now.mono,
+                        (&key, &entry, passing),
+                        (link, way),
+                        is_off_the_tree && way != Mechanism::Uplink,
+                    );
                     self.offer_to_uplinks(replica, &key, entry.scope, Some(link), false);
                     self.facts.push(match own {
                         true => Fact::OwnOrigin { key, entry },
                         false => Fact::Accepted { from: from.clone(), key, entry, meaning },
                     });
                 }
+                Outcome::Duplicate if let Some((key, stamp)) = &marked => {
+                    self.push
+                        .on_marked_copy(cx.now.mono, Passing { key, stamp: *stamp, lag: Duration::ZERO, marked_on });
+                }
                 Outcome::Duplicate if way == Mechanism::Push => {
+                    self.push.count_copy(is_reading);
                     self.push.on_duplicate(cx.now.mono, link, &origin, repaired);
                 }
                 Outcome::Duplicate => {}
@@ -347,10 +380,31 @@ impl Gossip {
 
     /// Passes a new entry on to the neighbours. One that a repair brought does not go to neighbours with which no
     /// repair has ended yet: a new node, filled by one neighbour, would send everything to the others, which have it.
-    fn forward(&mut self, key: &Key, entry: &Entry, (link, way): (LinkId, Mechanism), repaired: bool) {
+    /// `passing` is given if the shared tree may carry the entry.
+    fn forward(
+        &mut self,
+        now: Mono,
+        (key, entry, passing): (&Key, &Entry, Option<Passing<'_>>),
+        (link, way): (LinkId, Mechanism),
+        repaired: bool,
+    ) {
         let repair = &self.repair;
         let skip = |other| way == Mechanism::Repair && !repair.has_compared(other);
-        self.push.offer(key, entry.scope, Offer::From { link, repaired }, skip);
+        let offer = Offer::From { link, repaired };
+        match passing {
+            Some(passing) => self.push.offer_shared(now, passing, (entry.scope, offer), skip),
+            None => self.push.offer(key, entry.scope, offer, skip),
+        }
+    }
+
+    /// `root` has said at `stamp` whether its tree is to carry the readings of all origins (P16).
+    pub(crate) fn on_shared_tree(&mut self, now: Mono, root: &NodeId, stamp: Hlc, used: bool) {
+        self.push.on_shared_tree(now, root, stamp, used);
+    }
+
+    /// What this node knows of the shared tree.
+    pub(crate) fn shared_tree(&self, now: Mono) -> SharedTreeState<'_> {
+        self.push.shared_tree(now)
     }
 
     /// A peer opens or continues a repair.
@@ -401,6 +455,8 @@ impl Gossip {
         }
         self.uplinks.flush(cx, replica);
         if self.repair.deadline() <= cx.now.mono {
+            // A node that keeps up only because of the shared tree has no time to spare either (R10).
+            self.repair.on_behind(if self.push.uses_shared_tree(cx.now.mono) { Duration::MAX } else { self.behind });
             let links: Vec<LinkId> = self.peers.keys().copied().collect();
             let afar = self.repair.on_deadline(cx, replica, &links);
             if afar && let Some(node) = self.overlay.draw_any(cx.rng) {

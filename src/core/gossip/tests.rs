@@ -135,6 +135,7 @@ fn info(region: &str) -> NodeInfo {
         queries: false,
         probes: false,
         signs: false,
+        shares_tree: false,
         confirms: false,
         regional: false,
         left: false,

@@ -46,6 +46,7 @@ impl World {
             queries: false,
             probes: false,
             signs: false,
+            shares_tree: false,
             confirms: false,
             regional: false,
             left: false,

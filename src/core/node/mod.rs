@@ -29,6 +29,7 @@ mod news;
 mod pace;
 mod quiet;
 mod traffic;
+mod shortage;
 mod spreading;
 mod top;
 mod turns;
@@ -80,6 +81,7 @@ use quiet::Quiet;
 use region::Region;
 use rules::Ruling;
 use sharing::Sharing;
+use shortage::Shortage;
 use turns::Turns;
 
 pub use turns::TURN_MAX;
@@ -109,6 +111,7 @@ pub struct Node {
     alarming: Alarming,
     ruling: Ruling,
     turns: Turns,
+    shortage: Shortage,
     queries: Queries,
     probes: Probes,
     /// What this node has last published of each target of outputs. Unlike the entries, it does not expire.
@@ -152,6 +155,7 @@ impl Node {
             alarming: Alarming::default(),
             ruling: Ruling::new(&params),
             turns: Turns::default(),
+            shortage: Shortage::default(),
             queries: Queries::default(),
             probes: Probes::new(&params),
             deliveries: VecMap::new(),
@@ -206,7 +210,7 @@ impl Node {
     fn dispatch(&mut self, cx: &mut Cx<'_>, event: Event) {
         match event {
             Event::Wake => {}
-            Event::Behind { by } => self.sharing.on_behind(by),
+            Event::Behind { by } => self.on_behind(cx, by),
             Event::LinkUp { link, dialed, key } => {
                 if let Some(addr) = &dialed {
                     self.sharing.on_connected(link, addr);
@@ -344,6 +348,7 @@ impl Node {
             self.pin_voters();
             self.mind_alarms(cx);
             self.mind_turns(cx);
+            self.check_shared_tree(cx);
         }
         if self.leave_due <= cx.now.mono {
             self.leave_due = Mono::NEVER;

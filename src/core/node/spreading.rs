@@ -133,6 +133,7 @@ impl Node {
             }
             Meaning::Voters(_) | Meaning::Top(_) => self.on_region_said(cx, from, &key.origin, &meaning),
             Meaning::Waiting(waiting) => self.on_waiting(waiting),
+            Meaning::SharedTree(tree) => self.sharing.on_shared_tree(cx, &key.origin, entry.stamp, tree),
             Meaning::History(chains) => {
                 if let Some(history) = self.history.as_mut().filter(|_| !self.sharing.is_abroad(&key.origin)) {
                     history.on_chains(cx, &key.origin, chains);

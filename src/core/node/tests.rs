@@ -14,6 +14,7 @@ mod queries;
 mod quiet;
 mod set_back;
 mod pace;
+mod shared_tree;
 mod signed;
 mod top;
 mod turns;

@@ -16,6 +16,8 @@ const BUILT_IN: &[(&str, &str)] = &[
     ("spread-100", include_str!("../scenarios/spread-100.toml")),
     ("spread-1000", include_str!("../scenarios/spread-1000.toml")),
     ("spread-3000", include_str!("../scenarios/spread-3000.toml")),
+    ("busy", include_str!("../scenarios/busy.toml")),
+    ("busy-crashes", include_str!("../scenarios/busy-crashes.toml")),
     ("idle-10", include_str!("../scenarios/idle-10.toml")),
     ("idle-100", include_str!("../scenarios/idle-100.toml")),
     ("idle-1000", include_str!("../scenarios/idle-1000.toml")),

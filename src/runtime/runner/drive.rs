@@ -16,12 +16,12 @@ use tokio::time::Sleep;
 
 use crate::clock::{Clock, instant};
 use crate::runner::LiveRules;
-use crate::runner::lateness::Lateness;
 use crate::runner::perform::Performer;
 use crate::runner::{AskError, Input, StopError};
 use sensorctl_core::effect::{Effect, StopReason};
 use sensorctl_core::event::{Command, Event};
 use sensorctl_core::fusion::params::Rules;
+use sensorctl_core::lateness::Lateness;
 use sensorctl_core::message::{GossipMessage, Message, SessionMessage};
 use sensorctl_core::node::Node;
 use sensorctl_core::time::{Mono, Now};

@@ -11,7 +11,6 @@ mod dials;
 mod drive;
 mod handle;
 mod keep;
-mod lateness;
 mod perform;
 mod queries;
 

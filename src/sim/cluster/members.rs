@@ -14,6 +14,7 @@ use sensorctl_core::event::Event;
 use sensorctl_core::hard_state::{HardState, Record};
 use sensorctl_core::id::{Channel, Hash, NodeId, RegionId, StoreId, Voter};
 use sensorctl_core::id::{GroupId, PersistSeq};
+use sensorctl_core::lateness::Lateness;
 use sensorctl_core::ledger::document::Document;
 use sensorctl_core::ledger::document::PROTOCOL_VERSION;
 use sensorctl_core::node::Node;
@@ -119,6 +120,7 @@ impl Cluster {
             paused_until: 0,
             wake_at: u64::MAX,
             spins: (0, 0),
+            lateness: Lateness::default(),
             next_link: 0,
             dials_fail_until: 0,
             lingers_until: 0,
@@ -226,6 +228,7 @@ impl Cluster {
         }
         member.params.key = self.plan.scenario.closed.then_some(member.key);
         member.wake_at = u64::MAX;
+        member.lateness = Lateness::default();
         member.paused_until = 0;
         let (identity, mut recovered) = member.disk.recover();
         recovered.history = self.plan.scenario.history.then(|| member.disk.past.found());

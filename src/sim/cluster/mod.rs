@@ -3,7 +3,7 @@
 //!
 //! The data is in [`state`]. Files that add to it: [`links`] (connections), [`counts`] (what is measured), [`members`]
 //! (gateways start and die), [`inject`] (faults), [`load`] (sensors and clients), [`past`] (histories), [`alarms`], [`turns`], [`equal`] (what
-//! must hold in the end) and [`phases`] (the parts of a run).
+//! must hold in the end), [`processor`] and [`phases`] (the parts of a run).
 
 mod forging;
 mod state;
@@ -20,6 +20,7 @@ mod queries;
 mod entering;
 mod equal;
 mod phases;
+mod processor;
 
 use std::mem;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -164,6 +165,7 @@ impl Cluster {
             SimEvent::Accept { conn } => Some(self.net.end(*conn, 1).member),
             SimEvent::Down { conn, side } | SimEvent::Ready { conn, side } => Some(self.net.end(*conn, *side).member),
             SimEvent::Start { .. }
+            | SimEvent::Served(_)
             | SimEvent::SetUp { .. }
             | SimEvent::TcpTimeout { .. }
             | SimEvent::Disk { .. }
@@ -177,6 +179,7 @@ impl Cluster {
     }
 
     fn happen(&mut self, event: SimEvent) {
+        let Some(event) = self.wait_for_processor(event) else { return };
         if let Some(member) = self.target(&event)
             && self.members[member].paused_until > self.queue.now()
         {
@@ -184,6 +187,7 @@ impl Cluster {
             return self.queue.at(until, event);
         }
         match event {
+            SimEvent::Served(event) => self.happen(*event),
             SimEvent::Start { member } => self.start(member),
             SimEvent::SetUp { member } => self.set_up(member),
             SimEvent::Wake { member, life, at } => self.on_wake(member, life, at),
@@ -377,6 +381,8 @@ impl Cluster {
             return;
         }
         member.wake_at = u64::MAX;
+        self.note_lateness(m, at);
+        let member = &mut self.members[m];
         let Some(node) = &member.node else { return };
         // The deadline may be later by now than when this wake was scheduled.
         if member.clock.when(node.deadline()) > now {

@@ -20,6 +20,7 @@ use sensorctl_core::effect::Effect;
 use sensorctl_core::event::Command;
 use sensorctl_core::hlc::Hlc;
 use sensorctl_core::id::{Channel, GroupId, Hash, Index, LinkId, NodeId, Voter};
+use sensorctl_core::lateness::Lateness;
 use sensorctl_core::node::Node;
 use sensorctl_core::params::Params;
 use sensorctl_core::rng::Rng;
@@ -126,6 +127,8 @@ pub(super) struct Gateway {
     pub wake_at: u64,
     /// The last instant at which the process was woken, and how often it was woken again at that instant.
     pub spins: (u64, u32),
+    /// How late the last alarms of the process were.
+    pub lateness: Lateness,
     pub next_link: u64,
     /// Until then connections to the gateway time out.
     pub dials_fail_until: u64,
@@ -156,6 +159,8 @@ pub(super) struct Cluster {
     pub phase: Phase,
     /// Virtual time from which messages, updates and deaths are counted, in microseconds.
     pub warm_at: u64,
+    /// When the processor has handled all that waits for it, in microseconds.
+    pub busy_until: u64,
     /// Draws everything except what the network and the faults draw.
     pub rng: Rng,
     /// One generator for each kind of fault: without one kind, the others still strike at the same times.
@@ -215,6 +220,7 @@ impl Cluster {
             trace,
             phase: Phase::Faults,
             warm_at: (plan.scenario.expect.warm_up_s * 1e6) as u64,
+            busy_until: 0,
             rng,
             fault_rng,
             injected: PerFault::default(),

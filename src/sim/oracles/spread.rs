@@ -142,6 +142,12 @@ impl Spread {
         self.copies_of(self.learning.0, self.learning.1)
     }
 
+    /// Average number of messages of push that each other gateway received for an update.
+    pub fn messages(&self) -> Option<f64> {
+        let (messages, _) = self.sent.get("SENSOR_UPDATE")?;
+        self.copies_of(self.updates + self.learning.0, *messages)
+    }
+
     fn copies_of(&self, updates: u64, pushed: u64) -> Option<f64> {
         let wanted = updates * self.nodes.saturating_sub(1);
         (wanted > 0).then(|| pushed as f64 / wanted as f64)
@@ -207,6 +213,7 @@ impl Spread {
         if expect.copies_max.is_some() && self.copies().is_none_or(|copies| copies < COPIES_MIN) {
             return Err(format!("only {:.3} copies of each update per gateway", self.copies().unwrap_or(0.0)));
         }
+        over("messages for each update and gateway", self.messages(), expect.messages_max)?;
         over("late entries", Some(self.late as f64), expect.late_max.map(|most| most as f64))?;
         over("bytes per gateway and second", self.bytes_per_s(), expect.bytes_per_s_max)?;
         let (traffic, counted) = (&self.traffic, Duration::from_micros(self.counted_us));
@@ -281,6 +288,10 @@ mod tests {
         assert_eq!(Spread { near: times(2_000), ..spread.clone() }.check(&near), Ok(()));
         assert!(Spread { near: times(2_001), ..spread.clone() }.check(&near).is_err(), "too late");
         assert!(Spread { near: Times { missed: 1, ..times(2_000) }, ..spread.clone() }.check(&near).is_err());
+        let batched = Expect { messages_max: Some(0.5), ..good.clone() };
+        let sent = |messages| Spread { sent: BTreeMap::from([("SENSOR_UPDATE", (messages, 1))]), ..spread.clone() };
+        assert_eq!(sent(10).check(&batched), Ok(()));
+        assert!(sent(11).check(&batched).is_err() && spread.check(&batched).is_err(), "too many, or none");
         let late = Expect { late_max: Some(0), ..good.clone() };
         assert_eq!(spread.check(&late), Ok(()));
         assert!(Spread { late: 1, ..spread.clone() }.check(&late).is_err());
@@ -306,6 +317,7 @@ mod tests {
                 value: sensorctl_core::state::entry::Value::of(&1),
                 confirm,
                 repaired: false,
+                shared: false,
             }
         };
         let copy = |channel: &Channel| {

@@ -91,6 +91,7 @@ mod tests {
             value: Value::of(&value),
             confirm: false,
             repaired: false,
+            shared: false,
         }
     }
 

@@ -48,6 +48,8 @@ pub(super) struct Lane {
     pub next_flush: Mono,
     /// Entries of others are collected until then, since the node is behind (P15).
     pub paused_until: Mono,
+    /// False if the link was not part of the shared tree when that was last looked at (P19).
+    pub is_shared: bool,
 }
 
 impl Lane {
@@ -70,6 +72,7 @@ impl Lane {
             sending: false,
             next_flush: Mono::ZERO,
             paused_until: Mono::ZERO,
+            is_shared: true,
         }
     }
 

@@ -1,4 +1,4 @@
-//! Push: sends new entries to neighbours at once, so that each node gets each entry once (rules P1 to P15 of the
+//! Push: sends new entries to neighbours at once, so that each node gets each entry once (rules P1 to P19 of the
 //! protocol page).
 //!
 //! The entries of each origin flow along a tree of links. A node has one *parent* for each origin: the link that first
@@ -15,6 +15,7 @@ mod lag;
 mod lane;
 mod outbox;
 mod search;
+mod shared;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -24,6 +25,7 @@ use crate::gossip::push::busy::Busy;
 use crate::gossip::push::lag::Lag;
 use crate::gossip::push::lane::Lane;
 use crate::gossip::push::outbox::Mark;
+use crate::gossip::push::shared::SharedTree;
 use crate::hlc::Hlc;
 use crate::id::{LinkId, NodeId};
 use crate::lookup::Positions;
@@ -34,6 +36,9 @@ use crate::replica::Replica;
 use crate::state::entry::{Key, Scope};
 use crate::time::Mono;
 use crate::vec_map::VecMap;
+
+pub(super) use shared::Passing;
+pub(crate) use shared::SharedTreeState;
 
 /// PRUNEs are collected for this many times `push_delay`, since many come at once when trees are learned.
 const WISHES_WAIT: u32 = 5;
@@ -62,6 +67,7 @@ pub(super) struct Push {
     /// Links with something to send. A leader has many links, and most of them have nothing most of the time.
     busy: Busy,
     lag: Lag,
+    shared: SharedTree,
     /// Time for which entries of others are collected after each message; zero unless the node is behind.
     pause: Duration,
     /// End of the last pause. It is the same for all links, so that the node is woken once for them.
@@ -113,6 +119,7 @@ impl Push {
             lanes: VecMap::new(),
             busy: Busy::default(),
             lag: Lag::new(params.gossip.settle_after),
+            shared: SharedTree::default(),
             pause: Duration::ZERO,
             paused_until: Mono::ZERO,
             doubts_due: Mono::NEVER,
@@ -405,6 +412,7 @@ impl Push {
             lane.pruned.clear(number);
             self.on_asked(now, link, number);
         }
+        self.follow_shared_tree(now);
     }
 
     /// A node's entries were forgotten, or are too old to be kept.
@@ -415,6 +423,7 @@ impl Push {
         (gone.parent, gone.doubted) = (None, Mono::NEVER);
         gone.asked.clear();
         self.last_number = u32::MAX;
+        self.shared.on_forgotten(number);
         for lane in self.lanes.values_mut() {
             lane.on_forgotten(number);
             lane.outbox.drop_origin(origin);
@@ -427,8 +436,8 @@ impl Push {
     pub fn offer(&mut self, key: &Key, scope: Scope, offer: Offer, skip: impl Fn(LinkId) -> bool) {
         let number = self.number(&key.origin);
         let (from, mark) = match offer {
-            Offer::Own { confirm } => (None, Mark { confirm, repaired: false }),
-            Offer::From { link, repaired } => (Some(link), Mark { confirm: false, repaired }),
+            Offer::Own { confirm } => (None, Mark { confirm, ..Mark::default() }),
+            Offer::From { link, repaired } => (Some(link), Mark { repaired, ..Mark::default() }),
         };
         // What has overtaken the tree is on its way to the parent anyway (P14).
         let parent = self.origins[number as usize].parent.filter(|_| mark.repaired);
@@ -473,6 +482,7 @@ impl Push {
 
     /// Sends what is due: at once on an idle link, every `push_delay` on a busy one, and one message at a time (P12).
     pub fn flush(&mut self, cx: &mut Cx<'_>, replica: &Replica) {
+        self.follow_shared_tree(cx.now.mono);
         if self.deadline() > cx.now.mono {
             return;
         }

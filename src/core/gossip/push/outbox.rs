@@ -21,6 +21,13 @@ pub(super) struct Mark {
     pub confirm: bool,
     /// The entry has left its tree on the way to us (P14).
     pub repaired: bool,
+    /// The entry travels on the shared tree (P17).
+    pub shared: bool,
+}
+
+impl Mark {
+    /// The flags of an entry on the shared tree.
+    pub const SHARED: Self = Self { confirm: false, repaired: false, shared: true };
 }
 
 /// Keys whose newest entry a peer is to get. System channels go first.
@@ -60,8 +67,9 @@ impl Outbox {
     pub fn drop_origin(&mut self, origin: &NodeId) {
         for half in [&mut self.system, &mut self.readings].into_iter().filter(|half| half.len > 0) {
             // Entries to be confirmed go to every neighbour, also to those that pruned the origin (P13).
-            let gone: Vec<Key> =
-                half.of_origin(origin).filter(|(_, mark)| !mark.confirm).map(|(key, _)| key.clone()).collect();
+            // Nor does a PRUNE concern the shared tree.
+            let gone = half.of_origin(origin).filter(|(_, mark)| !mark.confirm && !mark.shared);
+            let gone: Vec<Key> = gone.map(|(key, _)| key.clone()).collect();
             gone.iter().for_each(|key| half.remove(key));
         }
     }
@@ -78,13 +86,13 @@ impl Outbox {
         for half in [&mut self.system, &mut self.readings] {
             let (first, is_one_round) = (entries.len(), half.next.is_empty());
             while bytes < bytes_max
-                && let Some((key, Mark { confirm, repaired })) = half.pop()
+                && let Some((key, Mark { confirm, repaired, shared })) = half.pop()
             {
                 // The entry may be forgotten by now.
                 let Some(entry) = replica.held(&key) else { continue };
                 bytes += key.origin.as_str().len() + key.channel.as_str().len() + entry.value.as_str().len();
                 bytes += ENTRY_OVERHEAD;
-                entries.push(KeyedEntry { confirm, repaired, ..KeyedEntry::new(&key, entry) });
+                entries.push(KeyedEntry { confirm, repaired, shared, ..KeyedEntry::new(&key, entry) });
             }
             if !is_one_round {
                 // The peer finds their places sooner.
@@ -190,7 +198,7 @@ mod tests {
                         None => prop_assert!(expected.is_empty()),
                     },
                     _ => {
-                        outbox.add(&key, Mark { confirm: step == 4, repaired: false });
+                        outbox.add(&key, Mark { confirm: step == 4, ..Mark::default() });
                         *expected.entry(key).or_default() |= step == 4;
                     }
                 }

@@ -8,6 +8,7 @@ mod own;
 mod fusing;
 mod health;
 mod metered;
+mod shared_tree;
 mod signing;
 mod unwritten;
 mod verifying;

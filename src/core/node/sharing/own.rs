@@ -244,6 +244,7 @@ impl Sharing {
             queries: true,
             probes: true,
             signs: self.signing.signer.is_some(),
+            shares_tree: true,
             confirms: self.keeps_history,
             regional: self.params.scope == Scope::Region,
             cross_ms: Some((millis(self.params.uplink.keepalive_interval), millis(self.params.uplink.silence_max))),

@@ -103,6 +103,11 @@ impl Sharing {
         self.sign_all_again();
     }
 
+    /// True while entries need signatures, which must not arrive long before or after them.
+    pub fn is_signing(&self) -> bool {
+        self.signing.is_on
+    }
+
     /// Batches were lost or replaced: all own entries get new ones.
     pub(super) fn sign_all_again(&mut self) {
         self.signing.is_all_unsigned = self.signing.is_on;

@@ -41,6 +41,7 @@ fn introduce(node: &mut Node, other: &str) {
         queries: false,
         probes: false,
         signs: false,
+        shares_tree: false,
         confirms: false,
         regional: false,
         left: false,

@@ -659,6 +659,7 @@ fn doubted(suspect: &str, home: &str, now: Wall) -> Message {
         queries: false,
         probes: false,
         signs: false,
+        shares_tree: false,
         confirms: false,
         regional: false,
         left: false,

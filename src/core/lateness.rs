@@ -9,7 +9,7 @@ const WEIGHT: u32 = 4;
 
 /// How late the last alarms were.
 #[derive(Default)]
-pub(super) struct Lateness {
+pub struct Lateness {
     last: Duration,
     mean: Duration,
 }

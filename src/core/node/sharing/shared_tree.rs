@@ -1,0 +1,43 @@
+//! The entry `@shared-tree`, by which the root tells its region whether to use the root's tree (P16).
+
+use std::time::Duration;
+
+use crate::cx::Cx;
+use crate::gossip::SharedTreeState;
+use crate::hlc::Hlc;
+use crate::id::NodeId;
+use crate::node::sharing::Sharing;
+use crate::state::entry::{Key, Scope, Value};
+use crate::system;
+use crate::system::SharedTree;
+use crate::time::Mono;
+
+/// An older entry, as a repair brings it to a new gateway, names the root and says nothing about the present load.
+const AGE_MAX: Duration = Duration::from_secs(30);
+
+impl Sharing {
+    /// What this node knows of the shared tree.
+    pub fn shared_tree(&self, now: Mono) -> SharedTreeState<'_> {
+        self.gossip.shared_tree(now)
+    }
+
+    /// Tells the region that this node is the root, and whether to use its tree.
+    pub fn publish_shared_tree(&mut self, cx: &mut Cx<'_>, used: bool) {
+        self.publish_scoped(cx, system::channel(system::SHARED_TREE), Value::of(&SharedTree { used }), Scope::Region);
+        self.recall_shared_tree(cx);
+    }
+
+    /// Takes note of our own entry, which may be from before this start.
+    pub fn recall_shared_tree(&mut self, cx: &Cx<'_>) {
+        let key = Key::new(self.me.node.clone(), system::channel(system::SHARED_TREE));
+        if let Some((stamp, Ok(tree))) = self.replica.get(&key).map(|entry| (entry.stamp, entry.value.read())) {
+            self.on_shared_tree(cx, &key.origin, stamp, &tree);
+        }
+    }
+
+    /// `root` has said at `stamp` whether to use its tree.
+    pub fn on_shared_tree(&mut self, cx: &Cx<'_>, root: &NodeId, stamp: Hlc, tree: &SharedTree) {
+        let is_fresh = stamp.wall() >= cx.now.wall - AGE_MAX;
+        self.gossip.on_shared_tree(cx.now.mono, root, stamp, tree.used && is_fresh);
+    }
+}

@@ -1,0 +1,199 @@
+//! One gateway of a region, the root, decides when all of them use its tree for their readings (P16).
+//!
+//! The root is not the leader: gateways that are short of processor time often change their leader, or have none.
+
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use crate::consensus::Group;
+use crate::cx::Cx;
+use crate::gossip::SharedTreeState;
+use crate::id::NodeId;
+use crate::node::Node;
+use crate::system::NodeInfo;
+use crate::time::Mono;
+use crate::view::Liveness;
+
+/// In a smaller region an origin has links to many of the others, and a shared tree would only add hops.
+const MEMBERS_MIN: usize = 20;
+/// Entries a second at which the shared tree helps. Fewer are not what makes a node late, and more fill messages on any tree.
+const RATES: RangeInclusive<u64> = 5..=2000;
+/// Entries are counted for this long, and the decision is published this often.
+const INTERVAL: Duration = Duration::from_secs(1);
+/// A shortage begins when the root's lateness, added up second by second, reaches this.
+const LATENESS_MAX: Duration = Duration::from_millis(200);
+/// Any lateness counts as this much, since the pauses of P15 keep it small by delaying readings.
+const LATENESS_COUNTED: Duration = Duration::from_millis(100);
+/// With more copies of each reading, trees are being learned. That ends by itself, and the shared tree would only put it off.
+const LEARNING_COPIES: u64 = 2;
+/// The tree is used for this long after the root was last behind.
+const SHORT_HOLD: Duration = Duration::from_secs(4);
+/// The same if it is still behind after [`SEVERE`], or falls behind again within [`TRIAL`] after a hold.
+const LONG_HOLD: Duration = Duration::from_secs(300);
+const SEVERE: Duration = Duration::from_secs(3);
+const TRIAL: Duration = Duration::from_secs(10);
+/// The load is over when entries have come this many times more rarely than at its beginning,
+const RARER: u64 = 3;
+/// for this long.
+const QUIET: Duration = Duration::from_secs(3);
+
+/// Tells from lateness and from the rate of entries whether the shared tree is needed.
+#[derive(Debug, Default)]
+pub(super) struct Shortage {
+    /// How far the node is behind, and when that was last added to `lateness`.
+    behind: (Duration, Mono),
+    /// Sum of that over the seconds. It halves in each second in which the node is punctual.
+    lateness: Duration,
+    entries: Rate,
+    copies: Rate,
+    hold: Option<Hold>,
+    /// A shortage that begins before this gets the long hold.
+    trial_until: Mono,
+    /// When the decision to use the tree is checked and published again.
+    due: Mono,
+}
+
+/// A time in which the shared tree is needed.
+#[derive(Debug)]
+struct Hold {
+    begun: Mono,
+    is_long: bool,
+    behind_at: Mono,
+    /// The load goes on while this many entries come in a second, as they last did at `loaded_at`.
+    rate_min: u64,
+    loaded_at: Mono,
+}
+
+/// How fast a count grows.
+#[derive(Debug, Default)]
+struct Rate {
+    /// When the present interval began, and the count then.
+    begun: (Mono, u64),
+    /// Growth a second in the interval before.
+    last: u64,
+}
+
+impl Rate {
+    /// Growth a second. It rises at once, and falls within two intervals.
+    fn measure(&mut self, now: Mono, count: u64) -> u64 {
+        let (elapsed, grown) = (now.since(self.begun.0), count.saturating_sub(self.begun.1));
+        if elapsed < INTERVAL {
+            return grown.max(self.last);
+        }
+        *self = Self { begun: (now, count), last: (grown as f64 / elapsed.as_secs_f64()) as u64 };
+        self.last
+    }
+}
+
+impl Shortage {
+    /// Takes note of the time that has passed, and of what has come so far. Returns the entries a second.
+    fn measure(&mut self, now: Mono, tree: SharedTreeState<'_>) -> u64 {
+        let (rate, copies) = (self.entries.measure(now, tree.entries), self.copies.measure(now, tree.copies));
+        let (by, since) = (self.behind.0, std::mem::replace(&mut self.behind.1, now));
+        let seconds = now.since(since).min(INTERVAL).as_secs_f64();
+        self.lateness = match by.is_zero() || copies > rate * LEARNING_COPIES {
+            true => self.lateness.mul_f64(1.0 - seconds / 2.0),
+            false => (self.lateness + by.clamp(LATENESS_COUNTED, INTERVAL).mul_f64(seconds)).min(LATENESS_MAX),
+        };
+        rate
+    }
+
+    /// Begins to use the tree.
+    fn begin(&mut self, now: Mono, rate: u64, is_long: bool) {
+        let rate_min = (rate / RARER).max(*RATES.start());
+        self.hold = Some(Hold { begun: now, is_long, behind_at: now, rate_min, loaded_at: now });
+    }
+
+    /// True if the tree is needed now that `rate` entries come in a second.
+    fn is_needed(&mut self, now: Mono, rate: u64) -> bool {
+        let (is_behind, is_trial) = (!self.behind.0.is_zero(), now < self.trial_until);
+        let is_short = is_behind && (is_trial || self.lateness >= LATENESS_MAX);
+        if self.hold.is_none() && is_short && RATES.contains(&rate) {
+            self.begin(now, rate, is_trial);
+        }
+        let Some(hold) = &mut self.hold else { return false };
+        if is_behind {
+            hold.behind_at = now;
+            hold.is_long |= hold.begun + SEVERE <= now;
+        }
+        // A node that is behind gets fewer entries than are written.
+        if rate <= *RATES.end() && (is_behind || rate >= hold.rate_min) {
+            hold.loaded_at = now;
+        }
+        if hold.loaded_at + QUIET <= now {
+            self.hold = None;
+        } else if hold.behind_at + if hold.is_long { LONG_HOLD } else { SHORT_HOLD } <= now {
+            (self.hold, self.trial_until) = (None, now + TRIAL);
+        }
+        self.hold.is_some()
+    }
+}
+
+impl Node {
+    /// The node is woken this much too late.
+    pub(super) fn on_behind(&mut self, cx: &mut Cx<'_>, by: Duration) {
+        self.sharing.on_behind(by);
+        let tree = self.sharing.shared_tree(cx.now.mono);
+        self.shortage.measure(cx.now.mono, tree);
+        self.shortage.behind.0 = by;
+        if tree.root == Some(&self.me.node) {
+            self.decide_on_shared_tree(cx);
+        }
+    }
+
+    /// Called once a second. The first living voter becomes the root if there is none, and the root decides.
+    pub(super) fn check_shared_tree(&mut self, cx: &mut Cx<'_>) {
+        let now = cx.now.mono;
+        self.sharing.recall_shared_tree(cx);
+        let tree = self.sharing.shared_tree(now);
+        if tree.root == Some(&self.me.node) {
+            return self.decide_on_shared_tree(cx);
+        }
+        let is_there = |node: &NodeId| self.sharing.info_of(node).is_some_and(|info| self.lives_here(node, &info));
+        let voters = self.region.group().filter(|group| group.is_voter()).map(Group::voters);
+        let first = voters.iter().flat_map(|voters| voters.iter()).map(|voter| &voter.node).find(|node| is_there(node));
+        let takes_over =
+            first == Some(&self.me.node) && !tree.root.is_some_and(is_there) && self.can_share_a_tree(MEMBERS_MIN);
+        let is_used = tree.is_used;
+        self.shortage.measure(now, tree);
+        (self.shortage.hold, self.shortage.due) = (None, Mono::ZERO);
+        if takes_over {
+            self.sharing.publish_shared_tree(cx, is_used);
+        }
+    }
+
+    /// Publishes that the tree is to be used, again and again while that holds, and once when it ends.
+    fn decide_on_shared_tree(&mut self, cx: &mut Cx<'_>) {
+        let now = cx.now.mono;
+        let tree = self.sharing.shared_tree(now);
+        let rate = self.shortage.measure(now, tree);
+        if tree.is_used && self.shortage.due == Mono::ZERO {
+            // It was in use before this node started again, or became the root.
+            self.shortage.begin(now, rate, true);
+        }
+        let is_needed = self.shortage.is_needed(now, rate);
+        if is_needed && now < self.shortage.due {
+            return;
+        }
+        if is_needed {
+            // A little less, since this is called about once an interval.
+            self.shortage.due = now + INTERVAL * 3 / 4;
+        }
+        // A root that has started again does not know all members at first.
+        let is_used = is_needed && self.can_share_a_tree(if tree.is_used { 0 } else { MEMBERS_MIN });
+        if is_used || tree.is_used {
+            self.sharing.publish_shared_tree(cx, is_used);
+        }
+    }
+
+    /// True if the region has so many living gateways, and all of them pass marked entries on.
+    fn can_share_a_tree(&self, members_min: usize) -> bool {
+        let living = self.sharing.members().filter(|(node, info)| self.lives_here(node, info));
+        let able: Option<usize> = living.map(|(_, info)| info.shares_tree.then_some(1)).sum();
+        able.is_some_and(|able| able >= members_min) && !self.sharing.is_signing()
+    }
+
+    fn lives_here(&self, node: &NodeId, info: &NodeInfo) -> bool {
+        info.region == self.params.region && !info.left && self.sharing.life_of(node) != Some(Liveness::Dead)
+    }
+}

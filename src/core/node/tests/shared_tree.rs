@@ -1,0 +1,204 @@
+//! A region whose root is short of processor time. Repairs are switched off, so whatever arrives has come by push.
+
+use super::*;
+use crate::gossip::SharedTreeState;
+
+const NODES: usize = 24;
+/// Time between two writes in the region.
+const STEP: Duration = Duration::from_millis(10);
+const LATE: Duration = Duration::from_millis(500);
+
+struct Region {
+    world: World,
+    /// Number of writes so far.
+    written: usize,
+    /// The channel of each write whose origin still runs. Each has its own, so that none replaces a lost one.
+    keys: Vec<Key>,
+}
+
+fn without_repairs(message: Message) -> Option<Message> {
+    (!matches!(message, Message::Gossip(GossipMessage::StateDigest(_)))).then_some(message)
+}
+
+impl Region {
+    /// Every node has written a few times, so that all trees are learned.
+    fn new() -> Self {
+        let mut world = World::new(&THREE);
+        (4..=NODES).for_each(|n| world.start(&format!("gw-{n}"), &THREE, n as u128));
+        let mut region = Self { world, written: 0, keys: Vec::new() };
+        region.pass(SECONDS(8));
+        region.write_for(SECONDS(1));
+        region.pass(SECONDS(3));
+        region.world.tamper = Box::new(|_, _, message| without_repairs(message));
+        region
+    }
+
+    fn pass(&mut self, time: Duration) {
+        let end = self.world.now.mono + time;
+        self.world.run_until(time, |world| world.now.mono >= end);
+    }
+
+    /// The nodes write in turn.
+    fn write_for(&mut self, time: Duration) {
+        for _ in 0..time.as_millis() / STEP.as_millis() {
+            let node = self.world.nodes.keys().nth(self.written % self.world.nodes.len()).unwrap().clone();
+            let channel = Channel::new(&format!("c{}", self.written)).unwrap();
+            self.written += 1;
+            self.keys.push(Key::new(name(&node), channel.clone()));
+            let readings = vec![(channel, Reading::new(1.0, self.world.now.wall))];
+            self.world.queue.push_back((node, Event::Sensed { readings }));
+            self.world.drain();
+            self.pass(STEP);
+        }
+    }
+
+    /// Messages of push for each delivery while the nodes write for a second.
+    fn messages(&mut self) -> f64 {
+        self.world.said.clear();
+        self.write_for(SECONDS(1));
+        let pushed = self.world.said.iter().filter(|(_, message)| message.type_name() == "SENSOR_UPDATE");
+        pushed.count() as f64 / (100 * (self.world.nodes.len() - 1)) as f64
+    }
+
+    fn tree(&self, node: &str) -> SharedTreeState<'_> {
+        self.world.nodes[node].sharing.shared_tree(self.world.now.mono)
+    }
+
+    fn root(&self) -> String {
+        self.tree("gw-10").root.expect("a voter has become the root").to_string()
+    }
+
+    fn users(&self) -> usize {
+        self.world.nodes.keys().filter(|node| self.tree(node).is_used).count()
+    }
+
+    /// The root is behind for this long, while the nodes write.
+    fn strain(&mut self, time: Duration) {
+        let root = self.root();
+        self.world.queue.push_back((root.clone(), Event::Behind { by: LATE }));
+        self.write_for(time);
+        self.world.queue.push_back((root, Event::Behind { by: Duration::ZERO }));
+        self.world.drain();
+    }
+
+    fn kill(&mut self, node: &str) {
+        self.keys.retain(|key| key.origin.as_str() != node);
+        self.world.kill(node);
+        self.world.drain();
+    }
+
+    #[track_caller]
+    fn assert_all_arrive(&mut self) {
+        self.pass(Duration::from_millis(500));
+        for (name, node) in &self.world.nodes {
+            let lacking: Vec<&Key> = self.keys.iter().filter(|key| node.replica().get(key).is_none()).collect();
+            assert!(lacking.is_empty(), "{name} lacks {lacking:?}");
+        }
+    }
+}
+
+#[test]
+fn readings_share_messages_during_a_shortage_and_return_to_their_own_trees() {
+    let mut region = Region::new();
+    let before = region.messages();
+    assert!(before > 0.9 && region.users() == 0, "{before} messages for each delivery");
+    region.strain(SECONDS(2));
+    let during = region.messages();
+    assert!(during < 0.4 && region.users() == NODES, "{during} messages for each delivery");
+    region.write_for(SECONDS(5));
+    let after = region.messages();
+    assert!((0.9..1.1).contains(&after) && region.users() == 0, "{after} messages for each delivery");
+    region.assert_all_arrive();
+}
+
+#[test]
+fn nothing_is_lost_while_only_some_nodes_use_the_tree() {
+    let mut region = Region::new();
+    region.strain(SECONDS(2));
+    let stamp = Hlc::new(region.world.now.wall, u16::MAX);
+    let (root, now) = (name(&region.root()), region.world.now);
+    // Every other node stops until the root speaks again.
+    for node in region.world.nodes.values_mut().filter(|node| node.me.node != root).step_by(2) {
+        let (mut rng, mut fx) = (Rng::new(1), Vec::new());
+        let cx = Cx { now, raw_wall: now.wall, rng: &mut rng, writes: &mut Writes::default(), fx: &mut fx };
+        node.sharing.on_shared_tree(&cx, &root, stamp, &system::SharedTree { used: false });
+    }
+    assert_eq!(region.users(), NODES / 2);
+    region.write_for(SECONDS(1));
+    region.assert_all_arrive();
+}
+
+#[test]
+fn nothing_is_lost_with_a_node_in_the_tree_or_with_its_root() {
+    let mut region = Region::new();
+    region.strain(SECONDS(5));
+    let root = region.root();
+    let parent_of = |node: &Node| Some(region.world.links[&node.sharing.parent_of(&name(&root))?].1.clone());
+    let mut parents = region.world.nodes.values().filter_map(parent_of);
+    let inner = parents.find(|node| !THREE.contains(&node.as_str())).expect("the tree has several levels");
+    for victim in [inner, root.clone()] {
+        // It takes entries with it that it has not passed on.
+        let silent = victim.clone();
+        region.world.tamper = Box::new(move |from, _, message| without_repairs(message).filter(|_| from != silent));
+        region.write_for(Duration::from_millis(300));
+        region.kill(&victim);
+        region.assert_all_arrive();
+    }
+    region.write_for(SECONDS(6));
+    assert_ne!(region.root(), root);
+    let messages = region.messages();
+    assert!(messages < 0.4, "{messages} messages for each delivery under the new root");
+    region.assert_all_arrive();
+}
+
+#[test]
+fn a_shortage_that_returns_keeps_the_tree_in_use_until_the_load_ends() {
+    let mut region = Region::new();
+    region.strain(SECONDS(2));
+    region.write_for(SECONDS(6));
+    assert_eq!(region.users(), 0);
+    region.strain(STEP);
+    region.write_for(SECONDS(7));
+    assert_eq!(region.users(), NODES);
+    region.pass(SECONDS(6));
+    assert_eq!(region.users(), 0);
+}
+
+#[test]
+fn the_tree_is_not_used_after_one_stall_nor_for_few_readings() {
+    let mut region = Region::new();
+    region.write_for(SECONDS(1));
+    region.strain(Duration::from_millis(100));
+    assert_eq!(region.users(), 0);
+    region.pass(SECONDS(3));
+    region.world.queue.push_back((region.root(), Event::Behind { by: LATE }));
+    region.pass(SECONDS(3));
+    assert_eq!(region.users(), 0);
+}
+
+#[test]
+fn the_tree_is_not_used_while_an_older_release_lives_in_the_region() {
+    let mut region = Region::new();
+    region.strain(SECONDS(5));
+    region.world.tamper = Box::new(|_, _, mut message| {
+        let entries = match &mut message {
+            Message::Gossip(GossipMessage::SensorUpdate(update)) => &mut update.entries,
+            Message::Gossip(GossipMessage::StateUpdate(update)) => &mut update.entries,
+            _ => return Some(message),
+        };
+        for entry in entries.iter_mut().filter(|entry| entry.origin.as_str() == "older") {
+            if let Ok(info) = entry.value.read() {
+                entry.value = Value::of(&system::NodeInfo { shares_tree: false, ..info });
+            }
+        }
+        Some(message)
+    });
+    region.world.start("older", &THREE, 99);
+    region.pass(SECONDS(1));
+    region.strain(SECONDS(2));
+    assert_eq!(region.users(), 0);
+    region.assert_all_arrive();
+    region.kill("older");
+    region.strain(SECONDS(6));
+    assert_eq!(region.users(), NODES);
+}

@@ -1,0 +1,35 @@
+//! One processor for all gateways, if the scenario gives messages a cost. Messages and alarms then wait for it in turn, and
+//! gateways learn how late their alarms are, as they do in the runtime.
+
+use std::time::Duration;
+
+use crate::cluster::state::Cluster;
+use crate::queue::SimEvent;
+use sensorctl_core::event::Event;
+
+impl Cluster {
+    /// Returns the event if it may happen now. Otherwise it comes again when the processor has got to it.
+    pub(super) fn wait_for_processor(&mut self, event: SimEvent) -> Option<SimEvent> {
+        let (now, message_us) = (self.queue.now(), self.plan.scenario.load.message_us);
+        let cost = match event {
+            SimEvent::Served(event) => return Some(*event),
+            SimEvent::Deliver { .. } if message_us > 0 => message_us,
+            SimEvent::Wake { .. } if message_us > 0 => 0,
+            _ => return Some(event),
+        };
+        self.busy_until = self.busy_until.max(now) + cost;
+        self.queue.at(self.busy_until, SimEvent::Served(Box::new(event)));
+        None
+    }
+
+    /// The alarm of a gateway rings that was set for `at`.
+    pub(super) fn note_lateness(&mut self, m: usize, at: u64) {
+        if self.plan.scenario.load.message_us == 0 {
+            return;
+        }
+        let late = Duration::from_micros(self.queue.now().saturating_sub(at));
+        if let Some(by) = self.members[m].lateness.note(late) {
+            self.step(m, Event::Behind { by });
+        }
+    }
+}
