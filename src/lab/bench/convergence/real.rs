@@ -13,7 +13,7 @@ use crate::bench::crew::{Crew, CrewPlan, Hosting};
 use sensorctl_cli::error::CliError;
 use sensorctl_cli::open_files;
 use sensorctl_cli::print::output::say;
-use sensorctl_core::params::crowd_factor;
+use sensorctl_core::params::{CROWD, crowd_factor};
 use sensorctl_runtime::clock::machine_micros;
 
 /// How much is measured for each setting.
@@ -45,10 +45,17 @@ const RAW_FRAMES_MAX: u64 = 5_000;
 const WARM_UP: u64 = 100;
 /// Most updates per second that may arrive during the warm-up, summed over all gateways.
 const WARM_UP_DELIVERIES: f64 = 30_000.0;
+/// Above this many deliveries a second, gateways on one machine keep up only on their shared tree, which they use since the
+/// start. They then learn no trees, so the warm-up begins at once and may be faster.
+const SHARED_DELIVERIES: f64 = 60_000.0;
+/// Most updates per second that may arrive during such a warm-up.
+const SHARED_WARM_UP_DELIVERIES: f64 = 100_000.0;
 /// Time until the gateways have chosen their neighbours, if there are too many to be linked with all others.
 const SETTLE: Duration = Duration::from_secs(5);
-/// Time to send an order to all workers before its first write is due. Workers with hundreds of gateways get a multiple.
+/// Time to send an order to all workers before its first write is due.
 const NOTICE_US: u64 = 50_000;
+/// Added to that for each gateway, whose counters a worker reads first.
+const NOTICE_US_PER_NODE: u64 = 100;
 
 /// Number of updates that a setting needs, with the warm-up. The progress bar counts them.
 pub fn updates(setting: &Setting, effort: Effort) -> u64 {
@@ -65,7 +72,12 @@ pub fn warm_up(setting: &Setting) -> u64 {
 /// Updates per second in the warm-up. They are fewer than later, since the first update of an origin costs several
 /// times as much as the others.
 pub fn warm_up_rate(setting: &Setting) -> f64 {
-    setting.rate.min(WARM_UP_DELIVERIES / setting.nodes as f64)
+    let deliveries = if shares_a_tree(setting) { SHARED_WARM_UP_DELIVERIES } else { WARM_UP_DELIVERIES };
+    setting.rate.min(deliveries / setting.nodes as f64)
+}
+
+fn shares_a_tree(setting: &Setting) -> bool {
+    !setting.transport.is_virtual() && setting.nodes > CROWD && setting.rate * setting.nodes as f64 > SHARED_DELIVERIES
 }
 
 /// Measures a setting, at a lower rate if the machine cannot keep its own.
@@ -96,8 +108,9 @@ pub async fn measure(setting: Setting, effort: Effort, progress: &ProgressBar) -
     let instead = "raise it with `ulimit -Hn` as an administrator, or take --transport memory";
     open_files::allow(files(&setting, effort)).map_err(|error| error.hint(instead))?;
     progress.set_message(format!("{setting}: starting"));
-    let mut bench =
-        Bench { crew: Crew::start(plan).await?, setting, seed: effort.seed, first: 0, frame_bytes: 0, raw: effort.raw };
+    let mut joined = |joined| progress.set_message(format!("{setting}: starting, {joined} have joined"));
+    let crew = Crew::start_watched(plan, &mut joined).await?;
+    let mut bench = Bench { crew, setting, seed: effort.seed, first: 0, frame_bytes: 0, raw: effort.raw };
     let measured = bench.repetitions(effort, progress).await;
     bench.crew.stop().await;
     let repetitions = measured?;
@@ -130,7 +143,7 @@ struct Bench {
 impl Bench {
     async fn repetitions(&mut self, effort: Effort, progress: &ProgressBar) -> Result<Vec<Repetition>, CliError> {
         progress.set_message(format!("{}: warming up", self.setting));
-        if self.setting.nodes > self.setting.degree + 1 {
+        if self.setting.nodes > self.setting.degree + 1 && !shares_a_tree(&self.setting) {
             // Until everybody has the neighbours that it keeps: a link that is new has no prunes yet.
             tokio::time::sleep(SETTLE).await;
         }
@@ -211,7 +224,7 @@ impl Bench {
         let first = self.first;
         self.first += count;
         Schedule {
-            begin_us: machine_micros() + NOTICE_US * u64::from(crowd_factor(self.setting.nodes)),
+            begin_us: machine_micros() + NOTICE_US + NOTICE_US_PER_NODE * self.setting.nodes as u64,
             interval_ns: (1e9 / self.setting.rate) as u64,
             first,
             count,

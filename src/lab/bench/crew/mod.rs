@@ -8,6 +8,7 @@ pub mod worker;
 
 mod flood;
 mod raw;
+mod starting;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -23,6 +24,7 @@ use tokio::task::JoinHandle;
 use sensorctl_cli::error::CliError;
 use sensorctl_core::id::{Hash, NodeId};
 use sensorctl_core::params::CROWD;
+use sensorctl_core::rng::Rng;
 use sensorctl_core::roster;
 use sensorctl_core::roster::{Change, Grant, Line};
 use sensorctl_core::time::Wall;
@@ -151,6 +153,14 @@ impl Crew {
     /// # Errors
     /// If a worker fails, or the time is over.
     pub async fn start(plan: CrewPlan) -> Result<Self, CliError> {
+        Self::start_watched(plan, &mut |_| ()).await
+    }
+
+    /// Like [`Crew::start`], and calls `joined` from time to time with the number of gateways that have joined.
+    ///
+    /// # Errors
+    /// If a worker fails, or the time is over.
+    pub async fn start_watched(plan: CrewPlan, joined: &mut dyn FnMut(usize)) -> Result<Self, CliError> {
         let dir = std::env::temp_dir().join(format!("sensorctl-bench-{}", std::process::id()));
         std::fs::create_dir_all(&dir)?;
         let (tell, told) = mpsc::unbounded_channel();
@@ -170,7 +180,13 @@ impl Crew {
             crew.order(i, &join).await?;
         }
         let takes = JOIN_TIMEOUT_PER_NODE * crew.plan.nodes as u32;
-        crew.answers(takes, |told| matches!(told, WorkerMessage::Ready).then_some(())).await?;
+        let is_ready = |told| {
+            if let WorkerMessage::Joining { known } = told {
+                joined(known);
+            }
+            matches!(told, WorkerMessage::Ready).then_some(())
+        };
+        crew.answers(takes, is_ready).await?;
         Ok(crew)
     }
 
@@ -265,17 +281,16 @@ impl Crew {
         keys.map(line).collect()
     }
 
-    /// The gateways that a gateway contacts first. A voter contacts all other voters. Any other gateway contacts a few
-    /// that start before it: three voters could not serve all of them at once.
+    /// The gateways that a gateway contacts first. A voter contacts all other voters. Any other gateway contacts one
+    /// of its region, drawn from the earlier half: three voters could not serve all of them at once, and a link to a contact stays
+    /// as one of the gateway's neighbours.
     fn contacts(&self, place: usize) -> BTreeSet<usize> {
         let (regions, plan) = (self.plan.regions, &self.plan);
         if plan.is_voter(place) || plan.nodes <= CROWD {
             return (0..plan.nodes).filter(|at| plan.is_voter(*at)).collect();
         }
-        let (nth, region) = (place / regions, place % regions);
-        let near = [nth / 2, nth * 2 / 3, nth - 1, nth / 5].map(|nth| nth * regions + region);
-        let abroad = nth / 2 * regions + (region + 1) % regions;
-        near.into_iter().chain((regions > 1).then_some(abroad)).collect()
+        let earlier = Rng::new(place as u64).below((place / regions / 2).max(plan.voters));
+        BTreeSet::from([earlier * regions + plan.region_of(place)])
     }
 
     /// Addresses that receive the plain TCP frames used for comparison: one for each gateway.

@@ -49,6 +49,8 @@ pub enum WorkerMessage {
     /// The ports are open: addresses of the gateways in the order of the plan, their keys if the cluster is closed, and the address
     /// for plain TCP frames.
     Bound { peers: Vec<String>, keys: Vec<Hash>, raw: String },
+    /// The gateways of the worker are starting, and know this many gateways on average.
+    Joining { known: usize },
     /// All gateways of the worker are in the cluster.
     Ready,
     /// All updates of a schedule were written and have arrived.

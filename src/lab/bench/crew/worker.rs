@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::try_join_all;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
@@ -14,11 +15,13 @@ use crate::bench::crew::nodes::{Nodes, SharedHeld, cpu_us, note, resident_kib, u
 use crate::bench::crew::orders::{Notes, Order, Share, WorkerMessage};
 use crate::bench::crew::plan::{CHANNEL, ClusterPlan, NodePlan, Schedule};
 use crate::bench::crew::raw;
+use crate::bench::crew::starting::Starting;
 use crate::bench::mark::Mark;
 use crate::pace;
 use sensorctl_cli::error::CliError;
 use sensorctl_core::id::{Channel, NodeId, RegionId, Voter};
-use sensorctl_core::params::{CROWD, LivenessParams, Params};
+use sensorctl_core::node::Node;
+use sensorctl_core::params::{LivenessParams, Params};
 use sensorctl_core::reading::Reading;
 use sensorctl_core::roster::Roster;
 use sensorctl_core::view::{Activity, Liveness};
@@ -35,6 +38,8 @@ use sensorctl_shell::process;
 const HELD_TIMEOUT: Duration = Duration::from_secs(20);
 /// Time between two checks whether everything has arrived. No latency depends on it.
 const HELD_LOOK: Duration = Duration::from_millis(5);
+/// Number of gateways that are asked at the same time whether they have joined.
+const LOOKS_AT_ONCE: usize = 50;
 
 /// Follows the orders from stdin until that closes.
 ///
@@ -118,8 +123,10 @@ impl Worker {
             Order::Join { bootstrap, members, background_ms, marks, roster } => {
                 let mut whole = Roster::default();
                 whole.merge(roster);
-                self.join(bootstrap, background_ms, marks.then_some(tell), &Arc::new(whole)).await?;
-                self.wait_for_all(0, members).await?;
+                let mut starting = Starting::new(tell);
+                self.join(bootstrap, background_ms, marks.then_some(tell), &Arc::new(whole), &mut starting).await?;
+                starting.wait_for_turn(&self.own, members).await;
+                self.wait_for_all(members).await?;
                 Ok(WorkerMessage::Ready)
             }
             Order::Write { schedule } => self.write(schedule).await.map(WorkerMessage::Wrote),
@@ -185,21 +192,20 @@ impl Worker {
         Ok((listener.into(), addr))
     }
 
-    /// Starts the gateways, a few at a time. The next few start when the last few know all earlier ones. If a thousand
-    /// gateways joined at once, they would have more to tell each other than one machine can handle.
+    /// Starts the gateways, each as soon as `starting` lets it.
     async fn join(
         &mut self,
         bootstrap: Vec<Vec<String>>,
         background_ms: Option<u64>,
         marks: Option<&mpsc::UnboundedSender<WorkerMessage>>,
         roster: &Arc<Roster>,
+        starting: &mut Starting<'_>,
     ) -> Result<(), CliError> {
         let bound = std::mem::take(&mut self.bound);
         for ((plan, listener, mut params, keyring), bootstrap) in bound.into_iter().zip(bootstrap) {
-            let started = self.own.nodes.len();
-            let votes = params.initial_voters.values().any(|voters| voters.contains(&params.node));
-            if !votes && started >= CROWD && started.is_multiple_of(CROWD) {
-                self.wait_for_all(started - CROWD, started).await?;
+            // A region's first voters must all be there before anybody can join.
+            if !params.initial_voters.values().any(|voters| voters.contains(&params.node)) {
+                starting.wait_for_turn(&self.own, plan.place).await;
             }
             params.bootstrap = bootstrap.iter().map(|addr| addr.as_str().into()).collect();
             let mut opened = match &plan.dir {
@@ -250,20 +256,25 @@ impl Worker {
         Ok(())
     }
 
-    /// Waits until each gateway of this worker, from number `first` on, sees `members` gateways alive and a checkpoint.
-    async fn wait_for_all(&self, first: usize, members: usize) -> Result<(), CliError> {
+    /// Waits until each gateway of this worker sees `members` gateways alive and a checkpoint.
+    async fn wait_for_all(&self, members: usize) -> Result<(), CliError> {
+        let has_joined = move |node: &Node, now| {
+            let view = node.view(now);
+            let alive = view.members.iter().filter(|member| member.liveness == Liveness::Alive).count();
+            alive >= members && view.group.leader.is_some() && view.group.checkpoint.is_some()
+        };
         // A look costs a node time that grows with its members.
-        let mut looks = tokio::time::interval(Duration::from_millis(10 + members as u64 / 5));
-        for (_, node) in self.own.nodes.iter().skip(first) {
-            loop {
-                let view = node.view().await.map_err(|error| CliError::because("a node has stopped", &error))?;
-                let alive = view.members.iter().filter(|member| member.liveness == Liveness::Alive).count();
-                if alive >= members && view.group.leader.is_some() && view.group.checkpoint.is_some() {
-                    break;
-                }
-                looks.reset();
-                looks.tick().await;
+        let pause = Duration::from_millis(10 + members as u64 / 5);
+        let wait = async |node: &NodeHandle| {
+            while !node.inspect(has_joined).await? {
+                tokio::time::sleep(pause).await;
             }
+            Ok::<_, runner::AskError>(())
+        };
+        // A few at a time, so that all processors work and no timer rings much too late.
+        for nodes in self.own.nodes.chunks(LOOKS_AT_ONCE) {
+            let waits: Vec<_> = nodes.iter().map(|(_, node)| wait(node)).collect();
+            try_join_all(waits).await.map_err(|error| CliError::because("a node has stopped", &error))?;
         }
         Ok(())
     }
@@ -316,20 +327,20 @@ impl Worker {
         let last: BTreeMap<usize, u64> = schedule.updates().map(|(update, writer, _)| (writer, update)).collect();
         let end = schedule.begin_us + schedule.takes_us();
         let timeout = Duration::from_micros(end.saturating_sub(machine_micros())) + HELD_TIMEOUT;
-        let mut behind: Vec<usize> = (0..self.own.nodes.len()).collect();
+        let has_all = |held: &SharedHeld| held.lock().expect("no holder panics").has(&last);
         let mut looks = tokio::time::interval(HELD_LOOK);
+        // One gateway after another: looking at all each time would take the processor from those that are behind.
         let all = async {
-            loop {
-                behind.retain(|i| !self.own.held[*i].lock().expect("no holder panics").has(&last));
-                if behind.is_empty() {
-                    return;
+            for held in &self.own.held {
+                while !has_all(held) {
+                    looks.tick().await;
                 }
-                looks.tick().await;
             }
         };
         // What is still behind then is told.
         let _ = tokio::time::timeout(timeout, all).await;
-        behind.into_iter().map(|i| self.own.nodes[i].0).collect()
+        let nodes = self.own.nodes.iter().zip(&self.own.held);
+        nodes.filter(|(_, held)| !has_all(held)).map(|((place, _), _)| *place).collect()
     }
 }
 
