@@ -127,7 +127,11 @@ impl Node {
 
     /// Sends a document or body, or a question for one, through a relay if there is no link.
     fn send_content(&mut self, cx: &mut Cx<'_>, to: &NodeId, message: ContentMessage) {
-        if let Some(link) = self.any_link_of(to) {
+        // The genesis is for a node that joins, even while a link to another of its name is in use (T7).
+        let is_genesis =
+            matches!(&message, ContentMessage::CheckpointBody(chunk) if Some(chunk.hash) == self.cluster());
+        let joining = is_genesis.then(|| self.sessions.known_link_of(to)).flatten();
+        if let Some(link) = joining.or_else(|| self.any_link_of(to)) {
             cx.send(link, message);
         } else if let Some(hierarchy) = &mut self.hierarchy {
             let sessions = &self.sessions;

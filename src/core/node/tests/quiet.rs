@@ -135,17 +135,8 @@ fn a_second_gateway_of_one_name_is_refused_although_the_link_to_the_first_is_qui
     let mut world = regions(2, 1, 0);
     let mut params = world.nodes["r1-1"].params().clone();
     (params.addr, params.bootstrap) = ("twin".into(), vec!["r0-1".into()]);
-    world.notices.clear();
     world.start_with("twin", params, 9);
-    world.pass(SECONDS(5));
-    eprintln!("{:#?}", world.notices.iter().map(|n| format!("{n:?}")).collect::<Vec<_>>());
-    world.run_until(SECONDS(10), |w| !w.nodes.contains_key("twin"));
-    assert!(
-        world.nodes["r0-1"]
-            .sessions
-            .peer_on(world.nodes["r0-1"].sessions.link_of(&name("r1-1")).unwrap())
-            .unwrap()
-            .store
-            == StoreId(2)
-    );
+    world.run_until(SECONDS(5), |w| !w.nodes.contains_key("twin"));
+    let hub = &world.nodes["r0-1"].sessions;
+    assert_eq!(hub.peer_on(hub.link_of(&name("r1-1")).unwrap()).unwrap().store, StoreId(2));
 }
