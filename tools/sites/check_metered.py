@@ -93,7 +93,8 @@ def main(bed: Fleet) -> None:
     passed("after kill -9 the hub has the past of the kiosk and calls it incomplete, and another gateway takes the shop's link")
 
     status = json.loads(hub[1].sensorctl("-o", "json", "status"))
-    host = next(machine for machine in hub if any(machine.name == (it.get("uplink") or {}).get("hub") for it in status["regions"]))
+    hosts = {(region.get("uplink") or {}).get("hub") for region in status["regions"]}
+    host = next(machine for machine in hub if machine.name in hosts)
     host.kill()
     says(kiosk[0], "--node shop-2 sensors", "")
     start([host])

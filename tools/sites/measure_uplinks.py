@@ -2,7 +2,8 @@
 """measure_uplinks.py PROGRAM [SECONDS]: megabytes a day on the uplinks of sites of one gateway, by interface counters.
 
 Two closed fleets of six regions run side by side: one idle at default settings, and one whose sites are metered and take ten
-readings a minute. A Mosquitto bridge (QoS 1, without TLS) carries the same readings. Needs root, iproute2, nftables and mosquitto.
+readings a minute. A Mosquitto bridge (QoS 1, without TLS) carries the same readings.
+Needs root, iproute2, nftables and mosquitto.
 """
 
 import json
