@@ -380,6 +380,12 @@ pub const UPLINK: &str = "@uplink";
 /// Channel of [`Probe`].
 #[doc(hidden)]
 pub const PROBE: &str = "@probe";
+
+/// True for system channels, which are sent before readings. A probe measures readings, so it waits with them (E1).
+pub(crate) fn has_priority(channel: &Channel) -> bool {
+    channel.is_system() && channel.as_str() != PROBE
+}
+
 /// Channel of [`Waiting`].
 pub const WAITING: &str = "@waiting";
 /// Channel of [`SharedTree`].

@@ -31,7 +31,7 @@ use crate::params::Params;
 use crate::replica::{Outcome, Replica};
 use crate::session::Peer;
 use crate::state::entry::{Entry, EntryRefusal, Key, KeyedEntry, Scope};
-use crate::system::{Addr, Meaning, Metering, NodeInfo};
+use crate::system::{Addr, Meaning, Metering, NodeInfo, has_priority};
 use crate::time::Mono;
 use crate::vec_map::VecMap;
 use crate::view::{Footprint, Liveness as Life};
@@ -208,7 +208,7 @@ impl Gossip {
     pub fn on_local(&mut self, cx: &mut Cx<'_>, replica: &Replica, keys: &[(Key, Scope)], confirm: bool) {
         for (key, scope) in keys {
             let offer = Offer::Own { confirm };
-            match replica.held(key).filter(|_| !confirm && !key.channel.is_system()) {
+            match replica.held(key).filter(|_| !confirm && !has_priority(&key.channel)) {
                 Some(entry) => {
                     let passing = Passing { key, stamp: entry.stamp, lag: Duration::ZERO, marked_on: None };
                     self.push.offer_shared(cx.now.mono, passing, (*scope, offer), |_| false);
@@ -311,7 +311,7 @@ impl Gossip {
             let asked = (keyed.confirm && origin == from).then(|| (keyed.channel.clone(), keyed.stamp));
             let marked = (keyed.shared && way == Mechanism::Push && !abroad)
                 .then(|| (Key::new(origin.clone(), keyed.channel.clone()), keyed.stamp));
-            let is_reading = !keyed.channel.is_system();
+            let is_reading = !has_priority(&keyed.channel);
             let marked_on = marked.as_ref().map(|_| link);
             let outcome = match abroad && !own && keyed.scope == Scope::Region {
                 true => Outcome::Refused { key: keyed.into_parts().0, why: EntryRefusal::Foreign },

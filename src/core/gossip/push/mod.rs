@@ -34,6 +34,7 @@ use crate::message::gossip::{Graft, Prune, SensorUpdate};
 use crate::params::Params;
 use crate::replica::Replica;
 use crate::state::entry::{Key, Scope};
+use crate::system::has_priority;
 use crate::time::Mono;
 use crate::vec_map::VecMap;
 
@@ -442,7 +443,7 @@ impl Push {
         // What has overtaken the tree is on its way to the parent anyway (P14).
         let parent = self.origins[number as usize].parent.filter(|_| mark.repaired);
         // An objection to a suspicion must arrive in time (L3), so system channels wait for no pause (P15).
-        let is_urgent = from.is_none() || key.channel.is_system();
+        let is_urgent = from.is_none() || has_priority(&key.channel);
         for (link, lane) in &mut self.lanes {
             if Some(*link) == from {
                 lane.outbox.remove(key);

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, VecDeque};
 use crate::id::{Channel, NodeId};
 use crate::replica::Replica;
 use crate::state::entry::{Key, KeyedEntry};
+use crate::system::has_priority;
 
 /// Bytes of an entry on the wire besides its names and value, roughly.
 const ENTRY_OVERHEAD: usize = 72;
@@ -50,7 +51,7 @@ struct Queue {
 
 impl Outbox {
     fn half(&mut self, channel: &Channel) -> &mut Queue {
-        if channel.is_system() { &mut self.system } else { &mut self.readings }
+        if has_priority(channel) { &mut self.system } else { &mut self.readings }
     }
 
     /// Adds a key.
