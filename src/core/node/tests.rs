@@ -356,11 +356,16 @@ fn nodes_of_two_releases_work_together_while_they_have_a_version_in_common_and_e
     assert!(world.committed("gw-4") >= Some(Index(2)), "those that speak 2 as well take it in");
 }
 
-/// The proposals told to these nodes from now on reach them as an older release reads them: it knows no differences.
+const MALFORMED: &str = "?";
+
+/// Proposals reach these nodes as an older release reads them: it knows no differences, and finds such a one malformed.
 fn older(names: &'static [&str]) -> Box<Tamper> {
     Box::new(|_, to, message| match message {
-        Message::Agreement(AgreementMessage::CheckpointPropose(propose)) if names.contains(&to) => {
+        Message::Agreement(AgreementMessage::CheckpointPropose(propose))
+            if names.contains(&to) && propose.document.is_empty() =>
+        {
             Some(Message::Agreement(AgreementMessage::CheckpointPropose(CheckpointPropose {
+                document: MALFORMED.into(),
                 difference: Vec::new(),
                 ..propose
             })))
@@ -387,7 +392,7 @@ fn voters_are_told_what_differs_and_an_older_release_the_whole_at_once() {
     let proposals = |said: Vec<Message>| {
         let whole = said.iter().filter_map(|message| match message {
             Message::Agreement(AgreementMessage::CheckpointPropose(propose)) => {
-                Some(propose.difference.is_empty() && !propose.document.is_empty())
+                Some(propose.difference.is_empty() && propose.document.len() > MALFORMED.len())
             }
             _ => None,
         });

@@ -211,6 +211,9 @@ fn what_a_majority_of_regions_accepted_behind_their_leaders_is_committed_by_the_
     let accepted = |w: &World, node: &str| w.nodes[node].top().unwrap().accepted().hash();
     let before = world.global(&old).unwrap();
     world.tamper = only_followers_accept(&old, leaders.clone(), own);
+    // Without a change the next global checkpoint is a minute away (H13).
+    let readings = vec![(Channel::new("temp").unwrap(), Reading::new(4.0, world.now.wall))];
+    world.ask(&old, Command::Put { readings, ack: Ack::Memory });
     let followers: Vec<String> = abroad
         .iter()
         .flat_map(|r| voters[&region(r)].iter().map(ToString::to_string))
