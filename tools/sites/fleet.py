@@ -8,6 +8,7 @@ import contextlib
 import os
 import re
 import shutil
+import select
 import signal
 import subprocess
 import sys
@@ -31,9 +32,15 @@ def run(command: str, text: str | None = None) -> str:
 
 
 def kill_all(namespace: str) -> None:
+    """Kills every process in the namespace, and waits until each has ended."""
     for pid in run(f"ip netns pids {namespace}").split():
         with contextlib.suppress(ProcessLookupError):
-            os.kill(int(pid), signal.SIGKILL)
+            process = os.pidfd_open(int(pid))
+            try:
+                signal.pidfd_send_signal(process, signal.SIGKILL)
+                select.select([process], [], [], 30)
+            finally:
+                os.close(process)
 
 
 def eventually(check: Callable[[], object], seconds: float = 60) -> None:
