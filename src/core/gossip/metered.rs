@@ -9,6 +9,7 @@ use crate::message::{Message, UplinkMessage};
 use crate::replica::Replica;
 use crate::session::Peer;
 use crate::state::entry::{Key, Scope};
+use crate::system::node_channel;
 
 impl Gossip {
     /// Says whether our region is metered.
@@ -42,6 +43,8 @@ impl Gossip {
         self.overlay.on_uplink(peer.link);
         self.uplinks.open(peer.link, self.params.region.clone(), true);
         self.uplinks.ask(cx, replica, peer.link, true);
+        // A hub that does not know that we are metered dials us, and its link may replace this one before it has asked.
+        self.uplinks.offer(replica, &Key::new(self.params.node.clone(), node_channel()), true, None, false);
         self.peers.insert(peer.link, peer);
     }
 

@@ -53,7 +53,7 @@ struct Uplink {
     is_sending: bool,
     /// True once a batch has come.
     is_filled: bool,
-    /// Gateways of whose suspicion the site was told. It must hear their objection at once.
+    /// Gateways that the site suspects, or of whose suspicion it was told. It must hear their objection at once.
     suspected: BTreeSet<NodeId>,
     /// Term and layout of the newest `@top`.
     top: Option<(Term, u32)>,
@@ -195,6 +195,9 @@ impl Uplinks {
         let name = key.channel.as_str();
         let suspect = name.strip_prefix(system::SUSPECT).and_then(|name| NodeId::new(name).ok());
         let home = suspect.as_ref().and_then(|suspect| region_of(replica, suspect));
+        if let Some(source) = from.and_then(|link| self.0.get_mut(&link)).filter(|source| !source.is_own) {
+            source.suspected.extend(suspect);
+        }
         let claim = replica.held(key).filter(|_| name == system::TOP).and_then(|top| top.value.read::<TopClaim>().ok());
         let stale = claim.as_ref().map_or(0, count_stale);
         let top = claim.map(|claim| (claim.term, claim.outline.map_or(0, |outline| outline.layout)));
