@@ -33,7 +33,6 @@ fn entry(n: u64, origins: u64, version: u64) -> KeyedEntry {
         value: Value::of(&Reading::new(n as f64 / 8.0, time)),
         confirm: false,
         repaired: false,
-        shared: false,
     }
 }
 

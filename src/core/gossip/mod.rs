@@ -307,9 +307,10 @@ impl Gossip {
         for keyed in entries {
             let origin = keyed.origin.clone();
             let own = origin == self.params.node;
-            let repaired = way == Mechanism::Repair || keyed.repaired;
-            let asked = (keyed.confirm && origin == from).then(|| (keyed.channel.clone(), keyed.stamp));
-            let marked = (keyed.shared && way == Mechanism::Push && !abroad)
+            let is_shared = keyed.is_shared();
+            let repaired = way == Mechanism::Repair || (keyed.repaired && !is_shared);
+            let asked = (keyed.confirm && !is_shared && origin == from).then(|| (keyed.channel.clone(), keyed.stamp));
+            let marked = (is_shared && way == Mechanism::Push && !abroad)
                 .then(|| (Key::new(origin.clone(), keyed.channel.clone()), keyed.stamp));
             let is_reading = !has_priority(&keyed.channel);
             let marked_on = marked.as_ref().map(|_| link);

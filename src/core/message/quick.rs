@@ -52,11 +52,10 @@ fn entry(text: &str) -> Option<(KeyedEntry, &str)> {
     let (value, rest) = Value::at_start(rest.strip_prefix(r#","value":"#)?)?;
     let (confirm, rest) = flag(rest, r#","confirm":true"#);
     let (repaired, rest) = flag(rest, r#","repaired":true"#);
-    let (shared, rest) = flag(rest, r#","shared":true"#);
     let stamp = Hlc::new(Wall::from_millis(millis), counter.try_into().ok()?);
     // A name with an escape holds a backslash, which no name may have.
     let (origin, channel) = (origin.parse().ok()?, channel.parse().ok()?);
-    Some((KeyedEntry { origin, channel, stamp, scope, value, confirm, repaired, shared }, rest.strip_prefix('}')?))
+    Some((KeyedEntry { origin, channel, stamp, scope, value, confirm, repaired }, rest.strip_prefix('}')?))
 }
 
 /// The text before the next quotation mark, and after it.
@@ -96,7 +95,7 @@ mod tests {
             let scope = if n == 1 { Scope::Region } else { Scope::Global };
             let key = Key::new("gw-1".parse().unwrap(), channel.parse().unwrap());
             let entry = KeyedEntry::new(&key, &Entry { value, stamp: Hlc::new(at, n as u16), scope });
-            entries.push(KeyedEntry { confirm: n == 1, repaired: n > 0, shared: n != 1, ..entry });
+            entries.push(KeyedEntry { confirm: n == 1, repaired: n > 0, ..entry });
         }
         SensorUpdate { entries }
     }

@@ -249,10 +249,6 @@ pub struct KeyedEntry {
     /// True if it has left its tree on the way, by a repair or by a link that is no parent (P14); not part of the entry.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub repaired: bool,
-    /// True if it travels on the shared tree (P17); not part of the entry.
-    #[doc(hidden)]
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub shared: bool,
 }
 
 impl KeyedEntry {
@@ -271,14 +267,19 @@ impl KeyedEntry {
             value: entry.value.clone(),
             confirm: false,
             repaired: false,
-            shared: false,
         }
+    }
+
+    /// True if it travels on the shared tree (P17). Both flags together say that, and neither has its own meaning then.
+    /// A third field would break programs that name all fields of this struct.
+    pub(crate) fn is_shared(&self) -> bool {
+        self.confirm && self.repaired
     }
 
     /// Appends the bytes that `serde_json` would write, without looking through them: names need no escapes, and the value
     /// is JSON already.
     pub fn write_json(&self, into: &mut Vec<u8>) {
-        let Self { origin, channel, stamp, scope, value, confirm, repaired, shared } = self;
+        let Self { origin, channel, stamp, scope, value, confirm, repaired } = self;
         write_part(into, r#"{"origin":""#, origin.as_str());
         write_part(into, r#"","channel":""#, channel.as_str());
         write_part(into, r#"","stamp":["#, itoa::Buffer::new().format(stamp.wall().as_millis()));
@@ -292,9 +293,6 @@ impl KeyedEntry {
         }
         if *repaired {
             write_part(into, r#","repaired":"#, "true");
-        }
-        if *shared {
-            write_part(into, r#","shared":"#, "true");
         }
         into.push(b'}');
     }

@@ -317,7 +317,6 @@ mod tests {
                 value: sensorctl_core::state::entry::Value::of(&1),
                 confirm,
                 repaired: false,
-                shared: false,
             }
         };
         let copy = |channel: &Channel| {

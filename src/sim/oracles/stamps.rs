@@ -91,7 +91,6 @@ mod tests {
             value: Value::of(&value),
             confirm: false,
             repaired: false,
-            shared: false,
         }
     }
 

@@ -93,7 +93,9 @@ impl Outbox {
                 let Some(entry) = replica.held(&key) else { continue };
                 bytes += key.origin.as_str().len() + key.channel.as_str().len() + entry.value.as_str().len();
                 bytes += ENTRY_OVERHEAD;
-                entries.push(KeyedEntry { confirm, repaired, shared, ..KeyedEntry::new(&key, entry) });
+                // See `KeyedEntry::is_shared`.
+                let (confirm, repaired) = if confirm { (true, false) } else { (shared, shared || repaired) };
+                entries.push(KeyedEntry { confirm, repaired, ..KeyedEntry::new(&key, entry) });
             }
             if !is_one_round {
                 // The peer finds their places sooner.

@@ -61,7 +61,6 @@ fn entry(n: usize, age_ms: u64, scope: Scope) -> KeyedEntry {
         value: Value::of(&Reading::new(n as f64, at)),
         confirm: false,
         repaired: false,
-        shared: false,
     }
 }
 
