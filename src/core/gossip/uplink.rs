@@ -53,7 +53,7 @@ struct Uplink {
     is_sending: bool,
     /// True once a batch has come.
     is_filled: bool,
-    /// Gateways that the site suspects, or of whose suspicion it was told. It must hear their objection at once.
+    /// Gateways that the site suspects, or of whose suspicion it was told. It must hear at once of an objection or a withdrawal.
     suspected: BTreeSet<NodeId>,
     /// Term and layout of the newest `@top`.
     top: Option<(Term, u32)>,
@@ -75,6 +75,11 @@ fn may_wait(channel: &Channel) -> bool {
     !channel.is_system()
         || [system::HISTORY, system::HEALTH, system::WAITING, system::TURN, system::PROBE].contains(&name)
         || [system::OUTPUT, SIGNED].iter().any(|prefix| name.starts_with(prefix))
+}
+
+/// The gateway that a channel of suspicions is about.
+fn suspect_in(channel: &Channel) -> Option<NodeId> {
+    NodeId::new(channel.as_str().strip_prefix(system::SUSPECT)?).ok()
 }
 
 fn count_stale(claim: &TopClaim) -> usize {
@@ -156,8 +161,12 @@ impl Uplinks {
     pub fn answer(&mut self, cx: &mut Cx<'_>, replica: &Replica, link: LinkId, theirs: Rest) {
         let Some(uplink) = self.0.get_mut(&link) else { return };
         let filter = Filter::from_bytes(theirs.filter, theirs.salt);
-        for (_, key) in shared(replica, &uplink.site).filter(|(fingerprint, _)| !filter.holds(*fingerprint)) {
-            uplink.keys.entry(key.to_key()).or_default();
+        for (fingerprint, key) in shared(replica, &uplink.site) {
+            if !filter.holds(fingerprint) {
+                uplink.keys.entry(key.to_key()).or_default();
+            } else if !uplink.is_own {
+                uplink.suspected.extend(suspect_in(key.channel));
+            }
         }
         uplink.due = Mono::ZERO;
         if theirs.both && !uplink.is_own {
@@ -193,10 +202,10 @@ impl Uplinks {
             return;
         }
         let name = key.channel.as_str();
-        let suspect = name.strip_prefix(system::SUSPECT).and_then(|name| NodeId::new(name).ok());
+        let suspect = suspect_in(&key.channel);
         let home = suspect.as_ref().and_then(|suspect| region_of(replica, suspect));
         if let Some(source) = from.and_then(|link| self.0.get_mut(&link)).filter(|source| !source.is_own) {
-            source.suspected.extend(suspect);
+            source.suspected.extend(suspect.clone());
         }
         let claim = replica.held(key).filter(|_| name == system::TOP).and_then(|top| top.value.read::<TopClaim>().ok());
         let stale = claim.as_ref().map_or(0, count_stale);
@@ -209,6 +218,7 @@ impl Uplinks {
                 system::TELL => true,
                 system::TOP => std::mem::replace(&mut uplink.top, top) != top || stale < uplink.stale,
                 system::NODE => uplink.suspected.remove(&key.origin),
+                _ if suspect.as_ref().is_some_and(|suspect| uplink.suspected.contains(suspect)) => true,
                 _ => home.as_ref() == Some(&uplink.site),
             };
             *uplink.keys.entry(key.clone()).or_default() |= confirm && uplink.is_own;
@@ -298,8 +308,7 @@ impl Uplink {
         while bytes < BATCH_BYTES
             && let Some((key, confirm)) = self.keys.pop_first()
         {
-            let suspect = key.channel.as_str().strip_prefix(system::SUSPECT).filter(|_| !self.is_own);
-            self.suspected.extend(suspect.and_then(|name| NodeId::new(name).ok()));
+            self.suspected.extend(suspect_in(&key.channel).filter(|_| !self.is_own));
             for entry in replica.shared_entries(&key, Share::Global) {
                 if key.channel.as_str() == system::TOP {
                     self.stale = entry.value.read().as_ref().map_or(0, count_stale);
