@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use crate::cx::Cx;
 use crate::effect::Effect;
+use crate::gossip::BATCH_INTERVAL;
 use crate::hlc::Hlc;
 use crate::id::{Channel, LinkId, NodeId};
 use crate::liveness::timers::{LinkKind, Timers};
@@ -72,6 +73,8 @@ struct MemberState {
     told: Mono,
     /// Milliseconds of silence that it bears on a link to another region; 0 if it has not said.
     bears_ms: u32,
+    /// True if it is of another region.
+    is_foreign: bool,
     /// Suspicions and the like. Most members have none.
     trouble: Option<Box<Trouble>>,
 }
@@ -169,8 +172,15 @@ impl Liveness {
 
     fn member(&mut self, now: Mono, node: &NodeId) -> &mut MemberState {
         if self.members.get(node).is_none() {
-            let unknown =
-                MemberState { state: Life::Left, since: now, known: Hlc::ZERO, told: now, bears_ms: 0, trouble: None };
+            let unknown = MemberState {
+                state: Life::Left,
+                since: now,
+                known: Hlc::ZERO,
+                told: now,
+                bears_ms: 0,
+                is_foreign: false,
+                trouble: None,
+            };
             self.members.insert(node.clone(), unknown);
         }
         self.members.get_mut(node).expect("it was put in above")
@@ -444,12 +454,14 @@ impl Liveness {
     /// A member published an `@node` entry with this stamp.
     pub fn on_member(&mut self, cx: &mut Cx<'_>, own: &NodeId, node: &NodeId, info: &NodeInfo, stamp: Hlc) {
         let now = cx.now.mono;
+        let is_foreign = info.region != self.params.region;
         let member = self.member(now, node);
         let newborn = info.start > member.known;
         if stamp > member.known {
             (member.known, member.told) = (stamp, now);
         }
         let known = member.known;
+        member.is_foreign = is_foreign;
         member.bears_ms = info.cross_ms.map_or(0, |(_, silence)| silence);
         if let Some(trouble) = &mut member.trouble {
             if newborn {
@@ -463,7 +475,7 @@ impl Liveness {
             trouble.doubts.retain(|_, doubt| doubt.of >= known);
         }
         let doubted = member.trouble.as_ref().is_some_and(|trouble| !trouble.doubts.is_empty());
-        if info.region != self.params.region {
+        if is_foreign {
             let timers = self.timers(LinkKind::Cross, node);
             for watched in self.links.values_mut().filter(|it| it.kind == LinkKind::Cross && it.node == *node) {
                 watched.timers = timers;
@@ -491,7 +503,11 @@ impl Liveness {
         match member.state {
             Life::Suspect => {
                 let timeout = self.params.liveness.suspicion_timeout;
-                member.since + if trouble.sought { timeout } else { timeout / 2 }
+                // A site may be changing its hub just when the objection to another gateway's suspicion comes (M7).
+                let waits =
+                    self.params.uplink.metered && member.is_foreign && !trouble.doubts.contains_key(&self.params.node);
+                let longer = if waits { BATCH_INTERVAL } else { Duration::ZERO };
+                member.since + if trouble.sought { timeout + longer } else { timeout / 2 }
             }
             Life::Alive => trouble.broken_at().min(trouble.outlived_at(self.params.liveness.suspicion_timeout)),
             Life::Dead | Life::Left => Mono::NEVER,

@@ -60,6 +60,17 @@ impl Archive {
         }
     }
 
+    /// Stops filling the gaps of a ledger. If there were any, returns the highest position that is held below all of them.
+    pub(crate) fn drop_gaps(&mut self, group: &GroupId) -> Option<Option<Position>> {
+        let of_group = || self.gaps.iter().filter(|gap| gap.group == *group);
+        let floor = of_group().map(|gap| gap.floor).min_by_key(|floor| floor.map(|at| at.index))?;
+        for gap in of_group() {
+            self.fetches.remove(&(Content::Document, gap.next.hash));
+        }
+        self.gaps.retain(|gap| gap.group != *group);
+        Some(floor)
+    }
+
     fn fetch_next(&mut self, cx: &Cx<'_>, from: &NodeId) {
         if let Some(hash) = self.gaps.last().map(|gap| gap.next.hash) {
             self.fetch(cx, Content::Document, hash, None, from.clone());

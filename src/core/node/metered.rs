@@ -7,7 +7,7 @@ use std::time::Duration;
 use crate::consensus::Group;
 use crate::cx::Cx;
 use crate::hlc::Hlc;
-use crate::id::{LinkId, NodeId, RegionId};
+use crate::id::{GroupId, LinkId, NodeId, RegionId};
 use crate::message::session::ErrorCode;
 use crate::message::uplink::{UplinkBatch, UplinkDigest};
 use crate::message::{GossipMessage, Message, UplinkMessage};
@@ -54,6 +54,12 @@ impl Node {
         let is_listed = header.is_some_and(|header| header.metered.contains_key(region));
         let is_metered = self.params.uplink.metered && (is_listed || (!self.metered.is_hub_outdated && is_new()));
         self.sharing.set_metered(cx, is_metered, self.region.part());
+        // A site keeps no global ledger (H16), and none of its neighbours could fill a gap in it.
+        match is_metered.then(|| self.archive.drop_gaps(&GroupId::Top)).flatten() {
+            Some(Some(floor)) => drop(self.ledger_top.insert(GroupId::Top, floor)),
+            Some(None) => drop(self.ledger_top.remove(&GroupId::Top)),
+            None => {}
+        }
     }
 
     /// A peer has refused a message. A hub that knows no uplinks is of no use as one.
