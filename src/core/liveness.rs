@@ -75,6 +75,8 @@ struct MemberState {
     bears_ms: u32,
     /// True if it is of another region.
     is_foreign: bool,
+    /// True if its uplink is metered.
+    is_metered: bool,
     /// Suspicions and the like. Most members have none.
     trouble: Option<Box<Trouble>>,
 }
@@ -179,6 +181,7 @@ impl Liveness {
                 told: now,
                 bears_ms: 0,
                 is_foreign: false,
+                is_metered: false,
                 trouble: None,
             };
             self.members.insert(node.clone(), unknown);
@@ -461,7 +464,7 @@ impl Liveness {
             (member.known, member.told) = (stamp, now);
         }
         let known = member.known;
-        member.is_foreign = is_foreign;
+        (member.is_foreign, member.is_metered) = (is_foreign, info.metered.is_some());
         member.bears_ms = info.cross_ms.map_or(0, |(_, silence)| silence);
         if let Some(trouble) = &mut member.trouble {
             if newborn {
@@ -503,9 +506,9 @@ impl Liveness {
         match member.state {
             Life::Suspect => {
                 let timeout = self.params.liveness.suspicion_timeout;
-                // A site may be changing its hub just when the objection to another gateway's suspicion comes (M7).
-                let waits =
-                    self.params.uplink.metered && member.is_foreign && !trouble.doubts.contains_key(&self.params.node);
+                // A site may be changing its hub just when the objection comes, and has no link to another site (M7).
+                let is_indirect = member.is_metered || !trouble.doubts.contains_key(&self.params.node);
+                let waits = self.params.uplink.metered && member.is_foreign && is_indirect;
                 let longer = if waits { BATCH_INTERVAL } else { Duration::ZERO };
                 member.since + if trouble.sought { timeout + longer } else { timeout / 2 }
             }
