@@ -7,8 +7,8 @@ way out of the test bed. Needs root, iproute2 and nftables.
 import contextlib
 import os
 import re
-import shutil
 import select
+import shutil
 import signal
 import subprocess
 import sys
