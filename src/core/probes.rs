@@ -39,7 +39,7 @@ pub(crate) struct Probes {
     me: NodeId,
     region: RegionId,
     /// By origin and stamp.
-    seen: BTreeMap<(NodeId, Hlc), Seen>,
+    seen: BTreeMap<(NodeId, Hlc), ProbeState>,
     requests: Requests,
     /// True if the entries that are being merged came in a repair.
     in_repair: bool,
@@ -48,7 +48,7 @@ pub(crate) struct Probes {
 }
 
 /// A probe that this gateway has got or written.
-struct Seen {
+struct ProbeState {
     got: Mono,
     until: Mono,
     /// The link that brought it; `None` at its origin.
@@ -95,7 +95,7 @@ impl Probes {
         timeout: Duration,
         awaited: Vec<NodeId>,
     ) {
-        let seen = Seen::new(cx.now.mono, timeout, None);
+        let seen = ProbeState::new(cx.now.mono, timeout, None);
         self.requests.open(request, stamp, (seen.got, seen.until), awaited);
         self.requests.on_arrivals(cx, stamp, seen.got, vec![self.own_arrival(&self.me, stamp)]);
         self.remember(self.me.clone(), stamp, seen);
@@ -110,17 +110,17 @@ impl Probes {
     pub fn on_received(&mut self, now: Mono, link: LinkId, origin: &NodeId, stamp: Hlc, timeout: Duration) {
         if self.seen.len() < PROBES_MAX {
             let unsent = vec![self.own_arrival(origin, stamp)];
-            let seen = Seen {
+            let seen = ProbeState {
                 by_repair: self.in_repair,
                 unsent,
                 send_due: now + COLLECT,
-                ..Seen::new(now, timeout, Some(link))
+                ..ProbeState::new(now, timeout, Some(link))
             };
             self.remember(origin.clone(), stamp, seen);
         }
     }
 
-    fn remember(&mut self, origin: NodeId, stamp: Hlc, seen: Seen) {
+    fn remember(&mut self, origin: NodeId, stamp: Hlc, seen: ProbeState) {
         self.due = self.due.min(seen.due());
         self.seen.insert((origin, stamp), seen);
     }
@@ -219,7 +219,7 @@ impl Probes {
             }
             now < seen.until
         });
-        self.due = self.seen.values().map(Seen::due).min().unwrap_or(Mono::NEVER);
+        self.due = self.seen.values().map(ProbeState::due).min().unwrap_or(Mono::NEVER);
         answers
     }
 
@@ -229,7 +229,7 @@ impl Probes {
     }
 }
 
-impl Seen {
+impl ProbeState {
     fn new(now: Mono, timeout: Duration, parent: Option<LinkId>) -> Self {
         let until = now + timeout.min(TIMEOUT_MAX);
         Self {

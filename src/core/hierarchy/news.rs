@@ -90,11 +90,11 @@ impl Outbox {
 
 /// What the top's leader has been told.
 #[derive(Debug, Default)]
-pub(crate) struct Inbox(VecMap<RegionId, Heard>);
+pub(crate) struct Inbox(VecMap<RegionId, ReceivedNews>);
 
 /// The newest news of a region.
 #[derive(Debug, Default)]
-pub(crate) struct Heard {
+pub(crate) struct ReceivedNews {
     index: Index,
     pub changed: Index,
     pub observers: Option<u64>,
@@ -128,7 +128,7 @@ impl Inbox {
     }
 
     /// The newest news of a region.
-    pub fn of(&self, region: &RegionId) -> Option<&Heard> {
+    pub fn of(&self, region: &RegionId) -> Option<&ReceivedNews> {
         self.0.get(region)
     }
 
