@@ -1,7 +1,5 @@
 //! Faults: draws when each strikes, does the damage, and ends the faults that last for a while.
 
-use std::collections::BTreeMap;
-
 use crate::cluster::members::key_of;
 use crate::cluster::state::{Cluster, Phase, Undo, exponential};
 use crate::fault::Fault;
@@ -9,7 +7,7 @@ use crate::network::Mangling;
 use crate::oracles::is_quorum;
 use crate::queue::SimEvent;
 use sensorctl_core::event::{Command, Event};
-use sensorctl_core::id::{GroupId, Index, RegionId, Voter};
+use sensorctl_core::id::{GroupId, Index, Voter};
 use sensorctl_core::rng::Rng;
 use sensorctl_core::system::Addr;
 
@@ -422,9 +420,7 @@ impl Cluster {
         if self.members.len() >= begun + JOINERS_MAX {
             return false;
         }
-        let like = &self.members[rng.below(begun)];
-        let (region, initial): (RegionId, BTreeMap<_, _>) =
-            (like.params.region.clone(), like.params.initial_voters.clone());
+        let (region, initial) = (self.members[rng.below(begun)].params.region.clone(), self.initial_voters());
         let name = format!("new-{}", self.members.len() - begun + 1);
         let member = self.add_member(&name, region.as_str(), &initial);
         self.start(member);

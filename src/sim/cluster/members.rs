@@ -43,11 +43,7 @@ impl Cluster {
             self.oracles.merges.limit(WATCHED);
         }
         let names = initial_names(scenario.regions, scenario.voters, scenario.observers);
-        let voters = |region: &str| -> Vec<NodeId> {
-            names.iter().filter(|n| n.1 == region && n.2).map(|n| node_id(&n.0)).collect()
-        };
-        let initial: BTreeMap<RegionId, Vec<NodeId>> =
-            names.iter().map(|(_, region, _)| (region_id(region), voters(region))).collect();
+        let initial = self.initial_voters();
         for (name, region, _) in &names {
             let member = self.add_member(name, region, &initial);
             let start = self.rng.below(1_000_000) as u64;
@@ -57,6 +53,16 @@ impl Cluster {
         if scenario.founded {
             self.found(&initial);
         }
+    }
+
+    /// The first voters of all regions. The settings of a founded cluster name only some of them.
+    pub(super) fn initial_voters(&self) -> BTreeMap<RegionId, Vec<NodeId>> {
+        let scenario = &self.plan.scenario;
+        let mut initial: BTreeMap<RegionId, Vec<NodeId>> = BTreeMap::new();
+        for (name, region, votes) in initial_names(scenario.regions, scenario.voters, scenario.observers) {
+            initial.entry(region_id(&region)).or_default().extend(votes.then(|| node_id(&name)));
+        }
+        initial
     }
 
     /// Writes the cluster's first document to the disks of its voters, and gives each of them a few addresses.
