@@ -223,6 +223,15 @@ impl Node {
             Some(((*group).clone(), *held.values().next_back()?))
         };
         self.ledger_top.extend(held.iter().filter_map(top));
+        if let Some(held) = held.get(&GroupId::Top).filter(|_| !self.follows_top()) {
+            // It holds single global documents (H16). If it gets a vote, it fetches all above the first that it lacks.
+            let whole = thinned.get(&GroupId::Top).copied().map_or(Index(0), Index::next);
+            let unbroken = (whole.get()..).map_while(|index| held.get(&Index(index))).last();
+            match unbroken.or_else(|| held.range(..whole).next_back().map(|(_, position)| position)) {
+                Some(position) => drop(self.ledger_top.insert(GroupId::Top, *position)),
+                None => drop(self.ledger_top.remove(&GroupId::Top)),
+            }
+        }
         let top = self.top().filter(|_| self.follows_top());
         let groups = self.group().into_iter().chain(top).map(|group| (group.id().clone(), group.voters()));
         for (own, voters) in groups.collect::<Vec<_>>() {
