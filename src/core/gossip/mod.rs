@@ -78,6 +78,16 @@ enum Mechanism {
     Uplink,
 }
 
+/// The tree on which a new entry goes on.
+#[derive(Clone, Copy, Debug)]
+enum Route {
+    OfOrigin,
+    /// The shared tree if the entry came on it or it is in use, and otherwise its origin's (P17).
+    SharedIfUsed,
+    /// Its origin's tree among voters, and the shared tree for observers (P20).
+    Foreign,
+}
+
 impl Gossip {
     /// Starts with the bootstrap addresses and those where members were last seen before this start.
     pub fn new(params: &Params, last_seen: BTreeMap<NodeId, Addr>) -> Self {
@@ -348,10 +358,19 @@ impl Gossip {
                         self.push.on_repaired(cx.now.mono, &origin, lag);
                     }
                     let is_off_the_tree = repaired || marked.is_some() || (!own && !self.push.is_parent(link, &origin));
-                    let passing = is_suitable.then_some(Passing { key: &key, stamp: entry.stamp, lag, marked_on });
+                    let is_foreign = || match &meaning {
+                        Meaning::Node(info) => info.region != self.params.region,
+                        _ => self.overlay.is_foreign(&origin),
+                    };
+                    let passing = Passing { key: &key, stamp: entry.stamp, lag, marked_on };
+                    let route = match !is_reading && self.push.marks_foreign(way == Mechanism::Repair) && is_foreign() {
+                        true => Route::Foreign,
+                        false if is_suitable => Route::SharedIfUsed,
+                        false => Route::OfOrigin,
+                    };
                     self.forward(
                         cx.now.mono,
-                        (&key, &entry, passing),
+                        (passing, entry.scope, route),
                         (link, way),
                         is_off_the_tree && way != Mechanism::Uplink,
                     );
@@ -366,7 +385,10 @@ impl Gossip {
                         .on_marked_copy(cx.now.mono, Passing { key, stamp: *stamp, lag: Duration::ZERO, marked_on });
                 }
                 Outcome::Duplicate if way == Mechanism::Push => {
-                    self.push.count_copy(is_reading);
+                    // Copies between regions, or off their trees, go on when all trees are learned.
+                    if is_reading && !abroad && !repaired {
+                        self.push.count_copy();
+                    }
                     self.push.on_duplicate(cx.now.mono, link, &origin, repaired);
                 }
                 Outcome::Duplicate => {}
@@ -381,21 +403,26 @@ impl Gossip {
 
     /// Passes a new entry on to the neighbours. One that a repair brought does not go to neighbours with which no
     /// repair has ended yet: a new node, filled by one neighbour, would send everything to the others, which have it.
-    /// `passing` is given if the shared tree may carry the entry.
     fn forward(
         &mut self,
         now: Mono,
-        (key, entry, passing): (&Key, &Entry, Option<Passing<'_>>),
+        (passing, scope, route): (Passing<'_>, Scope, Route),
         (link, way): (LinkId, Mechanism),
         repaired: bool,
     ) {
         let repair = &self.repair;
         let skip = |other| way == Mechanism::Repair && !repair.has_compared(other);
         let offer = Offer::From { link, repaired };
-        match passing {
-            Some(passing) => self.push.offer_shared(now, passing, (entry.scope, offer), skip),
-            None => self.push.offer(key, entry.scope, offer, skip),
+        match route {
+            Route::OfOrigin => self.push.offer(passing.key, scope, offer, skip),
+            Route::SharedIfUsed => self.push.offer_shared(now, passing, (scope, offer), skip),
+            Route::Foreign => self.push.offer_foreign(now, passing, (scope, offer), skip),
         }
+    }
+
+    /// Names the voters of the region if they put system entries of other regions on the shared tree (P20), or else nobody.
+    pub(crate) fn share_foreign(&mut self, voters: BTreeSet<NodeId>) {
+        self.push.share_foreign(voters);
     }
 
     /// `root` has said at `stamp` whether its tree is to carry the readings of all origins (P16).
@@ -460,7 +487,7 @@ impl Gossip {
             self.repair.on_behind(if self.push.uses_shared_tree(cx.now.mono) { Duration::MAX } else { self.behind });
             let links: Vec<LinkId> = self.peers.keys().copied().collect();
             let afar = self.repair.on_deadline(cx, replica, &links);
-            if afar && let Some(node) = self.overlay.draw_any(cx.rng) {
+            if afar && let Some(node) = self.overlay.draw_any(cx.rng, self.push.is_served_by_voters()) {
                 // The repair begins once the link stands.
                 self.overlay.want(cx.now.mono, &node);
             }

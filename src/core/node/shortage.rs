@@ -1,4 +1,5 @@
-//! One gateway of a region, the root, decides when all of them use its tree for their readings (P16).
+//! One gateway of a region, the root, decides when all of them use its tree for their readings (P16). The tree also
+//! carries system entries of other regions (P20).
 //!
 //! The root is not the leader: gateways that are short of processor time often change their leader, or have none.
 
@@ -10,6 +11,7 @@ use crate::cx::Cx;
 use crate::gossip::SharedTreeState;
 use crate::id::NodeId;
 use crate::node::Node;
+use crate::state::entry::Scope;
 use crate::system::NodeInfo;
 use crate::time::Mono;
 use crate::view::Liveness;
@@ -24,8 +26,10 @@ const INTERVAL: Duration = Duration::from_secs(1);
 const LATENESS_MAX: Duration = Duration::from_millis(200);
 /// Any lateness counts as this much, since the pauses of P15 keep it small by delaying readings.
 const LATENESS_COUNTED: Duration = Duration::from_millis(100);
-/// With more copies of each reading, trees are being learned. That ends by itself, and the shared tree would only put it off.
+/// With more copies of each reading, trees are being learned. That mostly ends by itself, and the shared tree puts it off.
 const LEARNING_COPIES: u64 = 2;
+/// So lateness then counts this many times less.
+const LEARNING_DISCOUNT: u32 = 4;
 /// The tree is used for this long after the root was last behind.
 const SHORT_HOLD: Duration = Duration::from_secs(4);
 /// The same if it is still behind after [`SEVERE`], or falls behind again within [`TRIAL`] after a hold.
@@ -36,6 +40,8 @@ const TRIAL: Duration = Duration::from_secs(10);
 const RARER: u64 = 3;
 /// for this long.
 const QUIET: Duration = Duration::from_secs(3);
+/// While the tree carries entries of other regions, the root writes this often. Only its entries prune links that have joined.
+const REFRESH: Duration = Duration::from_secs(10);
 
 /// Tells from lateness and from the rate of entries whether the shared tree is needed.
 #[derive(Debug, Default)]
@@ -51,6 +57,8 @@ pub(super) struct Shortage {
     trial_until: Mono,
     /// When the decision to use the tree is checked and published again.
     due: Mono,
+    /// The count of entries of other regions when the root last wrote for their sake, and when it may do so again.
+    refreshed: (u64, Mono),
 }
 
 /// A time in which the shared tree is needed.
@@ -91,9 +99,11 @@ impl Shortage {
         let (rate, copies) = (self.entries.measure(now, tree.entries), self.copies.measure(now, tree.copies));
         let (by, since) = (self.behind.0, std::mem::replace(&mut self.behind.1, now));
         let seconds = now.since(since).min(INTERVAL).as_secs_f64();
-        self.lateness = match by.is_zero() || copies > rate * LEARNING_COPIES {
+        let discount = if copies > rate * LEARNING_COPIES { LEARNING_DISCOUNT } else { 1 };
+        let counted = by.clamp(LATENESS_COUNTED, INTERVAL) / discount;
+        self.lateness = match by.is_zero() {
             true => self.lateness.mul_f64(1.0 - seconds / 2.0),
-            false => (self.lateness + by.clamp(LATENESS_COUNTED, INTERVAL).mul_f64(seconds)).min(LATENESS_MAX),
+            false => (self.lateness + counted.mul_f64(seconds)).min(LATENESS_MAX),
         };
         rate
     }
@@ -145,6 +155,7 @@ impl Node {
     pub(super) fn check_shared_tree(&mut self, cx: &mut Cx<'_>) {
         let now = cx.now.mono;
         self.sharing.recall_shared_tree(cx);
+        self.share_foreign(cx);
         let tree = self.sharing.shared_tree(now);
         if tree.root == Some(&self.me.node) {
             return self.decide_on_shared_tree(cx);
@@ -159,6 +170,24 @@ impl Node {
         (self.shortage.hold, self.shortage.due) = (None, Mono::ZERO);
         if takes_over {
             self.sharing.publish_shared_tree(cx, is_used);
+        }
+    }
+
+    /// Decides whether system entries of other regions travel on the tree, and keeps the tree in repair for them (P20).
+    fn share_foreign(&mut self, cx: &mut Cx<'_>) {
+        let (now, tree) = (cx.now.mono, self.sharing.shared_tree(cx.now.mono));
+        let (is_root, is_used, passed) = (tree.root == Some(&self.me.node), tree.is_used, tree.foreign);
+        let is_there = |root: &NodeId| self.sharing.info_of(root).is_some_and(|info| self.lives_here(root, &info));
+        let shares = self.sharing.has_many_regions
+            && self.params.scope == Scope::Region
+            && !self.sharing.is_signing()
+            && tree.root.is_some_and(is_there);
+        let voters = self.region.group().filter(|_| shares).map(Group::voters);
+        self.sharing.share_foreign(voters.iter().flat_map(|it| it.iter()).map(|voter| voter.node.clone()).collect());
+        let (passed_before, due) = self.shortage.refreshed;
+        if is_root && !is_used && passed != passed_before && due <= now {
+            self.shortage.refreshed = (passed, now + REFRESH);
+            self.sharing.publish_shared_tree(cx, false);
         }
     }
 
@@ -195,5 +224,26 @@ impl Node {
 
     fn lives_here(&self, node: &NodeId, info: &NodeInfo) -> bool {
         info.region == self.params.region && !info.left && self.sharing.life_of(node) != Some(Liveness::Dead)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Seconds until a root that is a little late asks for the tree, with 100 readings a second and this many copies of each.
+    fn seconds_until_needed(copies: u64) -> Option<u64> {
+        let mut shortage = Shortage { behind: (Duration::from_millis(30), Mono::ZERO), ..Shortage::default() };
+        (1..60).find(|second| {
+            let (now, entries) = (Mono::ZERO + Duration::from_secs(*second), 100 * second);
+            let tree = SharedTreeState { root: None, is_used: false, entries, copies: entries * copies, foreign: 0 };
+            let rate = shortage.measure(now, tree);
+            shortage.is_needed(now, rate)
+        })
+    }
+
+    #[test]
+    fn learning_trees_excuses_lateness_for_a_few_seconds_only() {
+        assert_eq!((seconds_until_needed(0), seconds_until_needed(4)), (Some(2), Some(8)));
     }
 }

@@ -3,6 +3,7 @@ mod beginning;
 mod beside;
 mod clock;
 mod closed;
+mod foreign;
 mod forgetting;
 mod health;
 mod history;

@@ -383,9 +383,10 @@ impl Overlay {
         self.founding = false;
     }
 
-    /// Draws a living member of any region to which there is no link, for a repair (R1).
-    pub fn draw_any(&self, rng: &mut Rng) -> Option<NodeId> {
-        self.members.draw_any(rng, |node| self.links.has(node))
+    /// Draws a living member to which there is no link, for a repair (R1): of any region, or of ours if `at_home`.
+    pub fn draw_any(&self, rng: &mut Rng, at_home: bool) -> Option<NodeId> {
+        let is_linked = |node: &NodeId| self.links.has(node);
+        if at_home { self.members.draw(rng, false, is_linked) } else { self.members.draw_any(rng, is_linked) }
     }
 
     /// True if the node is known to be of another region.

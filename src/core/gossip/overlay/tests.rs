@@ -561,10 +561,10 @@ fn a_partner_for_repair_is_drawn_from_those_without_a_link() {
     let mut world = World::new(2);
     world.up("n0", false);
     let World { overlay, rng, .. } = &mut world;
-    assert_eq!(overlay.draw_any(rng), Some(name("n1")));
+    assert_eq!(overlay.draw_any(rng, false), Some(name("n1")));
     world.up("n1", false);
     let World { overlay, rng, .. } = &mut world;
-    assert_eq!(overlay.draw_any(rng), None);
+    assert_eq!(overlay.draw_any(rng, false), None);
 }
 
 /// Whose addresses are kept.

@@ -1,4 +1,4 @@
-//! Push: sends new entries to neighbours at once, so that each node gets each entry once (rules P1 to P19 of the
+//! Push: sends new entries to neighbours at once, so that each node gets each entry once (rules P1 to P20 of the
 //! protocol page).
 //!
 //! The entries of each origin flow along a tree of links. A node has one *parent* for each origin: the link that first
@@ -11,6 +11,7 @@
 
 mod bits;
 mod busy;
+mod foreign;
 mod lag;
 mod lane;
 mod outbox;
@@ -69,6 +70,8 @@ pub(super) struct Push {
     busy: Busy,
     lag: Lag,
     shared: SharedTree,
+    /// The voters of the region while they put entries of other regions on the shared tree (P20); otherwise empty.
+    sharing_voters: BTreeSet<NodeId>,
     /// Time for which entries of others are collected after each message; zero unless the node is behind.
     pause: Duration,
     /// End of the last pause. It is the same for all links, so that the node is woken once for them.
@@ -121,6 +124,7 @@ impl Push {
             busy: Busy::default(),
             lag: Lag::new(params.gossip.settle_after),
             shared: SharedTree::default(),
+            sharing_voters: BTreeSet::new(),
             pause: Duration::ZERO,
             paused_until: Mono::ZERO,
             doubts_due: Mono::NEVER,

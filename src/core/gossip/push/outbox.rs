@@ -59,6 +59,12 @@ impl Outbox {
         self.half(&key.channel).add(key, mark);
     }
 
+    /// True if the key waits.
+    pub fn has(&self, key: &Key) -> bool {
+        let half = if has_priority(&key.channel) { &self.system } else { &self.readings };
+        half.place(key).map_or_else(|| half.next.contains_key(key), |at| half.round[at].1.is_some())
+    }
+
     /// Removes a key.
     pub fn remove(&mut self, key: &Key) {
         self.half(&key.channel).remove(key);

@@ -21,7 +21,9 @@ use crate::state::entry::{Key, Scope};
 use crate::time::Mono;
 
 /// The root collects entries for this long after each message.
-const ROOT_PAUSE: Duration = Duration::from_millis(80);
+const ROOT_PAUSE: Duration = Duration::from_millis(40);
+/// While it is behind it adds the pause of P15, up to this.
+const ROOT_PAUSE_MAX: Duration = Duration::from_millis(100);
 /// Other nodes send when their parent does. If it sends nothing, they wait for this long.
 const PAUSE: Duration = Duration::from_millis(120);
 /// The tree is used for this long after the root has said so.
@@ -50,6 +52,8 @@ pub(super) struct SharedTree {
     suitable: u64,
     /// Number of copies of readings so far that came on their origins' trees.
     copies: u64,
+    /// Number of entries of other regions so far that this node has put on the tree.
+    pub foreign: u64,
 }
 
 /// An entry on its way to the shared tree.
@@ -63,6 +67,13 @@ pub(in crate::gossip) struct Passing<'a> {
     pub marked_on: Option<LinkId>,
 }
 
+impl Passing<'_> {
+    /// True if the entry may be left to a link's first repair. A newer one is not: that link may be the only way to many nodes.
+    pub(super) fn is_old(&self) -> bool {
+        self.lag >= RECENT_FOR
+    }
+}
+
 /// What a node knows of the shared tree, for the root's decision.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SharedTreeState<'a> {
@@ -72,6 +83,8 @@ pub(crate) struct SharedTreeState<'a> {
     pub entries: u64,
     /// Number of copies of readings so far that came on their origins' trees.
     pub copies: u64,
+    /// Number of entries of other regions so far that this node has put on the tree (P20).
+    pub foreign: u64,
 }
 
 impl SharedTree {
@@ -84,12 +97,13 @@ impl SharedTree {
         !lane.foreign && (peer_wants || we_want)
     }
 
-    /// When an entry that comes now is sent away from the root.
-    fn schedule(&mut self, now: Mono, is_from_parent: bool) -> Mono {
+    /// When an entry that comes now is sent away from the root. `pause` is that of a node which is behind.
+    fn schedule(&mut self, now: Mono, is_from_parent: bool, pause: Duration) -> Mono {
         if is_from_parent {
             self.send_at = now;
         } else if self.send_at < now {
-            self.send_at = now.max(self.send_at + if self.is_root { ROOT_PAUSE } else { PAUSE });
+            let pause = if self.is_root { (ROOT_PAUSE + pause).min(ROOT_PAUSE_MAX) } else { PAUSE };
+            self.send_at = now.max(self.send_at + pause);
         }
         self.send_at
     }
@@ -142,12 +156,13 @@ impl Push {
             is_used: self.uses_shared_tree(now),
             entries: self.shared.suitable,
             copies: self.shared.copies,
+            foreign: self.shared.foreign,
         }
     }
 
-    /// A copy of an entry came on its origin's tree.
-    pub fn count_copy(&mut self, is_reading: bool) {
-        self.shared.copies += u64::from(is_reading);
+    /// A copy of a reading came on its origin's tree.
+    pub fn count_copy(&mut self) {
+        self.shared.copies += 1;
     }
 
     /// True if no `@node` entry of this origin has come yet.
@@ -188,8 +203,7 @@ impl Push {
         if passing.marked_on.is_some() {
             self.lag.on_pushed(passing.lag);
         }
-        // A link that is left out may be the only way to many nodes, so only what is old is left to its first repair.
-        self.pass_on(now, passing, |link| passing.lag >= RECENT_FOR && skip(link));
+        self.pass_on(now, passing, |link| passing.is_old() && skip(link));
     }
 
     /// A marked copy came of an entry that we hold. It goes on, unless it has been passed on with the mark before.
@@ -201,11 +215,11 @@ impl Push {
     }
 
     /// Puts an entry into the outboxes of the tree: to be sent at once towards the root, and with others away from it.
-    fn pass_on(&mut self, now: Mono, passing: Passing<'_>, skip: impl Fn(LinkId) -> bool) {
+    pub(super) fn pass_on(&mut self, now: Mono, passing: Passing<'_>, skip: impl Fn(LinkId) -> bool) {
         let Passing { key, stamp, marked_on, .. } = passing;
         let shared = &mut self.shared;
         let parent = shared.root.and_then(|root| self.origins[root as usize].parent);
-        let send_at = shared.schedule(now, parent.is_some() && marked_on == parent);
+        let send_at = shared.schedule(now, parent.is_some() && marked_on == parent, self.pause);
         shared.recent.push_back((key.clone(), stamp, now));
         shared.trim(now);
         for (link, lane) in &mut self.lanes {

@@ -384,7 +384,7 @@ impl Sharing {
         match fact {
             liveness::Fact::Changed { node, state, why } => self.on_life(cx, &node, state, why),
             liveness::Fact::Publish { channel, value } => {
-                let scope = self.scope_of_suspicion(&channel);
+                let scope = self.scope_of_suspicion(&channel, part);
                 self.publish_scoped(cx, channel, value, scope);
             }
             liveness::Fact::Refute => self.publish_self(cx, part, false),
@@ -394,11 +394,11 @@ impl Sharing {
     }
 
     /// A suspicion must reach its suspect, or that could never object (L2). Other regions may rely on it, too (L10).
-    fn scope_of_suspicion(&self, channel: &Channel) -> Scope {
+    fn scope_of_suspicion(&self, channel: &Channel, part: Part) -> Scope {
         let suspect = channel.as_str().strip_prefix(system::SUSPECT).and_then(|name| NodeId::new(name).ok());
         let said = suspect.as_ref().and_then(|node| self.replica.get(&Key::new(node.clone(), system::node_channel())));
         let is_known_abroad = said.is_some_and(|entry| entry.scope.is_global());
-        let speaks_for_it = (self.is_metered() || self.has_many_regions) && is_known_abroad;
+        let speaks_for_it = (self.is_metered() || (self.has_many_regions && part.votes)) && is_known_abroad;
         if speaks_for_it || suspect.is_some_and(|node| self.is_abroad(&node)) {
             Scope::Global
         } else {

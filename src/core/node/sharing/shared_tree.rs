@@ -1,5 +1,6 @@
 //! The entry `@shared-tree`, by which the root tells its region whether to use the root's tree (P16).
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::cx::Cx;
@@ -19,6 +20,11 @@ impl Sharing {
     /// What this node knows of the shared tree.
     pub fn shared_tree(&self, now: Mono) -> SharedTreeState<'_> {
         self.gossip.shared_tree(now)
+    }
+
+    /// Names the voters of the region if they put system entries of other regions on the shared tree (P20), or else nobody.
+    pub fn share_foreign(&mut self, voters: BTreeSet<NodeId>) {
+        self.gossip.share_foreign(voters);
     }
 
     /// Tells the region that this node is the root, and whether to use its tree.

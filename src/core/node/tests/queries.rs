@@ -7,13 +7,13 @@ use crate::message::query::{Ask, Outcome, Part, Query, QueryAnswer};
 use crate::queries::PART_BYTES_MAX;
 use crate::roster::Role;
 
-fn query(to: &str, body: Vec<u8>) -> Query {
+pub(super) fn query(to: &str, body: Vec<u8>) -> Query {
     let ask = Ask::Start { method: "POST".into(), path: "/v1/grow".into(), body };
     Query { id: 7, to: name(to), route: Vec::new(), avoid: Vec::new(), role: Role::Admin, ask }
 }
 
 /// Hands a message to a node as its driver does, and returns what has reached any driver.
-fn send(world: &mut World, from: &str, message: QueryMessage) -> Vec<(String, QueryMessage)> {
+pub(super) fn send(world: &mut World, from: &str, message: QueryMessage) -> Vec<(String, QueryMessage)> {
     world.queue.push_back((from.to_owned(), Event::Query { message: Box::new(message) }));
     world.drain();
     std::mem::take(&mut world.queried)

@@ -16,7 +16,7 @@ struct Region {
     keys: Vec<Key>,
 }
 
-fn without_repairs(message: Message) -> Option<Message> {
+pub(super) fn without_repairs(message: Message) -> Option<Message> {
     (!matches!(message, Message::Gossip(GossipMessage::StateDigest(_)))).then_some(message)
 }
 
