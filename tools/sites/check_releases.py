@@ -1,0 +1,136 @@
+#!/usr/bin/env python3
+"""check_releases.py PROGRAM RELEASED: gateways of each released version work beside new ones in a cluster with regions.
+
+RELEASED holds a folder for each version, whose one .xz file is its program. Five gateways in three regions begin with that, and are
+upgraded by kill -9, some at a time. Then one goes back. The cluster is open, since the first version knows no other kind.
+"""
+
+import json
+import lzma
+import re
+import subprocess
+import sys
+from concurrent.futures import ProcessPoolExecutor
+from pathlib import Path
+
+sys.dont_write_bytecode = True
+import fleet  # noqa: E402
+from fleet import Fleet, Machine, eventually  # noqa: E402
+
+REGIONS = {"hub": 3, "east": 1, "west": 1}
+# With these between them, a gateway that sends keepalives too rarely for a released one is suspected.
+CHECKPOINTS = 4
+CONFIG = """
+[node]
+id = "{name}"
+region = "{region}"
+listen = "{address}:7401"
+api = "127.0.0.1:7501"
+data_dir = "{home}/data"
+
+[cluster]
+name = "mixed"
+bootstrap = {bootstrap}
+
+[cluster.voters]
+{voters}
+
+[hierarchy]
+checkpoint_interval = "2s"
+"""
+
+
+def address(machine: Machine) -> str:
+    return str(re.findall(r"inet ([\d.]+)", fleet.run(f"ip -n {machine.namespace} -4 address show eth0"))[0])
+
+
+def configure(machines: list[Machine]) -> None:
+    voters = "\n".join(f"{region} = {json.dumps([it.name for it in machines if it.region == region])}" for region in REGIONS)
+    for machine in machines:
+        bootstrap = json.dumps([f"{address(other)}:7401" for other in machines if other is not machine])
+        machine.home.mkdir()
+        text = CONFIG.format(**vars(machine), address=address(machine), bootstrap=bootstrap, voters=voters)
+        (machine.home / "node.toml").write_text(text)
+
+
+def restart(machine: Machine, program: Path) -> None:
+    machine.kill()
+    machine.program = program
+    with (machine.home / "log").open("a") as log:
+        command = machine.command("node", "--config", str(machine.home / "node.toml"))
+        subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+
+
+def ask(machine: Machine, *arguments: str) -> str:
+    return machine.sensorctl("--node", "127.0.0.1:7501", *arguments)
+
+
+def global_index(machine: Machine) -> int:
+    """The newest global checkpoint of a gateway that calls the cluster healthy."""
+    status = json.loads(ask(machine, "-o", "json", "status"))
+    assert status["mode"] == "hierarchical" and status["checkpoint"], f"{machine.name}: {status}"
+    return int(status["checkpoint"]["index"])
+
+
+def suspicions(machines: list[Machine]) -> list[str]:
+    return [line for machine in machines for line in (machine.home / "log").read_text().splitlines() if "suspect" in line]
+
+
+def works(machines: list[Machine], stage: str, checkpoints: int = CHECKPOINTS) -> None:
+    """All are healthy and get each other's readings, and global checkpoints go on without a suspicion."""
+    eventually(lambda: [global_index(machine) for machine in machines])
+    for machine in machines:
+        ask(machine, "put", stage, "17.25")
+
+    def all_have_all() -> None:
+        for machine in machines:
+            said = ask(machine, "get", f"*:{stage}")
+            assert said.count("17.25") == len(machines), f"{machine.name} after {stage}:\n{said}"
+
+    eventually(all_have_all)
+    before, wanted = suspicions(machines), max(map(global_index, machines)) + checkpoints
+
+    def all_go_on() -> None:
+        assert min(map(global_index, machines)) >= wanted, f"global checkpoints stop after {stage}"
+
+    eventually(all_go_on)
+    new = [line for line in suspicions(machines) if line not in before]
+    assert not new, f"after {stage}: {new}"
+
+
+def upgrade(bed: Fleet, released: Path) -> None:
+    hub, (east,), (west,) = (bed.hub(region, count) for region, count in REGIONS.items())
+    configure(bed.machines)
+    for machine in bed.machines:
+        restart(machine, released)
+    eventually(lambda: [global_index(machine) for machine in bed.machines])
+    for stage, machines in ("some", [hub[0], east]), ("most", hub[1:]), ("all", [west]):
+        for machine in machines:
+            restart(machine, bed.program)
+        # A cluster of new gateways makes few global checkpoints while it is idle.
+        works(bed.machines, stage, 1 if stage == "all" else CHECKPOINTS)
+    restart(east, released)
+    works(bed.machines, "back")
+    assert suspicions(bed.machines), "the logs do not tell of the kills, so they say nothing about suspicions"
+
+
+def check(packed: Path) -> str:
+    with fleet.start(Path(sys.argv[1])) as bed:
+        released = bed.folder / "released"
+        released.write_bytes(lzma.decompress(packed.read_bytes()))
+        released.chmod(0o755)
+        upgrade(bed, released)
+    return f"ok: {packed.parent.name} beside new gateways, upgraded, and back"
+
+
+if __name__ == "__main__":
+    if len(sys.argv) != 3:
+        sys.exit(__doc__)
+    if not fleet.is_possible():
+        print("SKIPPED: released versions in network namespaces, since that needs root, iproute2 and nftables")
+        sys.exit(0)
+    programs = sorted(Path(sys.argv[2]).glob("*/*.xz"))
+    assert programs, f"no released program in {sys.argv[2]}"
+    # A process has one fleet at a time, since its namespaces are named after the process.
+    with ProcessPoolExecutor() as pool:
+        print("\n".join(pool.map(check, programs)))
