@@ -36,17 +36,19 @@ pub struct Effort {
 /// In each repetition, cluster and plain TCP are measured in this many turns. So other load on the machine disturbs
 /// both equally.
 const TURNS: u64 = 4;
+/// The same for a crowd of gateways, where a change of turns takes as long as a turn. The repetitions still alternate.
+const CROWD_TURNS: u64 = 1;
 /// One of this many updates is also sent over plain TCP.
 const RAW_SHARE: u64 = 4;
-/// Most plain TCP frames in one turn, summed over all receivers.
-const RAW_FRAMES_MAX: u64 = 5_000;
+/// Most plain TCP frames in one repetition, summed over all receivers.
+const RAW_FRAMES_MAX: u64 = 20_000;
 /// Least number of writes before the measurement begins. With many gateways there are more, since the first updates of
 /// each origin do not count.
 const WARM_UP: u64 = 100;
 /// Most updates per second that may arrive during the warm-up, summed over all gateways.
 const WARM_UP_DELIVERIES: f64 = 30_000.0;
-/// Above this many deliveries a second, gateways on one machine keep up only on their shared tree, which they use since the
-/// start. They then learn no trees, so the warm-up begins at once and may be faster.
+/// Above this many deliveries a second, gateways on one machine keep up only on their shared tree. They then learn no
+/// trees, so the warm-up begins at once and may be faster.
 const SHARED_DELIVERIES: f64 = 60_000.0;
 /// Most updates per second that may arrive during such a warm-up.
 const SHARED_WARM_UP_DELIVERIES: f64 = 100_000.0;
@@ -64,9 +66,9 @@ pub fn updates(setting: &Setting, effort: Effort) -> u64 {
 }
 
 /// Number of updates in the warm-up: at least two of each origin. The first one goes over all links, and from that the
-/// gateways learn by which links to send.
+/// gateways learn by which links to send. On a shared tree one is enough.
 pub fn warm_up(setting: &Setting) -> u64 {
-    WARM_UP.max(2 * setting.nodes as u64)
+    WARM_UP.max(if shares_a_tree(setting) { 1 } else { 2 } * setting.nodes as u64)
 }
 
 /// Updates per second in the warm-up. They are fewer than later, since the first update of an origin costs several
@@ -155,7 +157,7 @@ impl Bench {
         self.frame_bytes = (bytes / frames.max(1)) as usize;
         progress.inc(count);
         if self.raw {
-            self.plain(count.min(WARM_UP)).await?;
+            self.plain(self.plain_count(WARM_UP)).await?;
         }
         let warmed_up = progress.position();
         loop {
@@ -181,8 +183,9 @@ impl Bench {
         for i in 0..effort.repetitions {
             progress.set_message(format!("{}: {} of {}", self.setting, i + 1, effort.repetitions));
             let mut repetition = Repetition::default();
-            for turn in 0..TURNS {
-                let count = effort.writes * (turn + 1) / TURNS - effort.writes * turn / TURNS;
+            let turns = self.turns();
+            for turn in 0..turns {
+                let count = effort.writes * (turn + 1) / turns - effort.writes * turn / turns;
                 if count > 0 {
                     self.turn(count, &mut repetition).await?;
                     progress.inc(count);
@@ -212,12 +215,20 @@ impl Bench {
             CliError::unreachable(why)
         })?);
         if self.raw {
-            let most = (RAW_FRAMES_MAX / self.setting.nodes as u64).max(2);
-            let (latencies, missed) = self.plain((count / RAW_SHARE).clamp(2, most)).await?;
+            let (latencies, missed) = self.plain(self.plain_count(count / RAW_SHARE)).await?;
             repetition.raw.extend(latencies);
             repetition.raw_missed += missed;
         }
         Ok(())
+    }
+
+    fn turns(&self) -> u64 {
+        if self.setting.nodes > CROWD { CROWD_TURNS } else { TURNS }
+    }
+
+    /// Number of plain TCP frames for a turn that wants this many.
+    fn plain_count(&self, wanted: u64) -> u64 {
+        wanted.min(RAW_FRAMES_MAX / self.turns() / self.setting.nodes as u64).max(2)
     }
 
     fn schedule(&mut self, count: u64) -> Schedule {
