@@ -20,6 +20,7 @@ use crate::liveness::timers::{LinkKind, Timers};
 use crate::lookup::Lookup;
 use crate::message::SessionMessage;
 use crate::message::session::Keepalive;
+use crate::message::uplink::BATCH_INTERVAL;
 use crate::notice::SuspicionCause;
 use crate::params::Params;
 use crate::session::Peer;
@@ -47,8 +48,6 @@ pub enum Fact {
 const REDIAL_GRACE: Duration = Duration::from_secs(1);
 /// Longest wait before a suspicion, for a node that was wrong several times (L7).
 const DOUBT_DELAY_MAX: Duration = Duration::from_secs(60);
-/// How much later an objection may reach a metered gateway: the time between two batches (M5).
-const BATCHED_OBJECTION: Duration = Duration::from_secs(48);
 /// Longer than a peer waits for signs of life on the older of two links (T9).
 const HURRIED_FOR: Duration = Duration::from_secs(3);
 
@@ -510,7 +509,7 @@ impl Liveness {
                 // A site may be changing its hub just when the objection comes, and has no link to another site (M7).
                 let is_indirect = member.is_metered || !trouble.doubts.contains_key(&self.params.node);
                 let waits = self.params.uplink.metered && member.is_foreign && is_indirect;
-                let longer = if waits { BATCHED_OBJECTION } else { Duration::ZERO };
+                let longer = if waits { BATCH_INTERVAL } else { Duration::ZERO };
                 member.since + if trouble.sought { timeout + longer } else { timeout / 2 }
             }
             Life::Alive => trouble.broken_at().min(trouble.outlived_at(self.params.liveness.suspicion_timeout)),

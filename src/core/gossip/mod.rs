@@ -37,7 +37,6 @@ use crate::vec_map::VecMap;
 use crate::view::{Footprint, Liveness as Life};
 
 pub(crate) use push::SharedTreeState;
-pub(crate) use uplink::BATCH_INTERVAL;
 
 /// Something that the node has to act on.
 #[derive(Clone, Debug, PartialEq)]

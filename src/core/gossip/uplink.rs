@@ -12,7 +12,7 @@ use crate::cx::Cx;
 use crate::id::{Channel, LinkId, NodeId, RegionId, Term};
 use crate::ledger::rules_report;
 use crate::message::gossip::{Rest, SensorUpdate};
-use crate::message::uplink::{UplinkBatch, UplinkDigest, UplinkSync};
+use crate::message::uplink::{BATCH_INTERVAL, UplinkBatch, UplinkDigest, UplinkSync};
 use crate::message::{GossipMessage, HistoryMessage, Message, NewsMessage, UplinkMessage};
 use crate::replica::{Replica, Share};
 use crate::signature::SIGNED;
@@ -23,8 +23,6 @@ use crate::system::{NodeInfo, TopClaim};
 use crate::time::Mono;
 use crate::vec_map::VecMap;
 
-/// Time between the batches of a site. It is just below two keepalive intervals, so a batch saves every other keepalive.
-pub(crate) const BATCH_INTERVAL: Duration = Duration::from_secs(48);
 /// Time between two comparisons of the sums.
 const DIGEST_INTERVAL: Duration = Duration::from_secs(600);
 /// Bytes of entries in a batch before it is deflated, roughly, and of the messages that wait.

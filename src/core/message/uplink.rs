@@ -1,5 +1,7 @@
 //! Messages on the link between a metered region and its hub (M3 to M5).
 
+use std::time::Duration;
+
 use miniz_oxide::deflate::core::{CompressorOxide, TDEFLFlush, compress_to_output, create_comp_flags_from_zip_params};
 use miniz_oxide::inflate::decompress_to_vec_with_limit;
 use serde::{Deserialize, Serialize};
@@ -9,6 +11,8 @@ use crate::message::gossip::Rest;
 use crate::message::{Message, UplinkMessage};
 use crate::system::Chains;
 
+/// Time between the batches of a site. It is just below two keepalive intervals, so a batch saves every other keepalive.
+pub(crate) const BATCH_INTERVAL: Duration = Duration::from_secs(48);
 /// The best compression of deflate. Batches are small and rare.
 const LEVEL: i32 = 9;
 /// The preset dictionary of every batch: what most of them say. It is part of the wire format.

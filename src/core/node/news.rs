@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use crate::consensus::{Contents, Snapshot};
 use crate::cx::Cx;
-use crate::gossip::BATCH_INTERVAL;
 use crate::hierarchy;
 use crate::hlc::Stamp;
 use crate::id::{LinkId, NodeId, RegionId};
 use crate::ledger::document::{Document, RegionCheckpoint};
 use crate::message::NewsMessage;
 use crate::message::news::{RegionNews, RegionNewsAck};
+use crate::message::uplink::BATCH_INTERVAL;
 use crate::node::Node;
 use crate::state::entry::{Scope, Value};
 use crate::system;
