@@ -22,8 +22,8 @@ use crate::time::Mono;
 
 /// The root collects entries for this long after each message.
 const ROOT_PAUSE: Duration = Duration::from_millis(40);
-/// While it is behind it adds the pause of P15, up to this.
-const ROOT_PAUSE_MAX: Duration = Duration::from_millis(100);
+/// Its pauses are twice as long while it is behind and for this long after, which leaves room for the messages of a crash.
+const CAUTIOUS_FOR: Duration = Duration::from_secs(10);
 /// Other nodes send when their parent does. If it sends nothing, they wait for this long.
 const PAUSE: Duration = Duration::from_millis(120);
 /// The tree is used for this long after the root has said so.
@@ -44,6 +44,8 @@ pub(super) struct SharedTree {
     used_until: Mono,
     /// When entries were last sent away from the root, or are to be next.
     send_at: Mono,
+    /// Until when the pauses of a root are long.
+    cautious_until: Mono,
     /// Entries that were passed on, and when, oldest first.
     recent: VecDeque<(Key, Hlc, Mono)>,
     /// No entry that has left `recent` has a newer stamp.
@@ -97,13 +99,16 @@ impl SharedTree {
         !lane.foreign && (peer_wants || we_want)
     }
 
-    /// When an entry that comes now is sent away from the root. `pause` is that of a node which is behind.
-    fn schedule(&mut self, now: Mono, is_from_parent: bool, pause: Duration) -> Mono {
+    /// When an entry that comes now is sent away from the root.
+    fn schedule(&mut self, now: Mono, is_from_parent: bool, is_behind: bool) -> Mono {
+        if is_behind {
+            self.cautious_until = now + CAUTIOUS_FOR;
+        }
         if is_from_parent {
             self.send_at = now;
         } else if self.send_at < now {
-            let pause = if self.is_root { (ROOT_PAUSE + pause).min(ROOT_PAUSE_MAX) } else { PAUSE };
-            self.send_at = now.max(self.send_at + pause);
+            let root_pause = if now < self.cautious_until { 2 * ROOT_PAUSE } else { ROOT_PAUSE };
+            self.send_at = now.max(self.send_at + if self.is_root { root_pause } else { PAUSE });
         }
         self.send_at
     }
@@ -219,7 +224,7 @@ impl Push {
         let Passing { key, stamp, marked_on, .. } = passing;
         let shared = &mut self.shared;
         let parent = shared.root.and_then(|root| self.origins[root as usize].parent);
-        let send_at = shared.schedule(now, parent.is_some() && marked_on == parent, self.pause);
+        let send_at = shared.schedule(now, parent.is_some() && marked_on == parent, !self.pause.is_zero());
         shared.recent.push_back((key.clone(), stamp, now));
         shared.trim(now);
         for (link, lane) in &mut self.lanes {
