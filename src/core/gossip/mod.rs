@@ -24,14 +24,14 @@ use crate::gossip::push::{Offer, Passing, Push};
 use crate::gossip::repair::{Merged, Repair};
 use crate::gossip::uplink::Uplinks;
 use crate::hlc::Hlc;
-use crate::id::{LinkId, NodeId};
+use crate::id::{Channel, LinkId, NodeId};
 use crate::message::GossipMessage;
 use crate::message::gossip::{Confirm, Graft, Prune, SensorUpdate, StateDigest, StateUpdate};
 use crate::params::Params;
 use crate::replica::{Outcome, Replica};
 use crate::session::Peer;
 use crate::state::entry::{Entry, EntryRefusal, Key, KeyedEntry, Scope};
-use crate::system::{Addr, Meaning, Metering, NodeInfo, has_priority};
+use crate::system::{Addr, Meaning, Metering, NodeInfo, SUSPECT, has_priority};
 use crate::time::Mono;
 use crate::vec_map::VecMap;
 use crate::view::{Footprint, Liveness as Life};
@@ -85,6 +85,11 @@ enum Route {
     SharedIfUsed,
     /// Its origin's tree among voters, and the shared tree for observers (P20).
     Foreign,
+}
+
+/// True for readings, and for suspicions: all neighbours of a dead gateway write one just when their trees are broken (P17).
+fn suits_shared_tree(channel: &Channel) -> bool {
+    !has_priority(channel) || channel.as_str().starts_with(SUSPECT)
 }
 
 impl Gossip {
@@ -217,7 +222,7 @@ impl Gossip {
     pub fn on_local(&mut self, cx: &mut Cx<'_>, replica: &Replica, keys: &[(Key, Scope)], confirm: bool) {
         for (key, scope) in keys {
             let offer = Offer::Own { confirm };
-            match replica.held(key).filter(|_| !confirm && !has_priority(&key.channel)) {
+            match replica.held(key).filter(|_| !confirm && suits_shared_tree(&key.channel)) {
                 Some(entry) => {
                     let passing = Passing { key, stamp: entry.stamp, lag: Duration::ZERO, marked_on: None };
                     self.push.offer_shared(cx.now.mono, passing, (*scope, offer), |_| false);
@@ -342,7 +347,7 @@ impl Gossip {
                         // Push should have brought it (P9).
                         self.push.on_missed(cx.now.mono, link, &origin, lag);
                     }
-                    let mut is_suitable = marked.is_some() || is_reading;
+                    let mut is_suitable = marked.is_some() || suits_shared_tree(&key.channel);
                     if let Meaning::Node(info) = &meaning {
                         is_suitable |= self.push.is_newcomer(&origin);
                         self.push.on_start(&origin, info.start);
