@@ -22,10 +22,10 @@ use crate::time::Mono;
 
 /// The root collects entries for this long after each message.
 const ROOT_PAUSE: Duration = Duration::from_millis(40);
-/// Its pauses are twice as long while it is behind and for this long after, which leaves room for the messages of a crash.
+/// Pauses are twice as long while a node is behind and for this long after, which leaves room for the messages of a crash.
 const CAUTIOUS_FOR: Duration = Duration::from_secs(10);
 /// Other nodes send when their parent does. If it sends nothing, they wait for this long.
-const PAUSE: Duration = Duration::from_millis(120);
+const PAUSE: Duration = Duration::from_millis(60);
 /// The tree is used for this long after the root has said so.
 const USED_FOR: Duration = Duration::from_secs(10);
 /// Entries are remembered for this long, which is more than it takes to give up a silent neighbour by default.
@@ -44,7 +44,7 @@ pub(super) struct SharedTree {
     used_until: Mono,
     /// When entries were last sent away from the root, or are to be next.
     send_at: Mono,
-    /// Until when the pauses of a root are long.
+    /// Until when pauses are long.
     cautious_until: Mono,
     /// Entries that were passed on, and when, oldest first.
     recent: VecDeque<(Key, Hlc, Mono)>,
@@ -107,8 +107,8 @@ impl SharedTree {
         if is_from_parent {
             self.send_at = now;
         } else if self.send_at < now {
-            let root_pause = if now < self.cautious_until { 2 * ROOT_PAUSE } else { ROOT_PAUSE };
-            self.send_at = now.max(self.send_at + if self.is_root { root_pause } else { PAUSE });
+            let pause = if self.is_root { ROOT_PAUSE } else { PAUSE };
+            self.send_at = now.max(self.send_at + if now < self.cautious_until { 2 * pause } else { pause });
         }
         self.send_at
     }
