@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
 """check_releases.py PROGRAM RELEASED: gateways of each released version work beside new ones in a cluster with regions.
 
-RELEASED holds a folder for each version, whose one .xz file is its program. Five gateways in three regions begin with that, and are
-upgraded by kill -9, some at a time. Then one goes back. The cluster is open, since the first version knows no other kind.
+RELEASED holds a folder for each version, whose one .xz file is its program. Five gateways in three regions begin with that,
+and are upgraded by kill -9, some at a time. Then one goes back. The cluster is open, as the first version knows no other kind.
 """
 
 import json
