@@ -31,12 +31,16 @@ pub(super) struct Timekeeper {
     /// Marks on their way to disk.
     marks: VecDeque<(PersistSeq, Hlc)>,
     mark_due: Mono,
+    /// No mark is written before this, and so no stamp is issued after a reset.
+    held_until: Mono,
     /// The believed time at the last event.
     seen: Option<Now>,
 }
 
 /// The wall clock was set back if it loses at least this much against the monotonic one.
 const STEP_MIN: Duration = Duration::from_millis(100);
+/// A clock that is reset to the very limit waits this long. Otherwise neighbours refuse its next stamp, and call it fast.
+const LIMIT_WAIT: Duration = Duration::from_millis(250);
 
 impl Timekeeper {
     pub(super) fn recover(params: &Params, mark: Hlc) -> Self {
@@ -50,6 +54,7 @@ impl Timekeeper {
             lead: 0,
             marks: VecDeque::new(),
             mark_due: Mono::ZERO,
+            held_until: Mono::ZERO,
             seen: None,
         }
     }
@@ -167,6 +172,9 @@ impl Timekeeper {
     }
 
     pub(super) fn want_mark(&mut self, cx: &mut Cx<'_>) {
+        if cx.now.mono < self.held_until {
+            return;
+        }
         if let Some(mark) = self.clock.wants_mark(cx.now.wall) {
             let write = cx.write(vec![Record::ClockMark(mark)]);
             self.marks.push_back((write, mark));
@@ -239,6 +247,10 @@ impl Timekeeper {
             self.clock.observe(newest);
         }
         self.marks.clear();
+        if self.last() >= self.bound(cx) {
+            self.held_until = cx.now.mono + LIMIT_WAIT;
+            self.mark_due = self.held_until;
+        }
         cx.notice(Notice::ClockReset);
     }
 }
@@ -247,6 +259,28 @@ impl Timekeeper {
 mod tests {
     use super::*;
     use crate::id::RegionId;
+    use crate::rng::Rng;
+    use crate::writes::Writes;
+
+    #[test]
+    fn a_clock_that_restarts_far_ahead_issues_no_stamp_that_others_refuse() {
+        let params = Params::new("lab", NodeId::new("me").unwrap(), RegionId::new("main").unwrap(), "me".into());
+        let began = Wall::from_millis(1_700_000_000_000);
+        let mut time = Timekeeper::recover(&params, Hlc::new(began + 2 * params.clock_skew_max, 0));
+        let (mut rng, mut writes, mut fx) = (Rng::new(1), Writes::default(), Vec::new());
+        let ahead_ms = (0..1000).find_map(|ms| {
+            let now = Now { mono: Mono::from_micros(1000 * ms), wall: began + Duration::from_millis(ms) };
+            let cx = &mut Cx { now, raw_wall: now.wall, rng: &mut rng, writes: &mut writes, fx: &mut fx };
+            if ms == 0 {
+                time.restart(cx, None);
+            }
+            time.on_deadline(cx);
+            // The disk takes no time.
+            time.marks.drain(..).for_each(|(_, mark)| time.clock.on_durable(mark));
+            time.issue(cx).map(|stamp| stamp.wall().millis_after(now.wall))
+        });
+        assert!(ahead_ms.is_some_and(|ms| ms < 9_900), "{ahead_ms:?}");
+    }
 
     #[test]
     fn the_median_is_of_what_each_neighbour_has_told_last() {
