@@ -67,6 +67,18 @@ impl Quality {
         *self == Self::Good
     }
 
+    /// Whether the value of a reading with this quality and `note` counts in its sensor's history, outputs and alarms.
+    ///
+    /// It does under a statistical mark (`drift`, `spike`, `noise`), which may be a true local change.
+    #[doc(hidden)]
+    pub fn is_usable(self, note: Option<&str>) -> bool {
+        match self {
+            Self::Good => true,
+            Self::Uncertain => note.is_some_and(is_statistical_mark),
+            Self::Bad => false,
+        }
+    }
+
     /// The word used on the wire and on the screen.
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -75,6 +87,11 @@ impl Quality {
             Self::Bad => "bad",
         }
     }
+}
+
+/// Whether a note, or the reason for which an estimate left a sensor out, is `drift`, `spike` or `noise`.
+pub(crate) fn is_statistical_mark(note: &str) -> bool {
+    matches!(note.split(':').next(), Some("drift" | "spike" | "noise"))
 }
 
 /// Why a reading was refused. Nothing was stored; the source or client must correct it.
@@ -111,6 +128,12 @@ impl Reading {
             device: None,
             machine: false,
         }
+    }
+
+    /// The raw value, unless it is known to be invalid. See [`Quality::is_usable`].
+    #[doc(hidden)]
+    pub fn usable_value(&self) -> Option<f64> {
+        if self.quality.is_usable(self.note.as_deref()) { self.value } else { None }
     }
 
     /// Checks what the types cannot say.
@@ -172,6 +195,19 @@ mod tests {
         assert_eq!(reading.check(), Ok(()));
         reading.value = None;
         assert_eq!(reading.check(), Err(ReadingError::NoValue));
+    }
+
+    #[test]
+    fn a_statistical_mark_keeps_the_value_and_an_invalid_reading_has_none() {
+        let usable = |quality: Quality, note: &str| {
+            Reading { quality, note: Some(note.into()), ..Reading::new(44.0, Wall::from_millis(1)) }.usable_value()
+        };
+        for note in ["drift: 19 °C above the others", "spike: from 24 to 44 °C", "noise"] {
+            assert_eq!([usable(Quality::Uncertain, note), usable(Quality::Bad, note)], [Some(44.0), None]);
+        }
+        for note in ["range: above 40 °C", "stuck: for 2 h", "battery: low", "drifting buoy", ""] {
+            assert_eq!([usable(Quality::Uncertain, note), usable(Quality::Good, note)], [None, Some(44.0)]);
+        }
     }
 
     #[test]

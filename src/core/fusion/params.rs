@@ -21,6 +21,7 @@ use crate::fusion::template::Template;
 use crate::fusion::units;
 use crate::id::{Channel, NodeId, RegionId};
 use crate::pattern::{OPTIONS, Pattern};
+use crate::reading::Reading;
 use crate::spelling::{check_label, written};
 
 #[doc(hidden)]
@@ -393,6 +394,14 @@ impl Rules {
     #[doc(hidden)]
     pub fn calibration(&self, region: &RegionId, node: &NodeId, channel: &Channel) -> Option<&SensorRule> {
         self.addition((region, node, channel), SensorRule::has_record)
+    }
+
+    /// A reading's value as the sensor's calibration record corrects it, in the reading's unit. `None` if it has no value,
+    /// or no record applies. Ignores the quality.
+    #[doc(hidden)]
+    pub fn calibrated(&self, region: &RegionId, node: &NodeId, channel: &Channel, reading: &Reading) -> Option<f64> {
+        let record = Record::of(self.calibration(region, node, channel)?);
+        Some(record.correct(reading.value?)).filter(|value| value.is_finite())
     }
 
     /// Whether a sensor is a reference instrument.
