@@ -7,6 +7,7 @@
 //! Invariants: rosters that have heard the same changes are equal, in whatever order those came. What was removed stays
 //! removed.
 
+mod fleet;
 mod notes;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,6 +18,8 @@ use serde::{Deserialize, Serialize};
 use crate::id::{Hash, NodeId, RegionId};
 use crate::time::Wall;
 
+#[doc(hidden)]
+pub use fleet::Setting;
 #[doc(hidden)]
 pub use notes::Action;
 

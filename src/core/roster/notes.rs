@@ -38,7 +38,7 @@ impl Action {
     }
 }
 
-fn grant(text: String) -> Grant {
+pub(super) fn grant(text: String) -> Grant {
     Grant::Client { name: text.chars().take(TOKEN_NAME_MAX).collect(), role: Role::Read, until: Some(Wall::default()) }
 }
 

@@ -1,0 +1,101 @@
+//! What the roster says about a fleet: its members, and the settings of its regions.
+//!
+//! A setting is a numbered series of [notes](super::notes), of which the last one counts. It needs no leader, and backups have it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::id::{Hash, NodeId, RegionId};
+use crate::roster::notes::grant;
+use crate::roster::{Grant, Line, Roster};
+
+const ON: &str = "on";
+const OFF: &str = "off";
+
+/// A switch of a fleet.
+#[derive(Clone, Copy, Debug)]
+pub enum Setting<'a> {
+    /// Regions that were added later vote at the top, unless [`Setting::Votes`] says otherwise.
+    SitesVote,
+    /// The region votes at the top.
+    Votes(&'a RegionId),
+    /// The region is closed for a season.
+    Closed(&'a RegionId),
+    /// A token for the region was made with a metered uplink.
+    Metered(&'a RegionId),
+}
+
+impl Setting<'_> {
+    fn id(self, number: usize) -> Hash {
+        let name = match self {
+            Self::SitesVote => "sites vote".to_owned(),
+            Self::Votes(region) => format!("votes {region}"),
+            Self::Closed(region) => format!("closed {region}"),
+            Self::Metered(region) => format!("metered {region}"),
+        };
+        Hash::of(format!("setting {name} {number}").as_bytes())
+    }
+}
+
+#[doc(hidden)]
+impl Roster {
+    /// The value of a setting, if it was ever set.
+    pub fn setting(&self, setting: Setting<'_>) -> Option<bool> {
+        if self.lines.is_empty() {
+            return None;
+        }
+        Some(self.versions(setting).last()?.note()? == ON)
+    }
+
+    /// The note that changes a setting. Of two at the same time, "off" counts.
+    pub fn setting_note(&self, setting: Setting<'_>, is_on: bool) -> (Hash, Grant) {
+        (setting.id(self.versions(setting).count()), grant(if is_on { ON } else { OFF }.to_owned()))
+    }
+
+    /// True if the region is closed for a season.
+    pub fn is_region_closed(&self, region: &RegionId) -> bool {
+        self.setting(Setting::Closed(region)) == Some(true)
+    }
+
+    /// True if the settings give the region a vote at the top. `is_first` if it has founded the cluster.
+    pub fn may_vote(&self, region: &RegionId, is_first: bool) -> bool {
+        let by_default = || is_first || self.setting(Setting::SitesVote) != Some(false);
+        !self.is_region_closed(region) && self.setting(Setting::Votes(region)).unwrap_or_else(by_default)
+    }
+
+    /// The gateways of a closed cluster, each with its region if its key is bound to one.
+    pub fn members(&self) -> BTreeMap<&NodeId, Option<&RegionId>> {
+        if !self.is_closed() {
+            return BTreeMap::new();
+        }
+        let assignments = self.lines.values().filter(|line| line.holds()).filter_map(Line::place);
+        assignments.map(|assignment| (&assignment.node, assignment.region.as_ref())).collect()
+    }
+
+    /// The gateways that were removed from a closed cluster and not replaced.
+    pub fn removed_names(&self) -> BTreeSet<&NodeId> {
+        if !self.is_closed() {
+            return BTreeSet::new();
+        }
+        let removed = self.lines.values().filter(|line| !line.holds()).filter_map(Line::place);
+        let mut names: BTreeSet<&NodeId> = removed.map(|assignment| &assignment.node).collect();
+        for assignment in self.lines.values().filter(|line| line.holds()).filter_map(Line::place) {
+            names.remove(&assignment.node);
+        }
+        names
+    }
+
+    /// The region to which the latest key of this name was bound, also if that key was removed.
+    pub fn last_region_of(&self, node: &NodeId) -> Option<&RegionId> {
+        self.last_line_of(node)?.place()?.region.as_ref()
+    }
+
+    /// The line of the latest key of this name, also if that key was removed.
+    pub fn last_line_of(&self, node: &NodeId) -> Option<&Line> {
+        let lines = self.lines.values().filter(|line| line.place().is_some_and(|it| it.node == *node));
+        lines.max_by_key(|line| (line.holds(), line.at))
+    }
+
+    fn versions(&self, setting: Setting<'_>) -> impl Iterator<Item = &Line> {
+        (0..).map_while(move |number| self.lines.get(&setting.id(number)))
+    }
+}
