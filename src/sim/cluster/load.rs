@@ -14,7 +14,7 @@ use sensorctl_core::time::Wall;
 
 /// Number of channels that clients write on each gateway.
 pub(super) const CLIENT_CHANNELS: usize = 4;
-/// An acknowledged write must be in one of this many newest committed checkpoints.
+/// An acknowledged write is first looked for in this many newest committed checkpoints.
 const CHECKPOINTS_READ: usize = 3;
 
 /// Share of the readings that come late, where a history is kept, and how late.
@@ -166,8 +166,13 @@ impl Cluster {
                 self.on_acknowledged(m, id);
                 let answer = self.oracles.stamps.answered(id, &stamps);
                 self.check("stamps", answer);
-                if self.oracles.acks.open(id).is_some_and(|write| write.ack == Ack::Checkpoint) {
-                    self.read_checkpoints(m);
+                if let Some(write) = self.oracles.acks.open(id).filter(|write| write.ack == Ack::Checkpoint).cloned() {
+                    self.read_checkpoints(m, CHECKPOINTS_READ);
+                    // The answer also waits for the keepers of the history, so its checkpoint may be an older one.
+                    let keys = write.channels.into_iter().map(|channel| Key::new(write.node.clone(), channel));
+                    if keys.zip(&stamps).any(|(key, stamp)| self.checkpointed.stamps.get(&key) < Some(stamp)) {
+                        self.read_checkpoints(m, usize::MAX);
+                    }
                 }
                 let held = |key: &Key, stamp: Hlc| self.checkpointed.stamps.get(key).is_some_and(|at| *at >= stamp);
                 let store = self.members[m].disk.store();
@@ -198,8 +203,8 @@ impl Cluster {
 
     /// Reads the newest committed checkpoints from any disk that has them. It reads more than one, since the gateway
     /// that acknowledges a write may not know the newest one yet.
-    fn read_checkpoints(&mut self, m: usize) {
-        let few = self.oracles.ledger.newest_few(&self.group_of(m), CHECKPOINTS_READ);
+    fn read_checkpoints(&mut self, m: usize, count: usize) {
+        let few = self.oracles.ledger.newest_few(&self.group_of(m), count);
         if self.checkpointed.documents == few {
             return;
         }
