@@ -167,6 +167,10 @@ pub enum RefusedCommand {
     /// The readings are the latest ones, and are not safe in the history.
     #[error("the readings are not safely stored in the history, so write them again: {0}")]
     NotStored(String),
+    /// Too many readings wait to be sealed.
+    #[doc(hidden)]
+    #[error("the history is behind with storing readings; nothing was written, so try again")]
+    HistoryBehind,
     /// The clock was set back, and the entries got new stamps.
     #[error(
         "this node's clock had run ahead and was set back before the write was as safe as asked for; write it again"

@@ -3,6 +3,8 @@
 //! A gateway's newest readings are its *tail*, in numbered [`Piece`]s. Each hour they are sealed into a [`Block`], the
 //! next one of the *chain* of its store.
 
+mod identity;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -13,6 +15,9 @@ use crate::id::{Hash, Voter};
 use crate::series::{Header, Kind, Mark, Sealed, Series, Source, Span, Table};
 use crate::time::Wall;
 use crate::{base64_bytes, series};
+
+#[doc(hidden)]
+pub use identity::Inventory;
 
 /// A place in a tail: in which life of its gateway, and how many pieces of that life came before. A gateway that
 /// crashed may have forgotten its last pieces, and begins a new life after each start.
@@ -87,6 +92,9 @@ pub enum Keep {
     Copy { chain: Voter, pieces: Vec<Arc<Piece>> },
     /// These pieces of another store's tail may go.
     Release { chain: Voter, places: Vec<TailPosition> },
+    /// The segments in the own blocks so far. Replaces the one before.
+    #[doc(hidden)]
+    Inventory(Inventory),
 }
 
 /// What a history gives back when a node starts on it.
@@ -98,6 +106,8 @@ pub struct RecoveredHistory {
     pub tail: Vec<Arc<Piece>>,
     /// Pieces of the tails of other stores.
     pub copies: BTreeMap<Voter, Vec<Arc<Piece>>>,
+    #[doc(hidden)]
+    pub inventory: Inventory,
 }
 
 /// A history in memory: blocks of all chains, and the tail of its own.
@@ -106,6 +116,8 @@ pub struct MemoryHistory {
     pub blocks: BTreeMap<(Voter, u64), Arc<Block>>,
     pub tail: Vec<Arc<Piece>>,
     pub copies: BTreeMap<(Voter, TailPosition), Arc<Piece>>,
+    #[doc(hidden)]
+    pub inventory: Inventory,
 }
 
 impl MemoryHistory {
@@ -127,6 +139,7 @@ impl MemoryHistory {
                 Keep::Copy { chain, pieces } => {
                     self.copies.extend(pieces.into_iter().map(|piece| ((chain.clone(), piece.place), piece)));
                 }
+                Keep::Inventory(inventory) => self.inventory = inventory,
                 Keep::Release { chain, places } => {
                     places.into_iter().for_each(|place| drop(self.copies.remove(&(chain.clone(), place))));
                 }
@@ -178,7 +191,7 @@ impl MemoryHistory {
         for ((chain, _), piece) in &self.copies {
             copies.entry(chain.clone()).or_default().push(Arc::clone(piece));
         }
-        RecoveredHistory { heads, tail: self.tail.clone(), copies }
+        RecoveredHistory { heads, tail: self.tail.clone(), copies, inventory: self.inventory.clone() }
     }
 }
 

@@ -79,6 +79,12 @@ pub struct Condition {
     pub forks: Vec<(GroupId, Fork)>,
     /// Why its history is not kept on disk at the moment, if that is so.
     pub history: Option<String>,
+    /// True if so many readings wait to be sealed that writes are refused.
+    #[doc(hidden)]
+    pub history_refuses: bool,
+    /// Readings of local sensors for which the history had no room lately.
+    #[doc(hidden)]
+    pub history_dropped: u64,
 }
 
 /// How many things of each kind a node has in memory, for everything that could grow.

@@ -1,13 +1,14 @@
 //! Tails of other gateways, held for the case that those forget them.
 //!
 //! A gateway that loses power forgets up to a minute, one that burns forgets everything since its last block. Its keepers
-//! then take what is in no block into their own history, and give it back to the gateway.
+//! then give back what it may lack: see [`returns`](super::returns).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use crate::cx::Cx;
+use crate::history::backlog::DROP_BYTES;
 use crate::history::fetch::HEADER_ALONE;
 use crate::history::keepers::COPIES;
 use crate::history::{Fact, History, MESSAGE_BYTES, REPLACED_AFTER};
@@ -22,7 +23,7 @@ use crate::time::Mono;
 /// After this time missing pieces are asked for again.
 const ASK_AGAIN: Duration = Duration::from_secs(5);
 /// Bytes of one gateway's tail that are held at most. It is sealed long before.
-const COPY_BYTES_MAX: usize = 16 << 20;
+const COPY_BYTES_MAX: usize = DROP_BYTES + (4 << 20);
 
 /// The tail of another gateway.
 #[derive(Debug, Default)]
@@ -31,7 +32,7 @@ pub(super) struct Copy {
     bytes: usize,
     /// Everything up to here is in a block.
     covered: TailPosition,
-    /// Of all lives before this one its gateway has said what it remembers: nothing else of them is in here.
+    /// Of all lives before this one its gateway has said what it remembers.
     settled: Hlc,
     ask_due: Mono,
     /// No piece of its life is missing up to this one.
@@ -69,18 +70,14 @@ impl Copy {
     /// the gateway may have forgotten: pieces of earlier lives, if it has not said yet how much of them it remembers.
     fn drop_covered(&mut self, up_to: TailPosition) -> (Vec<TailPosition>, Vec<Arc<Piece>>) {
         self.covered = self.covered.max(up_to);
-        let settled = self.settled;
-        self.settled = settled.max(up_to.life);
-        let mut covered = self.take_out(|place| *place <= up_to);
-        let places = covered.iter().map(|piece| piece.place).collect();
-        covered.retain(|piece| (settled..up_to.life).contains(&piece.place.life));
-        (places, covered)
+        let forgotten = self.forgotten(up_to.life, up_to);
+        let covered: Vec<_> = self.pieces.extract_if(..=up_to, |_, _| true).collect();
+        self.bytes -= covered.iter().map(|(_, piece)| piece.samples.len()).sum::<usize>();
+        (covered.into_iter().map(|(place, _)| place).collect(), forgotten)
     }
 
-    fn take_out(&mut self, is_meant: impl Fn(&TailPosition) -> bool) -> Vec<Arc<Piece>> {
-        let taken: Vec<_> = self.pieces.extract_if(.., |place, _| is_meant(place)).map(|(_, piece)| piece).collect();
-        self.bytes -= taken.iter().map(|piece| piece.samples.len()).sum::<usize>();
-        taken
+    pub fn contains(&self, place: TailPosition) -> bool {
+        self.pieces.contains_key(&place)
     }
 
     /// True if this piece is held, or is in a block that is.
@@ -112,15 +109,23 @@ impl Copy {
         None
     }
 
-    /// Takes out the pieces of earlier lives that their gateway has forgotten. The others stay until a block has them.
+    /// The pieces of lives before `life` that their gateway may have forgotten, if it has the piece `remembered`. Each is
+    /// reported once, and stays here until a block covers its position.
     fn forgotten(&mut self, life: Hlc, remembered: TailPosition) -> Vec<Arc<Piece>> {
         let settled = self.settled;
         if settled >= life {
             return Vec::new();
         }
         self.settled = life;
-        let is_forgotten = |place: &TailPosition| place.life != remembered.life || *place > remembered;
-        self.take_out(|place| (settled..life).contains(&place.life) && is_forgotten(place))
+        // The first piece of each life names the last one that was recovered of the life before.
+        let previous = |end: &TailPosition| {
+            let first = self.pieces.get(&TailPosition { life: end.life, number: 1 })?;
+            first.previous().filter(|previous| previous.life < end.life)
+        };
+        let ends: Vec<TailPosition> = std::iter::successors(Some(remembered), previous).collect();
+        let is_remembered = |place: TailPosition| ends.iter().any(|end| end.life == place.life && place <= *end);
+        let earlier = self.pieces().filter(|piece| (settled..life).contains(&piece.place.life));
+        earlier.filter(|piece| !is_remembered(piece.place)).cloned().collect()
     }
 }
 
@@ -142,13 +147,18 @@ impl History {
     pub fn tails(&self) -> Vec<HistoryReturn> {
         let tail = |chain: &Voter| {
             let mut pieces = self.pieces_after(chain, TailPosition::default());
+            pieces.extend(self.returns.pieces().filter(|(of, _)| *of == chain).map(|(_, piece)| Arc::clone(piece)));
+            pieces.sort_by_key(|piece| piece.place);
+            pieces.dedup_by_key(|piece| piece.place);
             if *chain == self.me && !self.fresh.is_empty() {
                 let place = TailPosition { life: self.last.life.next(), number: 0 };
                 pieces.push(Arc::new(Piece { place, samples: series::pack(&self.fresh) }));
             }
             HistoryReturn { chain: chain.clone(), pieces }
         };
-        self.held().into_iter().map(tail).filter(|tail| !tail.pieces.is_empty()).collect()
+        let mut chains = self.held();
+        chains.extend(self.returns.pieces().map(|(chain, _)| chain));
+        chains.into_iter().map(tail).filter(|tail| !tail.pieces.is_empty()).collect()
     }
 
     /// The pieces after this one of a chain's tail, as far as none is missing in between.
@@ -194,8 +204,7 @@ impl History {
         if !copy.unwritten.is_empty() {
             self.keep_soon(cx);
         }
-        self.adopt(cx, &chain, &forgotten);
-        self.release(cx, &chain, forgotten.iter().map(|piece| piece.place).collect());
+        self.returns.add(cx.now.mono, &chain, &forgotten);
         let Some(medium) = confirm.filter(|_| !places.is_empty()) else { return };
         let (to, confirm) = (from.clone(), HistoryConfirm { chain, places, medium });
         match medium {
@@ -208,7 +217,7 @@ impl History {
     pub(super) fn on_covered(&mut self, cx: &mut Cx<'_>, chain: &Voter, covers: TailPosition) {
         let Some(copy) = self.copies.get_mut(chain) else { return };
         let (places, doubtful) = copy.drop_covered(covers);
-        self.adopt(cx, chain, &doubtful);
+        self.returns.add(cx.now.mono, chain, &doubtful);
         self.release(cx, chain, places);
     }
 
@@ -261,22 +270,8 @@ impl History {
             self.on_covered(cx, &chain, self.heads.get(&chain).map(|head| head.covers).unwrap_or_default());
             let pieces: Vec<_> =
                 self.copies.remove(&chain).into_iter().flat_map(|it| it.pieces.into_values()).collect();
-            self.adopt(cx, &chain, &pieces);
+            self.returns.add(cx.now.mono, &chain, &pieces);
             self.release(cx, &chain, pieces.iter().map(|piece| piece.place).collect());
-        }
-    }
-
-    fn adopt(&mut self, cx: &mut Cx<'_>, chain: &Voter, pieces: &[Arc<Piece>]) {
-        self.take_pieces(cx, pieces);
-        self.returns.add(chain, pieces);
-    }
-
-    /// Takes the samples of these pieces into the own tail.
-    pub(super) fn take_pieces(&mut self, cx: &mut Cx<'_>, pieces: &[Arc<Piece>]) {
-        for piece in pieces {
-            for (source, samples) in series::unpack(&piece.samples, |_, _| true).unwrap_or_default() {
-                self.take_samples(cx, source, samples);
-            }
         }
     }
 }

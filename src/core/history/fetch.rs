@@ -36,6 +36,8 @@ pub(super) struct Fetching {
     due: Mono,
     /// Blocks whose payload our disk has lost.
     damaged: BTreeMap<(Voter, u64), Hash>,
+    /// Blocks whose payload only a gateway may have that has just died.
+    postponed: BTreeSet<(Voter, u64)>,
     /// Questions that wait for our disk: who, which block, from which byte on.
     asked: Vec<(NodeId, Voter, u64, u64)>,
     /// The block that was last read for others.
@@ -45,7 +47,15 @@ pub(super) struct Fetching {
 impl Default for Fetching {
     fn default() -> Self {
         let (holders, damaged) = (BTreeMap::new(), BTreeMap::new());
-        Self { holders, under_way: None, due: Mono::NEVER, damaged, asked: Vec::new(), served: None }
+        Self {
+            holders,
+            under_way: None,
+            due: Mono::NEVER,
+            damaged,
+            postponed: BTreeSet::new(),
+            asked: Vec::new(),
+            served: None,
+        }
     }
 }
 
@@ -101,7 +111,7 @@ impl Fetching {
     }
 
     /// The gateways that hold a chain at least up to here.
-    fn with(&self, chain: &Voter, number: u64) -> Vec<NodeId> {
+    pub fn with(&self, chain: &Voter, number: u64) -> Vec<NodeId> {
         let holders = self.holders.get(chain).into_iter().flatten();
         holders.filter(|(_, newest)| **newest >= number).map(|(node, _)| node.clone()).collect()
     }
@@ -132,6 +142,22 @@ impl History {
         });
     }
 
+    /// Gateways have died or come back. No answer of a dead one is waited for.
+    pub(super) fn on_holders_changed(&mut self) {
+        self.fetching.postponed.clear();
+        if self.fetching.under_way.as_ref().is_some_and(|it| !it.is_whole && !self.is_reachable(&it.from)) {
+            self.fetching.under_way = None;
+        }
+    }
+
+    fn is_reachable(&self, holder: &NodeId) -> bool {
+        self.ring.has(holder) || self.is_guest(holder) || self.host() == Some(holder)
+    }
+
+    fn reachable_with(&self, chain: &Voter, number: u64) -> Vec<NodeId> {
+        self.fetching.with(chain, number).into_iter().filter(|holder| self.is_reachable(holder)).collect()
+    }
+
     /// Another holder is asked if one does not answer.
     pub(super) fn fetch_on(&mut self, cx: &mut Cx<'_>) {
         if self.fetching.due <= cx.now.mono {
@@ -160,11 +186,13 @@ impl History {
             return;
         }
         self.fetching.due = Mono::NEVER;
-        let chains = self.fetching.holders.keys().filter(|chain| self.keeps_chain(&chain.node));
+        let chains = self.fetching.holders.keys().filter(|chain| self.keeps_chain(chain));
         let missing = chains.map(|chain| (chain, self.number_of(chain) + 1));
         let damaged = self.fetching.damaged.keys().map(|(chain, number)| (chain, *number));
-        let all = missing.chain(damaged);
-        let mut next = all.map(|(chain, number)| (chain.clone(), number, self.fetching.with(chain, number)));
+        let all = missing
+            .chain(damaged)
+            .filter(|(chain, number)| !self.fetching.postponed.contains(&((*chain).clone(), *number)));
+        let mut next = all.map(|(chain, number)| (chain.clone(), number, self.reachable_with(chain, number)));
         let Some((chain, number, holders)) = next.find(|(.., holders)| !holders.is_empty()) else { return };
         self.ask_for(cx, chain, number, holders, BTreeSet::new());
     }
@@ -215,17 +243,19 @@ impl History {
         };
         if chunk.thinned {
             under_way.thinned.insert(from.clone());
-            let others: Vec<NodeId> = self
-                .fetching
-                .with(&chain, number)
-                .into_iter()
-                .filter(|node| !under_way.thinned.contains(node))
-                .collect();
-            return match others.is_empty() {
-                // Nobody has the payload any more.
-                true => self.on_whole(cx, under_way, *block),
-                false => self.ask_for(cx, chain, number, others, under_way.thinned),
-            };
+            let others =
+                self.fetching.with(&chain, number).into_iter().filter(|node| !under_way.thinned.contains(node));
+            let (alive, dead): (Vec<_>, Vec<_>) = others.partition(|node| self.is_reachable(node));
+            if !alive.is_empty() {
+                return self.ask_for(cx, chain, number, alive, under_way.thinned);
+            }
+            // Later blocks do not wait for a repair, so that one can wait as long as it takes.
+            if dead.iter().any(|node| damaged.is_some() || self.steady.has(node)) {
+                self.fetching.postponed.insert((chain, number));
+                return self.fetch_next(cx);
+            }
+            // Nobody has the payload any more.
+            return self.on_whole(cx, under_way, *block);
         }
         under_way.payload.extend_from_slice(&chunk.data);
         let length = under_way.payload.len() as u64;
@@ -246,7 +276,7 @@ impl History {
     fn on_whole(&mut self, cx: &mut Cx<'_>, under_way: UnderWay, block: Block) {
         self.fetching.under_way = Some(UnderWay { is_whole: true, ..under_way });
         self.fetching.due = cx.now.mono + ANSWER_MAX;
-        self.keep_block(cx, Arc::new(block));
+        self.keep_blocks(cx, &[Arc::new(block)], None);
     }
 
     /// Somebody asks for a chunk.

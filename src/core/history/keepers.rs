@@ -34,10 +34,15 @@ impl Ring {
 
     /// The keepers of what `node` measures. It need not be on the ring itself.
     pub fn keepers_of(&self, node: &NodeId) -> impl Iterator<Item = &NodeId> {
+        self.successors(node).take(COPIES)
+    }
+
+    /// All other gateways, beginning with the one after `node`.
+    pub fn successors(&self, node: &NodeId) -> impl Iterator<Item = &NodeId> {
         let here = (place(node), node.clone());
         let after = self.0.partition_point(|other| *other <= here);
         let (before, after) = self.0.split_at(after);
-        after.iter().chain(before).map(|(_, other)| other).filter(move |other| **other != here.1).take(COPIES)
+        after.iter().chain(before).map(|(_, other)| other).filter(move |other| **other != here.1)
     }
 }
 

@@ -2,14 +2,15 @@
 //!
 //! Readings gather in *pieces* of about a second. The [`keepers`] get each piece at once, and [write](storing) it to disk
 //! within a minute, or at once for [`writers`] that wait. Each hour the pieces are [sealed](seal) into a block, the next of
-//! the gateway's chain, which keepers [`fetch`] at leisure. What a keeper holds and its gateway has forgotten, it takes
-//! into its own history and [`returns`]: see [`copies`].
+//! the gateway's chain, which keepers [`fetch`] at leisure. What a keeper holds and its gateway has forgotten, it
+//! [`returns`], or takes into its own history: see [`copies`].
 //!
 //! Knows nothing of disks: the driver keeps tail and blocks, and a failure of that stops nothing but this part.
 //!
-//! Invariant: a piece is dropped only once a block that is durable here covers it, its samples are in our own tail, or
-//! the disk has taken nothing for so long that the tail would fill the memory.
+//! Invariant: a piece is dropped only once a block that is durable here covers it, or it is durable in another tail. A chain
+//! takes each piece once, however often it is offered.
 
+mod backlog;
 mod copies;
 mod fetch;
 mod hosting;
@@ -26,7 +27,7 @@ use std::time::Duration;
 use crate::cx::Cx;
 use crate::hlc::Hlc;
 use crate::id::{Channel, NodeId, RequestId, Voter};
-use crate::keeping::{Block, Head, Piece, RecoveredHistory, TailPosition};
+use crate::keeping::{Block, Head, Inventory, Piece, RecoveredHistory, TailPosition};
 use crate::message::HistoryMessage;
 use crate::message::history::{HistoryFetch, HistoryTail, Part};
 use crate::params::HistoryParams;
@@ -39,7 +40,7 @@ use crate::vec_map::VecMap;
 
 use copies::Copy;
 use fetch::Fetching;
-use keepers::Ring;
+use keepers::{COPIES, Ring};
 use returns::Returns;
 use seal::until_next_hour;
 use storing::Storing;
@@ -61,8 +62,6 @@ const MEMBERS_DELAY: Duration = Duration::from_millis(100);
 /// Another gateway takes the place of one that has been dead for this long, and fetches what that one had kept.
 pub(crate) const REPLACED_AFTER: Duration = Duration::from_secs(600);
 
-/// Bytes of the tail that are held at most. It is sealed long before, unless the disk takes nothing.
-const HELD_BYTES_MAX: usize = 16 << 20;
 /// Bytes of samples in one message, before base64, if there are several pieces.
 const MESSAGE_BYTES: usize = 256 << 10;
 
@@ -91,6 +90,11 @@ pub struct History {
     /// Pieces that no durable block covers.
     tail: VecDeque<Arc<Piece>>,
     tail_bytes: usize,
+    tail_samples: usize,
+    /// The pieces that are in our blocks.
+    inventory: Inventory,
+    /// Readings of local sensors for which the tail had no room, and when the last one came.
+    dropped: (u64, Mono),
     /// Place of the newest piece.
     last: TailPosition,
     /// The last place that is known of the life before this one.
@@ -105,9 +109,11 @@ pub struct History {
     seal_due: Mono,
     /// The last piece in the block that is being made.
     sealing: Option<TailPosition>,
+    /// Whether the tail is to be sealed as soon as the chain is free.
+    is_seal_waiting: bool,
     /// Whether a part of our chain is being summed up.
     sums_up: bool,
-    /// Blocks that the driver was asked to keep.
+    /// The last block of each write that the driver has not answered.
     keeping: VecMap<u64, Arc<Block>>,
     seq: u64,
     /// The heads of all chains that are durable here.
@@ -139,6 +145,9 @@ impl History {
         tail.retain(|piece| piece.place > covered);
         let last = tail.back().map_or(covered, |piece| piece.place);
         let bytes = tail.iter().map(|piece| piece.samples.len()).sum();
+        let tail_samples = tail.iter().map(|piece| series::count(&piece.samples)).sum();
+        let mut inventory = found.inventory;
+        inventory.insert_up_to((me.store, covered));
         let mut copies = VecMap::new();
         for (chain, pieces) in found.copies.into_iter().filter(|(chain, _)| chain != me) {
             copies.insert(chain, Copy::recovered(pieces));
@@ -152,6 +161,9 @@ impl History {
             again_due: Mono::NEVER,
             tail,
             tail_bytes: bytes,
+            tail_samples,
+            inventory,
+            dropped: (0, Mono::ZERO),
             last,
             before: last,
             has_begun: false,
@@ -162,6 +174,7 @@ impl History {
             // What was left of an earlier life is sealed with the first hour of this one.
             seal_due: Mono::NEVER,
             sealing: None,
+            is_seal_waiting: false,
             sums_up: false,
             keeping: VecMap::new(),
             seq: 0,
@@ -256,14 +269,23 @@ impl History {
         if fresh.is_empty() && self.last.number > 0 {
             return false;
         }
-        self.last = self.last.next();
-        let piece = Arc::new(Piece { place: self.last, samples: series::pack(&fresh) });
-        self.tail_bytes += piece.samples.len();
-        self.tail.push_back(piece);
-        self.tell_host();
-        while self.tail_bytes > HELD_BYTES_MAX {
-            self.drop_oldest();
+        let place = self.last.next();
+        let samples = series::pack(&fresh);
+        if place.number == 1 {
+            self.push(cx, Piece::first(place, samples, (self.me.store, self.before)));
+        } else {
+            self.push(cx, Piece { place, samples });
         }
+        true
+    }
+
+    /// Appends the next piece to the tail.
+    fn push(&mut self, cx: &mut Cx<'_>, piece: Piece) {
+        self.last = piece.place;
+        self.tail_bytes += piece.samples.len();
+        self.tail_samples += series::count(&piece.samples);
+        self.tail.push_back(Arc::new(piece));
+        self.tell_host();
         self.again_due = cx.now.mono + SAID_AGAIN;
         // The first is written at once, so that no later life takes the same place.
         let keep_after = if self.last.number == 1 { Duration::ZERO } else { self.params.keep_interval };
@@ -271,10 +293,9 @@ impl History {
         if self.seal_due == Mono::NEVER {
             self.seal_due = cx.now.mono + until_next_hour(cx.now.wall) + cx.rng.between(Duration::ZERO, SEAL_SPREAD);
         }
-        if self.tail_bytes >= self.params.tail_bytes_max {
+        if self.is_tail_long() {
             self.seal(cx);
         }
-        true
     }
 
     /// The place of the piece that has, or will have, the newest sample.
@@ -301,17 +322,12 @@ impl History {
     }
 
     fn drop_covered(&mut self, up_to: TailPosition) {
-        while self.tail.front().is_some_and(|piece| piece.place <= up_to) {
-            self.drop_oldest();
+        while let Some(piece) = self.tail.pop_front_if(|piece| piece.place <= up_to) {
+            self.tail_bytes -= piece.samples.len();
+            self.tail_samples -= series::count(&piece.samples);
         }
         if self.sealing.is_some_and(|sealing| sealing <= up_to) {
             self.sealing = None;
-        }
-    }
-
-    fn drop_oldest(&mut self) {
-        if let Some(piece) = self.tail.pop_front() {
-            self.tail_bytes -= piece.samples.len();
         }
     }
 
@@ -342,7 +358,7 @@ impl History {
 
     /// Everything that is in no block yet: pieces of all tails, and the newest samples of our own.
     pub fn recent(&self) -> (Vec<Arc<Piece>>, &Series) {
-        let copies = self.copies.values().flat_map(Copy::pieces);
+        let copies = self.copies.values().flat_map(Copy::pieces).chain(self.returns.pieces().map(|(_, piece)| piece));
         (self.tail.iter().chain(copies).cloned().collect(), &self.fresh)
     }
 
@@ -351,9 +367,21 @@ impl History {
         &self.heads
     }
 
-    /// True if this node is to hold the chains of that one.
-    fn keeps_chain(&self, node: &NodeId) -> bool {
-        *node == self.me.node || self.is_guest(node) || self.steady.keepers_of(node).any(|it| *it == self.me.node)
+    /// True if this node is to hold that chain.
+    fn keeps_chain(&self, chain: &Voter) -> bool {
+        let node = &chain.node;
+        if *node == self.me.node || self.is_guest(node) {
+            return true;
+        }
+        let rank = |holder: &NodeId| self.steady.successors(node).take(COPIES + 1).position(|it| it == holder);
+        match rank(&self.me.node) {
+            // A third gateway replaces one that is gone, unless another has the whole chain, as the host of a site has.
+            Some(COPIES) => {
+                let complete = self.fetching.with(chain, self.fetching.newest_of(chain).unwrap_or(0));
+                !self.steady.has(node) && !complete.iter().any(|it| self.steady.has(it) && rank(it).is_none())
+            }
+            rank => rank.is_some(),
+        }
     }
 
     /// Hands a message to the part that it is for.
@@ -396,7 +424,13 @@ impl History {
     ) {
         self.members_due = Mono::NEVER;
         let before: BTreeSet<NodeId> = self.keepers().cloned().collect();
-        (self.ring, self.steady) = (Ring::new(alive), Ring::new(steady));
+        let alive = Ring::new(alive);
+        let steady = Ring::new(steady);
+        if alive != self.ring || steady != self.steady {
+            self.ring = alive;
+            self.steady = steady;
+            self.on_holders_changed();
+        }
         // A new keeper gets the whole tail.
         let new: Vec<NodeId> = self.keepers().filter(|keeper| !before.contains(*keeper)).cloned().collect();
         new.iter().for_each(|keeper| self.on_tail_asked(keeper, TailPosition::default()));

@@ -1,6 +1,9 @@
 //! Pieces that a gateway has lost go back to it, so that its own chain is whole again and all who ask it get them.
+//! If it does not take them, the keeper adopts them into its own chain.
+//!
+//! Invariant: a chain takes a piece only if it has none with the same identity.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,55 +13,111 @@ use crate::id::{NodeId, Voter};
 use crate::keeping::{Piece, TailPosition};
 use crate::message::HistoryMessage;
 use crate::message::history::{HistoryConfirm, HistoryReturn, Medium};
+use crate::series;
 use crate::time::Mono;
 
 /// Pieces that their gateway has not confirmed are sent again after this time.
 const SEND_AGAIN: Duration = Duration::from_secs(3);
+/// They are adopted after this time if their gateway is gone, or cannot take them. One that has just started is known by then.
+const ADOPT_UNKNOWN_AFTER: Duration = Duration::from_secs(6);
+/// They are adopted after this time in any case.
+const ADOPT_AFTER: Duration = Duration::from_secs(60);
 
 /// Pieces on their way back.
 #[derive(Debug)]
 pub(super) struct Returns {
-    pieces: BTreeMap<Voter, BTreeMap<TailPosition, Arc<Piece>>>,
+    chains: BTreeMap<Voter, Pending>,
     pub due: Mono,
+}
+
+#[derive(Debug)]
+struct Pending {
+    pieces: BTreeMap<TailPosition, Arc<Piece>>,
+    since: Mono,
 }
 
 impl Default for Returns {
     fn default() -> Self {
-        Self { pieces: BTreeMap::new(), due: Mono::NEVER }
+        Self { chains: BTreeMap::new(), due: Mono::NEVER }
     }
 }
 
 impl Returns {
     /// True while pieces of this chain are on their way.
     pub fn has(&self, chain: &Voter) -> bool {
-        self.pieces.contains_key(chain)
+        self.chains.contains_key(chain)
     }
 
-    pub fn add(&mut self, chain: &Voter, pieces: &[Arc<Piece>]) {
-        for piece in pieces {
-            self.pieces.entry(chain.clone()).or_default().insert(piece.place, Arc::clone(piece));
+    pub fn pieces(&self) -> impl Iterator<Item = (&Voter, &Arc<Piece>)> {
+        self.chains.iter().flat_map(|(chain, pending)| pending.pieces.values().map(move |piece| (chain, piece)))
+    }
+
+    pub fn add(&mut self, now: Mono, chain: &Voter, pieces: &[Arc<Piece>]) {
+        for piece in pieces.iter().filter(|piece| series::count(&piece.samples) > 0) {
+            let pending = self.chains.entry(chain.clone()).or_insert(Pending { pieces: BTreeMap::new(), since: now });
+            pending.pieces.insert(piece.place, Arc::clone(piece));
             self.due = Mono::ZERO;
         }
     }
 }
 
 impl History {
-    /// Sends each gateway the first pieces that it has lost. One that is gone for long, or cannot take them, gets none.
-    pub(super) fn return_pieces(&mut self, cx: &Cx<'_>) {
-        let (me, confirming) = (&self.me.node, &self.writers.confirming);
-        let is_known = self.started.is_some();
-        self.returns.pieces.retain(|chain, _| chain.node != *me && (!is_known || confirming.contains(&chain.node)));
-        self.returns.due = if self.returns.pieces.is_empty() { Mono::NEVER } else { cx.now.mono + SEND_AGAIN };
-        for (chain, all) in self.returns.pieces.iter().filter(|(chain, _)| self.ring.has(&chain.node)) {
+    /// Sends each gateway the first pieces that it has lost.
+    pub(super) fn return_pieces(&mut self, cx: &mut Cx<'_>) {
+        if self.has_begun {
+            self.adopt_overdue(cx);
+        }
+        self.returns.due = if self.returns.chains.is_empty() { Mono::NEVER } else { cx.now.mono + SEND_AGAIN };
+        let can_take =
+            |node: &NodeId| *node != self.me.node && self.ring.has(node) && self.writers.confirming.contains(node);
+        for (chain, pending) in self.returns.chains.iter().filter(|(chain, _)| can_take(&chain.node)) {
             let mut bytes = 0;
             let fits = |piece: &&Arc<Piece>| {
                 let before = bytes;
                 bytes += piece.samples.len();
                 before < MESSAGE_BYTES
             };
-            let pieces = all.values().take_while(fits).cloned().collect();
+            let pieces = pending.pieces.values().take_while(fits).cloned().collect();
             let message = HistoryMessage::HistoryReturn(HistoryReturn { chain: chain.clone(), pieces });
             self.facts.push(Fact::Send { to: chain.node.clone(), message });
+        }
+    }
+
+    fn adopt_overdue(&mut self, cx: &mut Cx<'_>) {
+        for (chain, pending) in std::mem::take(&mut self.returns.chains) {
+            let waited = cx.now.mono.since(pending.since);
+            let is_gone = !self.writers.confirming.contains(&chain.node) && waited >= ADOPT_UNKNOWN_AFTER;
+            let is_final = is_gone || chain.node == self.me.node;
+            if is_final || waited >= ADOPT_AFTER {
+                self.take_pieces(cx, &chain, pending.pieces.values(), None);
+                self.delay_releases(&chain);
+            }
+            if !is_final {
+                self.returns.chains.insert(chain, pending);
+            }
+        }
+    }
+
+    /// Appends those of these pieces of `chain` to the own tail that our chain lacks. They go to our keepers, and to the
+    /// `sender`, which is about to drop its copy.
+    fn take_pieces<'a>(
+        &mut self,
+        cx: &mut Cx<'_>,
+        chain: &Voter,
+        pieces: impl IntoIterator<Item = &'a Arc<Piece>>,
+        sender: Option<&NodeId>,
+    ) {
+        self.cut(cx);
+        let before = self.last;
+        let mut unsealed: BTreeSet<_> = self.tail.iter().map(|piece| piece.id(self.me.store)).collect();
+        for piece in pieces {
+            let id = piece.id(chain.store);
+            if !self.inventory.contains(id) && unsealed.insert(id) {
+                self.push(cx, piece.copied_to(self.last.next(), chain.store));
+            }
+        }
+        for keeper in self.keepers().chain(sender).cloned().collect::<BTreeSet<_>>() {
+            self.on_tail_asked(&keeper, before);
         }
     }
 
@@ -68,18 +127,18 @@ impl History {
         if chain.node != self.me.node || !self.has_begun {
             return;
         }
-        self.take_pieces(cx, &pieces);
+        self.take_pieces(cx, &chain, &pieces, Some(from));
         let places = pieces.iter().map(|piece| piece.place).collect();
         self.keep_own(cx, Some((from.clone(), HistoryConfirm { chain, places, medium: Medium::Disk })));
     }
 
     /// A gateway has on its disk what was given back to it.
-    pub(super) fn on_return_confirmed(&mut self, cx: &Cx<'_>, confirm: &HistoryConfirm) {
-        let Some(pieces) = self.returns.pieces.get_mut(&confirm.chain) else { return };
+    pub(super) fn on_return_confirmed(&mut self, cx: &mut Cx<'_>, confirm: &HistoryConfirm) {
+        let Some(Pending { pieces, .. }) = self.returns.chains.get_mut(&confirm.chain) else { return };
         let before = pieces.len();
         confirm.places.iter().for_each(|place| drop(pieces.remove(place)));
         if pieces.len() < before {
-            self.returns.pieces.retain(|_, pieces| !pieces.is_empty());
+            self.returns.chains.retain(|_, pending| !pending.pieces.is_empty());
             self.return_pieces(cx);
         }
     }

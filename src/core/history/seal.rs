@@ -7,24 +7,55 @@ use std::time::Duration;
 use crate::cx::Cx;
 use crate::effect::Effect;
 use crate::history::History;
-use crate::id::Hash;
-use crate::keeping::{Block, TailPosition};
-use crate::series::{Header, Sealed, Span};
+use crate::id::{Hash, Voter};
+use crate::keeping::{Block, Inventory, TailPosition};
+use crate::series::{self, Header, Sealed, Span};
 use crate::time::{Mono, Wall};
 use crate::work::Work;
 
+/// Samples and bytes that are sealed at a time, more or less. An unpacked sample takes a hundred bytes of memory.
+pub(super) const SEAL_SAMPLES: usize = 250_000;
+pub(super) const SEAL_BYTES_MAX: usize = 4 << 20;
+
 impl History {
+    /// True if the tail is sealed before its hour is over.
+    pub(super) fn is_tail_long(&self) -> bool {
+        self.tail_bytes >= self.params.tail_bytes_max || self.tail_samples >= SEAL_SAMPLES
+    }
+
     /// Makes a block of the tail.
     pub(super) fn seal(&mut self, cx: &mut Cx<'_>) {
         if self.sealing.is_some() || self.sums_up || self.is_behind() {
             self.seal_due = cx.now.mono + self.params.try_again;
+            self.is_seal_waiting |= self.sums_up;
             return;
         }
         self.seal_due = Mono::NEVER;
-        if let Some(last) = self.tail.back() {
-            self.sealing = Some(last.place);
-            cx.fx.push(Effect::Compute { work: Work::Seal { pieces: self.tail.iter().cloned().collect() } });
+        self.is_seal_waiting = false;
+        let mut pieces = Vec::new();
+        let mut samples = 0;
+        let mut bytes = 0;
+        for piece in &self.tail {
+            if samples >= SEAL_SAMPLES || bytes >= SEAL_BYTES_MAX {
+                self.seal_due = cx.now.mono + self.params.try_again;
+                break;
+            }
+            samples += series::count(&piece.samples);
+            bytes += piece.samples.len();
+            pieces.push(Arc::clone(piece));
         }
+        if let Some(last) = pieces.last() {
+            self.sealing = Some(last.place);
+            cx.fx.push(Effect::Compute { work: Work::Seal { pieces } });
+        }
+    }
+
+    /// Our chain has grown. Sealing goes before summing up, which may have years to do.
+    pub(super) fn continue_chain(&mut self, cx: &mut Cx<'_>) {
+        if self.is_seal_waiting || self.is_tail_long() {
+            self.seal(cx);
+        }
+        self.sum_up(cx);
     }
 
     /// True if others hold more of our chain than we do: then our disk is an older copy, and what is missing is fetched
@@ -38,20 +69,40 @@ impl History {
         let Some(up_to) = self.sealing else { return };
         if sealed.is_empty() {
             self.sealing = None;
+            return self.sum_up(cx);
         }
         self.append(cx, sealed, up_to);
     }
 
     /// Has blocks kept as the next ones of our chain. With the last of them, the tail is covered up to this piece.
     fn append(&mut self, cx: &mut Cx<'_>, blocks: Vec<Sealed>, up_to: TailPosition) {
-        let head = self.heads.get(&self.me).copied();
+        let blocks = self.next_blocks(&self.me, blocks, up_to);
+        let inventory = self.record_sealed(up_to);
+        self.keep_blocks(cx, &blocks, inventory);
+    }
+
+    /// Adds the tail up to here to the inventory. Returns that if it says more than the head of the chain will.
+    fn record_sealed(&mut self, up_to: TailPosition) -> Option<Inventory> {
+        let mut has_news = false;
+        for piece in self.tail.iter().take_while(|piece| piece.place <= up_to) {
+            self.inventory.insert((self.me.store, piece.place));
+            self.inventory.insert(piece.id(self.me.store));
+            has_news |= piece.place.number == 1 || piece.is_copy();
+        }
+        has_news.then(|| self.inventory.clone())
+    }
+
+    /// The blocks with these payloads that follow the head of a chain.
+    pub(super) fn next_blocks(&self, chain: &Voter, blocks: Vec<Sealed>, up_to: TailPosition) -> Vec<Arc<Block>> {
+        let head = self.heads.get(chain).copied();
+        let mut next = Vec::new();
         let (mut number, mut parent) = head.map_or((0, Header::no_parent()), |head| (head.number, head.id));
         let count = blocks.len();
         for (place, sealed) in blocks.into_iter().enumerate() {
             number += 1;
             let header = Header {
-                node: self.me.node.clone(),
-                store: self.me.store,
+                node: chain.node.clone(),
+                store: chain.store,
                 number,
                 parent,
                 kind: sealed.kind,
@@ -63,12 +114,13 @@ impl History {
             };
             parent = header.id();
             let covers = if place + 1 == count { up_to } else { head.map(|head| head.covers).unwrap_or_default() };
-            self.keep_block(cx, Arc::new(Block { header, covers, payload: Some(sealed.payload) }));
+            next.push(Arc::new(Block { header, covers, payload: Some(sealed.payload) }));
         }
+        next
     }
 
     /// Asks for what is to be summed up next. Meanwhile the chain has no other new block, for sums cover all before them.
-    pub(super) fn sum_up(&mut self, cx: &mut Cx<'_>) {
+    fn sum_up(&mut self, cx: &mut Cx<'_>) {
         if self.sealing.is_none() && !self.sums_up && !self.is_behind() {
             self.sums_up = true;
             cx.fx.push(Effect::SumUp { now: cx.now.wall });
@@ -82,7 +134,12 @@ impl History {
                 let covers = self.heads.get(&self.me).map(|head| head.covers).unwrap_or_default();
                 self.append(cx, vec![sums], covers);
             }
-            None => self.sums_up = false,
+            None => {
+                self.sums_up = false;
+                if self.is_seal_waiting {
+                    self.seal(cx);
+                }
+            }
         }
     }
 }

@@ -10,7 +10,7 @@ use crate::cx::Cx;
 use crate::effect::Effect;
 use crate::history::{Fact, History};
 use crate::id::{NodeId, Voter};
-use crate::keeping::{Block, Keep, TailPosition};
+use crate::keeping::{Block, Inventory, Keep, TailPosition};
 use crate::message::HistoryMessage;
 use crate::message::history::HistoryConfirm;
 use crate::series::Kind;
@@ -61,8 +61,11 @@ impl History {
         items.extend(self.unwritten_copies());
         let (durable, returns) = (self.storing.durable, &self.returns);
         let is_free = |release: &mut Release| release.after <= durable && !returns.has(&release.chain);
-        let free = self.storing.releases.extract_if(.., is_free);
-        items.extend(free.map(|Release { chain, places, .. }| Keep::Release { chain, places }));
+        for Release { chain, mut places, .. } in self.storing.releases.extract_if(.., is_free) {
+            // Its gateway may have sent a piece again meanwhile.
+            places.retain(|place| self.copies.get(&chain).is_none_or(|copy| !copy.contains(*place)));
+            items.push(Keep::Release { chain, places });
+        }
         if !self.storing.releases.is_empty() {
             self.keep_soon(cx);
         }
@@ -97,6 +100,13 @@ impl History {
         }
     }
 
+    /// No copy of this chain leaves the disk before all that is in the own tail now is durable.
+    pub(super) fn delay_releases(&mut self, chain: &Voter) {
+        for release in self.storing.releases.iter_mut().filter(|release| release.chain == *chain) {
+            release.after = self.last;
+        }
+    }
+
     fn unwritten_tail(&mut self, cx: &mut Cx<'_>) -> Vec<Keep> {
         if !self.fresh.is_empty() {
             self.cut(cx);
@@ -119,10 +129,14 @@ impl History {
         cx.fx.push(Effect::Keep { seq: self.seq, items });
     }
 
-    pub(super) fn keep_block(&mut self, cx: &mut Cx<'_>, block: Arc<Block>) {
+    /// Has consecutive blocks of one chain written. They are one write, so that none is stored without those before it.
+    pub(super) fn keep_blocks(&mut self, cx: &mut Cx<'_>, blocks: &[Arc<Block>], inventory: Option<Inventory>) {
         self.seq += 1;
-        self.keeping.insert(self.seq, Arc::clone(&block));
-        cx.fx.push(Effect::Keep { seq: self.seq, items: vec![Keep::Block(block)] });
+        let items = blocks.iter().cloned().map(Keep::Block).chain(inventory.map(Keep::Inventory)).collect();
+        if let Some(last) = blocks.last() {
+            self.keeping.insert(self.seq, Arc::clone(last));
+        }
+        cx.fx.push(Effect::Keep { seq: self.seq, items });
     }
 
     /// The driver has kept something, or could not.
@@ -172,7 +186,8 @@ impl History {
             self.storing.durable = self.storing.durable.max(head.covers);
             self.drop_covered(head.covers);
             self.sums_up &= block.header.kind == Kind::Raw;
-            self.sum_up(cx);
+            self.inventory.insert_up_to((chain.store, head.covers));
+            self.continue_chain(cx);
         } else {
             self.on_covered(cx, &chain, head.covers);
         }

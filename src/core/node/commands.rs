@@ -72,6 +72,9 @@ impl Node {
         if self.is_shut_out() {
             return Some(RefusedCommand::NotAdmitted(NotAdmitted::Removed));
         }
+        if self.history.as_ref().is_some_and(History::refuses_writes) {
+            return Some(RefusedCommand::HistoryBehind);
+        }
         for (channel, reading) in readings {
             if channel.is_system() {
                 return Some(RefusedCommand::SystemChannel(channel.clone()));

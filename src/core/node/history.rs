@@ -25,6 +25,13 @@ impl Node {
         valid.for_each(|(channel, reading)| history.take(cx, channel, reading));
     }
 
+    /// Keeps readings of sources, which cannot be refused.
+    pub(super) fn keep_sensed(&mut self, cx: &mut Cx<'_>, readings: &[(Channel, Reading)]) {
+        if self.history.as_mut().is_some_and(|history| history.admit_sensed(cx.now.mono, readings.len())) {
+            self.keep_readings(cx, readings);
+        }
+    }
+
     #[inline(never)]
     pub(super) fn on_history_message(&mut self, cx: &mut Cx<'_>, link: LinkId, message: HistoryMessage) {
         let Some(from) = self.sender_on(link) else { return };
@@ -61,6 +68,9 @@ impl Node {
         let Some(history) = self.history.as_mut().filter(|_| self.sharing.start().is_some()) else {
             return refuse(cx, request, RefusedCommand::NotStored("this gateway keeps no history now".to_owned()));
         };
+        if history.refuses_writes() {
+            return refuse(cx, request, RefusedCommand::HistoryBehind);
+        }
         let before = history.last();
         for (channel, samples) in samples {
             history.take_samples(cx, (self.me.node.clone(), channel), samples);

@@ -261,7 +261,7 @@ impl Node {
             Event::Computed { done } => self.on_computed(cx, *done),
             Event::Told { letter, outcome } => self.on_told(cx, &letter, outcome),
             Event::Sensed { readings } => {
-                self.keep_readings(cx, &readings);
+                self.keep_sensed(cx, &readings);
                 self.sharing.on_sensed(cx, readings);
             }
             Event::Ailing { reasons } => self.sharing.say_health(cx, reasons),

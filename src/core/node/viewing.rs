@@ -51,6 +51,8 @@ impl Node {
             refusals: self.sessions.refusals(now.mono),
             breaking: self.sessions.breaking(now.mono),
             forks: groups.filter_map(|group| Some((group.id().clone(), *group.fork()?))).collect(),
+            history_refuses: self.history.as_ref().is_some_and(crate::history::History::refuses_writes),
+            history_dropped: self.history.as_ref().map_or(0, |history| history.dropped(now.mono)),
             history: self.history.as_ref().and_then(|history| history.trouble().map(str::to_owned)),
         }
     }

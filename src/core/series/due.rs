@@ -70,11 +70,16 @@ impl Slot {
 
 /// What is due next in a chain with these blocks, whose payloads are all held.
 pub fn due(blocks: &[Mark], now: Wall) -> Option<Due> {
-    RULES.iter().find_map(|rule| rule.due(blocks, now))
+    all_due(blocks, now).into_iter().next()
+}
+
+/// All minutes that are due, in the order of time; if there are none, all hours.
+pub fn all_due(blocks: &[Mark], now: Wall) -> Vec<Due> {
+    RULES.iter().map(|rule| rule.due(blocks, now)).find(|due| !due.is_empty()).unwrap_or_default()
 }
 
 impl Rule {
-    fn due(&self, blocks: &[Mark], now: Wall) -> Option<Due> {
+    fn due(&self, blocks: &[Mark], now: Wall) -> Vec<Due> {
         let mut slots: BTreeMap<u64, Slot> = BTreeMap::new();
         for block in blocks.iter().filter(|block| block.kind == self.of || block.kind == self.kind) {
             let within = block.from.as_millis() / self.slot..=block.to.as_millis() / self.slot;
@@ -89,9 +94,14 @@ impl Rule {
                 }
             }
         }
+        let next = |due: &Due| self.first_due(&slots, due.to.as_millis() / self.slot, now);
+        std::iter::successors(self.first_due(&slots, 0, now), next).collect()
+    }
+
+    fn first_due(&self, slots: &BTreeMap<u64, Slot>, from: u64, now: Wall) -> Option<Due> {
         let group = |slot: u64| slot * self.slot / self.group;
         let is_over = |slot: u64| group(slot) < now.as_millis() / self.group;
-        let first = *slots.iter().find(|(number, slot)| slot.is_outdated() && is_over(**number))?.0;
+        let first = *slots.range(from..).find(|(number, slot)| slot.is_outdated() && is_over(**number))?.0;
         let (mut last, mut count) = (first, 0);
         for (number, slot) in slots.range(first..).take_while(|(number, _)| group(**number) == group(first)) {
             count += slot.count;

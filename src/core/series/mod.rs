@@ -24,12 +24,14 @@ use std::ops::Range;
 
 pub use block::{Header, Kind, Sealed};
 pub use due::{Due, Mark, due};
+pub(crate) use payload::count;
 pub use picker::Picker;
 pub use rows::{Row, Span, Summary, coarser, fuller, rows};
 pub use sample::Sample;
 #[doc(hidden)]
 pub use {
     detail::{Detail, has_details},
+    due::all_due,
     rows::{coarser_by, rows_by},
     summarizer::{Profile, Summarizer},
 };

@@ -93,6 +93,13 @@ pub fn unpack<R: Record>(
     channels(bytes, named(wanted), None)?.collect()
 }
 
+/// The number of records, from the directory alone; 0 if that cannot be read.
+pub fn count(bytes: &[u8]) -> usize {
+    let Some(Ok(contents)) = bytes.get(2..).map(|mut rest| Contents::take(&mut rest)) else { return 0 };
+    let columns = contents.channels.iter().filter_map(|entry| contents.times.get(entry.times));
+    columns.fold(0usize, |sum, [records, _]| sum.saturating_add(*records)).min(records_max(bytes.len()))
+}
+
 /// Judges channels by their names.
 pub fn named(
     mut wanted: impl FnMut(&NodeId, &Channel) -> bool,

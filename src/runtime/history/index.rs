@@ -1,6 +1,6 @@
 //! What blocks there are and where they stand, in memory: to find an hour of a year takes no reading.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::history::damage::Damage;
 use crate::history::headers::{Line, Spot};
@@ -47,6 +47,8 @@ struct Segment {
     to: Wall,
 }
 
+const DAY_MS: u64 = 24 * 3_600_000;
+
 /// Shares of the room: minutes and hours outlast the samples that they sum up.
 const SHARES: [(Kind, f64); 3] = [(Kind::Raw, 0.6), (Kind::Minute, 0.3), (Kind::Hour, 0.1)];
 
@@ -57,6 +59,10 @@ pub(super) struct Index {
     /// The latest life in each. Of two stores of one gateway, that with the later one is the newer.
     lives: Vec<Hlc>,
     blocks: BTreeMap<(u32, u64), Entry>,
+    /// The blocks by their earliest time: those of a day at most, and longer ones.
+    by_time: [BTreeSet<(Wall, (u32, u64))>; 2],
+    /// The longest time of a block in each of the two, in milliseconds.
+    longest: [u64; 2],
     segments: BTreeMap<u32, Segment>,
     /// Length of the file of headers.
     pub headers: u64,
@@ -66,8 +72,10 @@ pub(super) struct Index {
 
 impl Index {
     /// Adds a file of payloads, or says how long it is by now.
-    pub fn set_segment(&mut self, number: u32, bytes: u64) {
-        self.segments.entry(number).or_default().bytes = bytes;
+    pub fn set_segment(&mut self, number: u32, bytes: u64, kind: Option<Kind>) {
+        let segment = self.segments.entry(number).or_default();
+        segment.bytes = bytes;
+        segment.kind = kind;
     }
 
     /// Adds a block. Its payload counts only if the file is there that it should stand in.
@@ -90,7 +98,15 @@ impl Index {
         self.lives.resize(self.chains.len(), Hlc::default());
         self.lives[chain] = self.lives[chain].max(line.block.covers.life);
         self.damage.remove(&entry.key);
-        self.blocks.insert(entry.key, entry);
+        if let Some(old) = self.blocks.insert(entry.key, entry) {
+            for blocks in &mut self.by_time {
+                blocks.remove(&(old.from, old.key));
+            }
+        }
+        let length = entry.to.as_millis().saturating_sub(entry.from.as_millis());
+        let class = usize::from(length > DAY_MS);
+        self.by_time[class].insert((entry.from, entry.key));
+        self.longest[class] = self.longest[class].max(length);
     }
 
     /// Notes the block before this one as damaged if its header is missing.
@@ -171,22 +187,31 @@ impl Index {
     }
 
     /// All blocks that tell of a time from this one until before the other, with their chain and number. Of one chain
-    /// alone if there is one.
+    /// alone if there is one. In no particular order.
     pub fn overlapping(&self, from: Wall, to: Wall, of: Option<&Voter>) -> impl Iterator<Item = ((u32, u64), Entry)> {
         let of = of.map(|of| self.chains.iter().position(|chain| chain == of));
         let is_meant = move |chain: u32| of.is_none_or(|of| of == Some(chain as usize));
-        let overlaps = move |entry: &Entry| entry.from < to && entry.to >= from;
-        self.blocks
-            .iter()
-            .filter(move |((chain, _), entry)| is_meant(*chain) && overlaps(entry))
-            .map(|(at, e)| (*at, *e))
+        let all = [0, 1].into_iter().flat_map(move |class| self.in_order(class, from, to));
+        all.filter(move |entry| is_meant(entry.key.0)).map(|entry| (entry.key, *entry))
+    }
+
+    fn in_order(&self, class: usize, from: Wall, to: Wall) -> impl Iterator<Item = &Entry> {
+        let first = Wall::from_millis(from.as_millis().saturating_sub(self.longest[class]));
+        let keys = self.by_time[class].range((first, (0, 0))..).take_while(move |(begin, _)| *begin < to);
+        keys.map(|(_, key)| &self.blocks[key]).filter(move |entry| entry.to >= from)
+    }
+
+    /// The first time from this one on that is within a block.
+    pub fn next_time(&self, from: Wall) -> Option<Wall> {
+        let first = |class| self.in_order(class, from, Wall::from_millis(u64::MAX)).next();
+        [0, 1].into_iter().filter_map(first).map(|entry| entry.from.max(from)).min()
     }
 
     /// The blocks with samples from one time until before another, by their numbers.
     pub fn between(&self, from: Wall, to: Wall, of: Option<&Voter>) -> Vec<Entry> {
         let raw = |entry: &Entry| entry.kind == Kind::Raw && entry.payload.is_some();
         let mut found: Vec<_> = self.overlapping(from, to, of).filter(|(_, entry)| raw(entry)).collect();
-        found.sort_by_key(|((_, number), _)| *number);
+        found.sort_by_key(|((chain, number), _)| (*number, *chain));
         found.into_iter().map(|(_, entry)| entry).collect()
     }
 

@@ -3,6 +3,7 @@
 //! ```text
 //! tail-0, tail-1      pieces that are in no block yet: see `tail`
 //! copies-0, copies-1  the same of the gateways whose keeper this one is
+//! inventory           which pieces the own blocks have, so that none is taken twice
 //! thinned             the numbers of the files of payloads that were deleted to make room
 //! headers             a line for each block, for ever: see `headers`
 //! payloads-000001 …   payloads, one behind the other: samples, or rows of minutes, or of hours
@@ -25,6 +26,7 @@ mod sealed;
 mod sums;
 mod tail;
 mod unsealed;
+mod write;
 mod written;
 #[cfg(test)]
 mod tests;
@@ -33,19 +35,16 @@ use std::io;
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, RwLock};
 
-use tracing::{info, warn};
-
 use crate::live_rules::LiveRules;
 use crate::storage::disk_bytes;
 use sensorctl_core::id::{RegionId, Voter};
 use sensorctl_core::keeping::{Block, Keep};
-use sensorctl_core::series::{Kind, has_details};
+use sensorctl_core::series::{Due, Kind};
 use sensorctl_core::time::Wall;
 
 #[doc(hidden)]
 pub use damage::Damage;
 use folder::Folder;
-use headers::{Line, Spot};
 use index::Index;
 pub use read::SeriesFilter;
 pub use sums::SummaryQuery;
@@ -55,9 +54,7 @@ pub use unsealed::Unsealed;
 
 /// Room for a history if nobody says otherwise.
 pub const SIZE_MAX: u64 = 1 << 30;
-/// So many files of payloads make a full history: it loses that part of itself at a time.
-const SEGMENTS: u64 = 64;
-const SEGMENT_BYTES_MAX: u64 = 16 << 20;
+const INVENTORY: &str = "inventory";
 
 /// A gateway's history. Cheap to clone; all clones are the same.
 ///
@@ -73,6 +70,8 @@ struct Inner {
     index: Mutex<Index>,
     /// Held by whoever writes.
     tails: Mutex<Tails>,
+    /// What is known to be due for summing up, the next one last. To find it takes a pass over all blocks.
+    due: Mutex<Vec<Due>>,
     /// The rules that say how each channel is summed up, and the region that they are applied to.
     profiles: RwLock<Option<(LiveRules, RegionId)>>,
 }
@@ -110,17 +109,22 @@ impl History {
 
     fn write_down(&self, tails: &mut Tails, items: &[Keep]) -> io::Result<()> {
         let (mut own, mut copies, mut has_released) = (Vec::new(), Vec::new(), false);
+        let blocks = items.iter().filter_map(|item| if let Keep::Block(block) = item { Some(&**block) } else { None });
+        self.write_blocks(&blocks.collect::<Vec<&Block>>())?;
         for item in items {
             match item {
                 Keep::Tail(new) => own.extend(new.iter().map(|piece| ((), Arc::clone(piece)))),
                 Keep::Block(block) => {
-                    self.write_block(block)?;
                     if block.chain() == self.0.me {
                         tails.own.cover(block.covers);
                         own.retain(|((), piece)| piece.place > block.covers);
                     }
                 }
                 Keep::Copy { chain, pieces } => copies.extend(pieces.iter().map(|it| (chain.clone(), Arc::clone(it)))),
+                Keep::Inventory(inventory) => {
+                    // The blocks are durable, and must not be sealed again. An outdated inventory costs only duplicates.
+                    let _ = self.0.folder.replace(INVENTORY, &serde_json::to_vec(inventory)?, None);
+                }
                 Keep::Release { chain, places } => {
                     places.iter().for_each(|place| has_released |= tails.copies.remove(chain, *place));
                 }
@@ -137,42 +141,6 @@ impl History {
         if !copies.is_empty() || has_released {
             let bytes = tails.copies.write(&self.0.folder, copies)?;
             self.index().written.add(bytes as u64);
-        }
-        Ok(())
-    }
-
-    /// The payload goes first: a header promises that it is there.
-    fn write_block(&self, block: &Block) -> io::Result<()> {
-        let (folder, mut payload) = (&self.0.folder, None);
-        if let Some(bytes) = &block.payload {
-            let bytes_max = (self.0.size_max / SEGMENTS).min(SEGMENT_BYTES_MAX);
-            let (segment, at) = self.index().room(block.header.kind, bytes_max);
-            folder.write_at(&payloads(segment), at, bytes)?;
-            let mut index = self.index();
-            index.set_segment(segment, at + bytes.len() as u64);
-            index.written.add(bytes.len() as u64);
-            payload = Some((segment, at));
-        }
-        let has_details = block.header.kind != Kind::Raw && block.payload.as_deref().is_some_and(has_details);
-        let line = Line {
-            block: Block { header: block.header.clone(), covers: block.covers, payload: None },
-            payload,
-            has_details,
-        };
-        let (at, bytes) = (self.index().headers, line.write());
-        folder.write_at(headers::FILE, at, &bytes)?;
-        let mut index = self.index();
-        index.headers += bytes.len() as u64;
-        index.written.add(bytes.len() as u64);
-        index.insert(&line, Spot { at, length: bytes.len() as u32 });
-        index.find_hole_before(&block.header);
-        while index.bytes() > self.0.size_max {
-            let Some(oldest) = index.thin() else { break };
-            info!(file = payloads(oldest), "the history is full: its oldest readings are deleted");
-            // A file that stays is found by the next start.
-            if let Err(error) = damage::note_thinned(folder, [oldest]).and(folder.remove(&payloads(oldest))) {
-                warn!(file = payloads(oldest), err = %error, "cannot be deleted");
-            }
         }
         Ok(())
     }

@@ -11,7 +11,7 @@ use crate::history::folder::Folder;
 use crate::history::headers::Spot;
 use crate::history::index::{Entry, Index};
 use crate::history::tail::Tail;
-use crate::history::{History, Inner, Tails, damage, headers};
+use crate::history::{History, INVENTORY, Inner, Tails, damage, headers};
 use crate::storage::Depth;
 use sensorctl_core::id::{NodeId, StoreId, Voter};
 use sensorctl_core::keeping::{Block, RecoveredHistory};
@@ -54,14 +54,23 @@ impl History {
         newest.values().filter(|block| block.header.node == me.node).for_each(|block| tails.own.cover(block.covers));
         let heads = newest.into_iter().map(|(chain, block)| (chain, block.head())).collect();
         let tail = tails.own.pieces().map(|((), piece)| Arc::clone(piece)).collect();
-        let mut found = RecoveredHistory { heads, tail, copies: BTreeMap::new() };
+        let inventory = folder.read(INVENTORY).ok().and_then(|json| serde_json::from_slice(&json).ok());
+        let mut found =
+            RecoveredHistory { heads, tail, copies: BTreeMap::new(), inventory: inventory.unwrap_or_default() };
         for (chain, piece) in tails.copies.pieces() {
             found.copies.entry(chain.clone()).or_default().push(Arc::clone(piece));
         }
         let after_holes = index.after_holes();
         let (index, tails) = (Mutex::new(index), Mutex::new(tails));
-        let history =
-            Self(Arc::new(Inner { me: me.clone(), folder, size_max, index, tails, profiles: RwLock::default() }));
+        let history = Self(Arc::new(Inner {
+            me: me.clone(),
+            folder,
+            size_max,
+            index,
+            tails,
+            due: Mutex::default(),
+            profiles: RwLock::default(),
+        }));
         for block in after_holes.into_iter().filter_map(|entry| history.load(entry)) {
             history.index().find_hole_before(&block.header);
         }
@@ -83,7 +92,7 @@ impl Contents {
         let mut contents = Self::default();
         for (name, bytes) in folder.list()? {
             if let Some(number) = name.strip_prefix("payloads-").and_then(|number| number.parse().ok()) {
-                contents.index.set_segment(number, bytes);
+                contents.index.set_segment(number, bytes, None);
             }
         }
         let file = match folder.read(headers::FILE) {

@@ -146,8 +146,7 @@ impl History {
     /// The first time from this one on of which anything may be held.
     #[doc(hidden)]
     pub fn next_time(&self, from: Wall, unsealed: &Unsealed) -> Option<Wall> {
-        let sealed =
-            self.index().overlapping(from, Wall::from_millis(u64::MAX), None).map(|(_, it)| it.from.max(from)).min();
+        let sealed = self.index().next_time(from);
         sealed.into_iter().chain(unsealed.next_time(from)).min()
     }
 

@@ -73,7 +73,12 @@ impl History {
     /// Sums up what is due of this gateway's own chain.
     pub fn sum_up(&self, now: Wall) -> Option<Sealed> {
         let me = &self.0.me;
-        let due = series::due(&self.index().current_marks(me), now)?;
+        let mut pending = self.0.due.lock().expect("no holder panics");
+        if pending.is_empty() {
+            let marks = self.index().current_marks(me);
+            pending.extend(series::all_due(&marks, now).into_iter().rev());
+        }
+        let due = pending.pop()?;
         let all = SummaryQuery { wanted: &|_, _| true, recent: &Series::new() };
         Some(due.seal(&self.rows_of(due, due.kind, Some(me), &all)))
     }
@@ -217,8 +222,9 @@ fn stretches(index: &Index, time: Due, chain: Option<&Voter>, question: &Summary
     let length = if time.kind == Kind::Hour { DAY } else { HOUR };
     let (first, last) = (time.from.as_millis() / length, time.to.as_millis().saturating_sub(1) / length);
     let mut slots: BTreeMap<u64, BTreeMap<u32, Known>> = (first..=last).map(|slot| (slot, BTreeMap::new())).collect();
-    // Of one chain, the blocks come in their order.
-    for ((chain, _), entry) in index.overlapping(time.from, time.to, chain) {
+    let mut blocks: Vec<_> = index.overlapping(time.from, time.to, chain).collect();
+    blocks.sort_unstable_by_key(|(key, _)| *key);
+    for ((chain, _), entry) in blocks {
         let within = (entry.from.as_millis() / length).max(first)..=(entry.to.as_millis() / length).min(last);
         for slot in within {
             let known = slots.entry(slot).or_default().entry(chain).or_default();

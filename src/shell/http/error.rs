@@ -122,7 +122,7 @@ impl From<RefusedCommand> for Failure {
             | RefusedCommand::NoVoters(_)
             | RefusedCommand::NotOfRegion(..)
             | RefusedCommand::LastRegion(_) => (StatusCode::CONFLICT, "refused"),
-            RefusedCommand::TooManyProbes => (StatusCode::SERVICE_UNAVAILABLE, BUSY),
+            RefusedCommand::TooManyProbes | RefusedCommand::HistoryBehind => (StatusCode::SERVICE_UNAVAILABLE, BUSY),
             RefusedCommand::NoTurn => (StatusCode::SERVICE_UNAVAILABLE, "no_turn"),
             RefusedCommand::DiskBehind
             | RefusedCommand::NotStored(_)

@@ -14,6 +14,7 @@ use tokio::sync::{mpsc, oneshot};
 use crate::formats::{Readings, arrival};
 use crate::intake::diagnosis::Diagnoser;
 use sensorctl_core::event::{Ack, Command, Reply};
+use sensorctl_core::history::History;
 use sensorctl_core::time::{Mono, Wall};
 use sensorctl_runtime::runner::{AskError, NodeHandle};
 use sensorctl_runtime::task;
@@ -24,6 +25,11 @@ const DELAY_SHOWN: Duration = Duration::from_secs(60);
 
 /// How long the disk may take.
 const DISK_TIMEOUT: Duration = Duration::from_secs(180);
+
+/// Writes of at least this many readings wait while the history is behind, for so many pauses at most.
+const BULK_READINGS: usize = 64;
+const THROTTLE_PAUSES: u32 = 400;
+const THROTTLE_PAUSE: Duration = Duration::from_millis(20);
 
 /// Readings of a source on their way to the node.
 pub struct Sensed {
@@ -70,6 +76,14 @@ impl Intake {
     /// # Errors
     /// [`AskError::Stopped`] if the node has stopped, or is about to.
     pub async fn put(&self, mut readings: Readings, ack: Ack) -> Result<oneshot::Receiver<Reply>, AskError> {
+        if readings.len() >= BULK_READINGS {
+            for _ in 0..THROTTLE_PAUSES {
+                if !is_congested(&self.node).await? {
+                    break;
+                }
+                tokio::time::sleep(THROTTLE_PAUSE).await;
+            }
+        }
         self.units.apply(&mut readings);
         self.diagnoser.mark(&mut readings);
         let answered = self.node.order(Command::Put { readings, ack }).await?;
@@ -135,6 +149,9 @@ async fn reply(node: NodeHandle, question: SourceQuery) {
     // Whoever does not wait any more has stopped, as a node has that does not answer.
     match question {
         SourceQuery::Past(answer) => {
+            while is_congested(&node).await.unwrap_or(false) && !node.is_leaving() {
+                tokio::time::sleep(THROTTLE_PAUSE).await;
+            }
             if node.inspect(|_, _| ()).await.is_ok() && !node.is_leaving() {
                 let _ = answer.send(());
             }
@@ -143,6 +160,10 @@ async fn reply(node: NodeHandle, question: SourceQuery) {
             let _ = answer.send(is_kept(&node).await.unwrap_or(false));
         }
     }
+}
+
+async fn is_congested(node: &NodeHandle) -> Result<bool, AskError> {
+    node.inspect(|node, _| node.history().is_some_and(History::is_congested)).await
 }
 
 /// Whether everything that the node has taken is on disk.

@@ -117,6 +117,13 @@ impl Health {
         if let Some(why) = &condition.history {
             reasons.push(format!("its history is paused, and goes on by itself once it can be written: {why}"));
         }
+        if condition.history_refuses {
+            reasons.push("it refuses writes until its history has stored those that wait: check its disk".to_owned());
+        }
+        if condition.history_dropped > 0 {
+            let count = condition.history_dropped;
+            reasons.push(format!("{count} readings of its sources are not in the history, which could not store them"));
+        }
         reasons.extend(self.damage());
         let delay = self.intake.delay();
         if delay > INTAKE_DELAY_MAX {

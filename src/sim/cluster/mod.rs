@@ -310,6 +310,7 @@ impl Cluster {
     fn perform(&mut self, m: usize, effect: Effect) {
         let at = self.queue.now();
         self.trace.effect(at, self.members[m].id.as_str(), &effect);
+        self.check_confirmation(m, &effect);
         match effect {
             Effect::Dial { addr } => self.dial(m, addr),
             Effect::Send { link, message, notify } => self.send(m, link, message, notify),

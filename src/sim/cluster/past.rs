@@ -6,8 +6,10 @@ use std::time::Duration;
 
 use crate::cluster::state::{Cluster, Gateway};
 use crate::oracles::history::{Times, times};
+use sensorctl_core::effect::Effect;
 use sensorctl_core::event::Event;
 use sensorctl_core::id::Voter;
+use sensorctl_core::message::{HistoryMessage, Message};
 use sensorctl_core::params::HistoryParams;
 use sensorctl_core::series::Kind;
 
@@ -36,7 +38,10 @@ impl Cluster {
     fn keep_next(&mut self, m: usize, up_to: u64) -> Option<u64> {
         let member = &mut self.members[m];
         let (oracle, mut answer) = (&mut self.oracles.history, Ok(()));
-        let seq = member.disk.keep_next(&member.voter, up_to, |past, items| answer = oracle.kept(past, items));
+        let seq = member.disk.keep_next(&member.voter, up_to, |past, items| {
+            oracle.copied(&member.voter, items);
+            answer = oracle.kept(past, items);
+        });
         self.check("history", answer);
         seq
     }
@@ -73,6 +78,16 @@ impl Cluster {
         all
     }
 
+    /// Checks what a gateway confirms against its disk.
+    pub(super) fn check_confirmation(&mut self, m: usize, effect: &Effect) {
+        if let Effect::Send { message, .. } = effect
+            && let Message::History(HistoryMessage::HistoryConfirm(confirm)) = message
+        {
+            let answer = self.oracles.history.confirmed(&self.members[m].voter, confirm);
+            self.check("copies on disk", answer);
+        }
+    }
+
     /// A gateway has acknowledged a write.
     pub(super) fn on_acknowledged(&mut self, m: usize, request: u64) {
         let Some(group) = self.members[m].node.as_ref().and_then(|node| node.group()) else { return };
@@ -94,6 +109,10 @@ impl Cluster {
     pub(super) fn ill_kept(&self) -> Option<(&'static str, String)> {
         if !self.plan.scenario.history {
             return None;
+        }
+        let duplicate = |member: &Gateway| self.oracles.history.duplicate(&member.voter, &member.disk.past);
+        if let Some(why) = self.members.iter().find_map(duplicate) {
+            return Some(("stored once", why));
         }
         let held: Vec<Times> = (0..self.members.len()).map(|m| self.kept_by(m)).collect();
         let is_flat = !self.is_hierarchical();

@@ -5,14 +5,17 @@
 //!
 //! An acknowledged reading survives all faults that its level names, however new it is and whatever struck before. In the
 //! end its own gateway holds it, and the database of the outputs has it.
+//!
+//! No chain stores a reading more often than its sensor gave it, and a keeper confirms only what its disk has.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::oracles::OracleResult;
 use sensorctl_core::event::{Ack, Command, Event};
 use sensorctl_core::id::{Hash, NodeId, Voter};
-use sensorctl_core::keeping::{Keep, MemoryHistory};
+use sensorctl_core::keeping::{Keep, MemoryHistory, TailPosition};
 use sensorctl_core::ledger::document::{Chain, Document};
+use sensorctl_core::message::history::{HistoryConfirm, Medium};
 use sensorctl_core::series;
 use sensorctl_core::series::{Header, Kind, Row, Series, Source, Span, Table};
 use sensorctl_core::time::Wall;
@@ -72,6 +75,10 @@ pub struct History {
     excused: Times,
     /// Id of every block that was durable anywhere.
     sealed: BTreeMap<(Voter, u64), Hash>,
+    /// How far blocks cover the tail of each chain.
+    covered: BTreeMap<Voter, TailPosition>,
+    /// The copies that each store has written.
+    copied: BTreeSet<(Voter, Voter, TailPosition)>,
     /// When a fault struck or ended last.
     disturbed: Option<u64>,
 }
@@ -144,14 +151,17 @@ impl History {
     /// # Errors
     /// If no sensor has said it, or a block does not fit into its chain.
     pub fn kept(&mut self, past: &MemoryHistory, items: &[Keep]) -> OracleResult {
+        let mut previous = None;
         for item in items {
             match item {
                 Keep::Tail(pieces) | Keep::Copy { pieces, .. } => {
                     pieces.iter().try_for_each(|piece| self.invented(&piece.samples))?;
                 }
-                Keep::Release { .. } => {}
+                Keep::Release { .. } | Keep::Inventory(_) => {}
                 Keep::Block(block) => {
-                    self.fits(past, &block.header)?;
+                    self.fits(past, &block.header, previous.replace(block.header.id()))?;
+                    let covered = self.covered.entry(block.chain()).or_default();
+                    *covered = block.covers.max(*covered);
                     let payload = block.payload.as_deref().filter(|payload| block.header.holds(payload));
                     let payload = payload.ok_or("a block has another payload than its header says")?;
                     match block.header.kind {
@@ -164,14 +174,54 @@ impl History {
         Ok(())
     }
 
-    fn fits(&mut self, past: &MemoryHistory, header: &Header) -> OracleResult {
+    /// The disk of `keeper` has written these.
+    pub(crate) fn copied(&mut self, keeper: &Voter, items: &[Keep]) {
+        for item in items {
+            if let Keep::Copy { chain, pieces } = item {
+                self.copied.extend(pieces.iter().map(|piece| (keeper.clone(), chain.clone(), piece.place)));
+            }
+        }
+    }
+
+    /// A keeper confirms pieces. Fails if it claims one for its disk that it has not written, and that is in no block.
+    pub(crate) fn confirmed(&self, keeper: &Voter, confirm: &HistoryConfirm) -> OracleResult {
+        let HistoryConfirm { chain, places, medium } = confirm;
+        if *medium == Medium::Memory || chain.node == keeper.node {
+            return Ok(());
+        }
+        let covered = self.covered.get(chain).copied().unwrap_or_default();
+        let is_durable = |place| place <= covered || self.copied.contains(&(keeper.clone(), chain.clone(), place));
+        match places.iter().find(|place| !is_durable(**place)) {
+            Some(place) => {
+                Err(format!("{} confirms {place:?} of {}, which is not on its disk", keeper.node, chain.node))
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// A reading that the chain of `store` has more often than its sensor gave it.
+    pub(crate) fn duplicate(&self, store: &Voter, past: &MemoryHistory) -> Option<String> {
+        let blocks = || past.blocks.values().filter(|block| block.chain() == *store && block.header.kind == Kind::Raw);
+        let covered = blocks().map(|block| block.covers).max().unwrap_or_default();
+        let tail = past.tail.iter().filter(|piece| piece.place > covered).map(|piece| piece.samples.as_slice());
+        let mut counts = BTreeMap::<_, usize>::new();
+        for reading in blocks().filter_map(|block| block.payload.as_deref()).chain(tail).flat_map(times) {
+            *counts.entry(reading).or_default() += 1;
+        }
+        let given = |reading: &(Source, Wall)| self.said.get(reading).map_or(0, |said| said.values.len());
+        let (((origin, channel), time), count) = counts.into_iter().find(|(reading, count)| *count > given(reading))?;
+        Some(format!("the chain of {} has {origin}/{channel} of {time:?} {count} times", store.node))
+    }
+
+    /// `previous` is the block before it in the same write.
+    fn fits(&mut self, past: &MemoryHistory, header: &Header, previous: Option<Hash>) -> OracleResult {
         let (chain, number) = (Voter { node: header.node.clone(), store: header.store }, header.number);
         let id = header.id();
         if *self.sealed.entry((chain.clone(), number)).or_insert(id) != id {
             return Err(format!("{chain:?} has two blocks with number {number}"));
         }
         let before = past.blocks.get(&(chain.clone(), number - 1)).map(|block| block.header.id());
-        let parent = if number == 1 { Some(Header::no_parent()) } else { before };
+        let parent = if number == 1 { Some(Header::no_parent()) } else { previous.or(before) };
         if parent != Some(header.parent) {
             return Err(format!("block {number} of {chain:?} does not follow {parent:?}, which is held before it"));
         }
@@ -286,7 +336,7 @@ mod tests {
     use super::*;
     use crate::oracles::samples::voter;
     use sensorctl_core::id::{Channel, RequestId};
-    use sensorctl_core::keeping::{Block, TailPosition};
+    use sensorctl_core::keeping::Block;
     use sensorctl_core::reading::Reading;
     use sensorctl_core::series::{Sample, pack};
 

@@ -205,3 +205,73 @@ fn who_lacks_a_block_does_not_answer_for_it() {
     world.tamper = Box::new(|_, _, message| Some(message));
     world.run_until(SECONDS(60), |w| holds(w, "gw-2"));
 }
+
+fn wait(world: &mut World, seconds: u64) {
+    let end = world.now.mono + SECONDS(seconds);
+    world.run_until(SECONDS(seconds + 60), |w| w.now.mono >= end);
+}
+
+#[test]
+fn restarts_do_not_multiply_readings() {
+    let mut world = began();
+    sense(&mut world, "gw-1", "temp", START + 10, None);
+    world.run_until(SECONDS(3), |w| THREE.iter().all(|node| times(w, node, "gw-1", "temp").len() == 1));
+    // Both keepers give the reading back.
+    restart(&mut world, "gw-1");
+    for _ in 0..4 {
+        wait(&mut world, 70);
+        THREE.iter().for_each(|node| restart(&mut world, node));
+    }
+    wait(&mut world, 70);
+    let stored = |node: &str| world.pasts[node].tail.iter().map(|piece| series::count(&piece.samples)).sum::<usize>();
+    assert_eq!(THREE.map(stored), [1, 0, 0]);
+}
+
+#[test]
+fn a_dead_holder_does_not_delay_fetching() {
+    let mut world = began();
+    world.kill("gw-3");
+    (1..=40).for_each(|day| sense(&mut world, "gw-1", "temp", START - day * 86_400_000, None));
+    sense_much(&mut world, "gw-1", START);
+    wait(&mut world, 10);
+    world.kill("gw-1");
+    wait(&mut world, 20);
+    let voters = BTreeMap::from([(RegionId::new("main").unwrap(), THREE.iter().map(|n| name(n)).collect())]);
+    world.restart_in("gw-3", "main", &voters);
+    assert!(chains(&world, "gw-2")[0].1 > 40);
+    world.run_until(SECONDS(40), |w| chains(w, "gw-3") == chains(w, "gw-2"));
+}
+
+#[test]
+fn a_backlog_refuses_clients_and_counts_what_sensors_lose() {
+    let mut world = began();
+    world.full = Some("gw-1".into());
+    world.tamper = Box::new(|_, _, message| (!matches!(message, Message::History(_))).then_some(message));
+    let reading = |n: u64| {
+        let note = Some(format!("{n:0NOTE_BYTES_MAX$}"));
+        (Channel::new("much").unwrap(), Reading { note, ..Reading::new(1.0, Wall::from_millis(START - n)) })
+    };
+    for (first, end) in [(0, 100_000), (100_000, 100_007)] {
+        world.queue.push_back(("gw-1".into(), Event::Sensed { readings: (first..end).map(reading).collect() }));
+        world.drain();
+    }
+    let condition = world.nodes["gw-1"].condition(world.now);
+    assert!(condition.history_refuses);
+    assert_eq!(condition.history_dropped, 7);
+    world.full = None;
+    world.run_until(SECONDS(180), |w| !w.nodes["gw-1"].history().unwrap().is_congested());
+    assert_eq!(times(&world, "gw-1", "gw-1", "much").len(), 100_000);
+}
+
+#[test]
+fn the_past_of_a_gateway_that_is_gone_returns_to_three_copies() {
+    let all = ["gw-1", "gw-2", "gw-3", "gw-4"];
+    let mut world = World::with_history(&all);
+    world.run_until(SECONDS(40), |w| w.nodes.values().all(|node| node.history().unwrap().members().count() == 4));
+    sense_much(&mut world, "gw-1", START);
+    let copies = |w: &World| all[1..].iter().filter(|node| !chains(w, node).is_empty()).count();
+    wait(&mut world, 10);
+    assert_eq!(copies(&world), 2);
+    world.kill("gw-1");
+    world.run_until(SECONDS(700), |w| copies(w) == 3);
+}

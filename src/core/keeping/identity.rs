@@ -1,0 +1,142 @@
+//! The identity of a segment of a tail, which stays the same when the segment is copied into another tail.
+//!
+//! A [`Piece`] may end with a trailer, behind the payload, where released versions do not look:
+//!
+//! ```text
+//! store, life, number    16, 8 and 8 bytes, little-endian
+//! tag                    8 bytes: `copy-of1`, or `follows1` in the first segment after a start
+//! ```
+
+use serde::{Deserialize, Serialize};
+
+use crate::hlc::Hlc;
+use crate::id::StoreId;
+use crate::keeping::{Piece, TailPosition};
+
+const COPY_OF: &[u8; 8] = b"copy-of1";
+const FOLLOWS: &[u8; 8] = b"follows1";
+/// Ranges in an inventory. Each start of the gateway adds one.
+const RANGES_MAX: usize = 256;
+
+/// The store in which a segment was made, and its position there.
+pub(crate) type SegmentId = (StoreId, TailPosition);
+
+impl Piece {
+    /// The first segment after a start. `previous` is the last one that the store has recovered.
+    pub(crate) fn first(place: TailPosition, samples: Vec<u8>, previous: SegmentId) -> Self {
+        Self { place, samples }.with_trailer(previous, FOLLOWS)
+    }
+
+    /// Of the first segment after a start, the last one that its gateway had recovered.
+    pub(crate) fn previous(&self) -> Option<TailPosition> {
+        self.trailer(FOLLOWS).map(|(_, position)| position)
+    }
+
+    /// The identity of this segment of the tail of `store`.
+    pub(crate) fn id(&self, store: StoreId) -> SegmentId {
+        self.trailer(COPY_OF).unwrap_or((store, self.place))
+    }
+
+    /// True if it was made in another tail, or at another position.
+    pub(crate) fn is_copy(&self) -> bool {
+        self.samples.ends_with(COPY_OF)
+    }
+
+    /// This segment of the tail of `store` at a new position, with the same identity.
+    pub(crate) fn copied_to(&self, place: TailPosition, store: StoreId) -> Self {
+        let copy = Self { place, samples: self.samples.clone() };
+        // Number 0 is a backup's snapshot of samples that were in no segment yet. Two of these may differ.
+        if self.is_copy() || self.place.number == 0 { copy } else { copy.with_trailer((store, self.place), COPY_OF) }
+    }
+
+    fn with_trailer(mut self, (store, position): SegmentId, tag: &[u8; 8]) -> Self {
+        self.samples.extend(store.0.to_le_bytes());
+        self.samples.extend(position.life.bits().to_le_bytes());
+        self.samples.extend(position.number.to_le_bytes());
+        self.samples.extend(tag);
+        self
+    }
+
+    fn trailer(&self, tag: &[u8; 8]) -> Option<SegmentId> {
+        let (rest, number) = self.samples.strip_suffix(tag)?.split_last_chunk()?;
+        let (rest, life) = rest.split_last_chunk()?;
+        let store = StoreId(u128::from_le_bytes(*rest.last_chunk()?));
+        let life = Hlc::from_bits(u64::from_le_bytes(*life));
+        Some((store, TailPosition { life, number: u64::from_le_bytes(*number) }))
+    }
+}
+
+/// The segments that a gateway has sealed into its blocks. It may lack some, which costs duplicates and never readings.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Inventory(Vec<Range>);
+
+/// Consecutive segments.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Range {
+    store: StoreId,
+    life: Hlc,
+    first: u64,
+    last: u64,
+}
+
+impl Inventory {
+    pub(crate) fn contains(&self, (store, TailPosition { life, number }): SegmentId) -> bool {
+        self.0.iter().any(|it| it.store == store && it.life == life && (it.first..=it.last).contains(&number))
+    }
+
+    pub(crate) fn insert(&mut self, (store, TailPosition { life, number }): SegmentId) {
+        self.add(Range { store, life, first: number, last: number });
+    }
+
+    /// Adds a segment and all earlier ones since the same start.
+    pub(crate) fn insert_up_to(&mut self, (store, TailPosition { life, number }): SegmentId) {
+        if number > 0 {
+            self.add(Range { store, life, first: 1, last: number });
+        }
+    }
+
+    fn add(&mut self, mut new: Range) {
+        self.0.retain(|old| {
+            let touches = old.first <= new.last.saturating_add(1) && new.first <= old.last.saturating_add(1);
+            let is_merged = old.store == new.store && old.life == new.life && touches;
+            if is_merged {
+                new.first = new.first.min(old.first);
+                new.last = new.last.max(old.last);
+            }
+            !is_merged
+        });
+        if self.0.len() >= RANGES_MAX {
+            self.0.remove(0);
+        }
+        self.0.push(new);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::series::{Series, pack, unpack};
+
+    fn at(life: u64, number: u64) -> TailPosition {
+        TailPosition { life: Hlc::from_bits(life), number }
+    }
+
+    #[test]
+    fn a_copy_of_a_copy_has_the_identity_of_the_original() {
+        let original = Piece::first(at(2, 1), pack(&Series::new()), (StoreId(1), at(1, 9)));
+        let copy = original.copied_to(at(5, 7), StoreId(1)).copied_to(at(6, 3), StoreId(2));
+        assert_eq!(original.previous(), Some(at(1, 9)));
+        assert_eq!(copy.id(StoreId(3)), original.id(StoreId(1)));
+        assert_eq!(unpack(&copy.samples, |_, _| true), Ok(Series::new()));
+    }
+
+    #[test]
+    fn an_inventory_merges_ranges_and_keeps_gaps() {
+        let mut inventory = Inventory::default();
+        [5, 3, 8, 4].into_iter().for_each(|number| inventory.insert((StoreId(1), at(1, number))));
+        let found: Vec<u64> = (0..10).filter(|number| inventory.contains((StoreId(1), at(1, *number)))).collect();
+        assert_eq!(found, [3, 4, 5, 8]);
+        assert_eq!(inventory.0.len(), 2);
+        assert!(!inventory.contains((StoreId(2), at(1, 3))) && !inventory.contains((StoreId(1), at(2, 3))));
+    }
+}
