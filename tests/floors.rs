@@ -15,7 +15,7 @@ const CORE: Floors = &[
     &["time", "rng", "spelling", "base64_bytes", "id", "hlc", "reading", "pattern", "lookup", "vec_map", "lateness"],
     &["voters", "roster", "state", "fusion", "alarm", "ledger", "system", "replica", "series", "signature"],
     &["message", "hard_state", "keeping", "notice", "work", "event", "effect", "params", "cx", "view", "writes"],
-    &["consensus", "archive", "access", "session", "gossip", "liveness", "history", "queries", "probes"],
+    &["consensus", "archive", "access", "session", "gossip", "liveness", "history", "alerting", "queries", "probes"],
     &["hierarchy"],
     &["node"],
     &["delivery"],

@@ -49,6 +49,7 @@ pub mod session;
 pub mod gossip;
 pub mod liveness;
 pub mod history;
+mod alerting;
 pub mod queries;
 #[doc(hidden)]
 pub mod probes;

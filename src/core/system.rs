@@ -367,6 +367,8 @@ pub const ALARMS: &str = "@alarms";
 pub const TOLD: &str = "@told";
 /// Channel of [`Letters`].
 pub const TELL: &str = "@tell";
+/// Channel of the excursions that the writer has found and no leader has seen.
+pub(crate) const MISSED: &str = "@missed";
 /// The channel of the history that has a record of each correction. No entry has it.
 #[doc(hidden)]
 pub const CORRECTION: &str = "@correction";

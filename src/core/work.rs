@@ -6,7 +6,8 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
-use crate::alarm::look::{Findings, Scene, excursions, look};
+use crate::alarm::limit_units;
+use crate::alarm::look::{Findings, Scene, add_expired, excursions, look};
 use crate::alarm::rule::Checked;
 use crate::fusion::document::{Chosen, Fused, Summary, fuse_region, summarize};
 use crate::fusion::params::Rules;
@@ -77,6 +78,8 @@ pub struct Sights {
     /// The readings of the last look, if a rule needs them, and those that have come since, in order.
     pub before: Vec<(Key, Entry)>,
     pub changes: Vec<(Key, Entry)>,
+    /// Readings that have left the replica for their age.
+    pub expired: Vec<(Key, Entry)>,
 }
 
 /// What the rules of alarms have found.
@@ -225,8 +228,16 @@ impl Sights {
         let (readings, before) = (read(&self.entries), read(&self.before));
         let Self { at, region, fusion: rules, gateways, regions, .. } = &self;
         let scene = Scene { at: *at, region, rules, readings: &readings, gateways, regions };
-        let excursions = excursions(&self.rules, &Scene { readings: &before, ..scene.clone() }, &read(&self.changes));
-        Looked { found: look(&self.rules, &scene), excursions, at: *at, rules: self.rules.clone() }
+        let mut rules = self.rules.to_vec();
+        let mut found = look(&rules, &scene);
+        if limit_units::fix(&mut rules, &found) {
+            found = look(&rules, &scene);
+        }
+        if !self.expired.is_empty() {
+            add_expired(&rules, &Scene { readings: &read(&self.expired), ..scene.clone() }, &mut found);
+        }
+        let excursions = excursions(&rules, &Scene { readings: &before, ..scene }, &read(&self.changes));
+        Looked { found, excursions, at: *at, rules: rules.into() }
     }
 }
 

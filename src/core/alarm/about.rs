@@ -66,6 +66,8 @@ pub enum Cause {
     CannotTell,
     /// More things are wrong by this rule than the list has room for. The value is their number.
     Overflow,
+    /// The gateway reports a problem of its own.
+    Unhealthy,
     /// Something that a newer version knows.
     #[serde(other)]
     Unknown,
@@ -82,6 +84,7 @@ impl Cause {
             Self::Lost => "lost",
             Self::CannotTell => "cannot tell",
             Self::Overflow => "more are wrong than can be listed",
+            Self::Unhealthy => "unhealthy",
             Self::Unknown => "something else",
         }
     }
@@ -107,4 +110,14 @@ pub struct Sight {
     /// The limit that the value is beyond.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub limit: Option<f64>,
+    /// More about the cause, in words.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub detail: Option<String>,
+}
+
+impl Sight {
+    /// Whether a measured value is beyond a limit.
+    pub(crate) fn is_beyond_limit(&self) -> bool {
+        matches!(self.cause, Some(Cause::Above | Cause::Below))
+    }
 }

@@ -1,7 +1,7 @@
 //! Alarms while time goes on: they wait, ring, and are over.
 //!
-//! Invariant: what cannot be told is never quiet. Only a value that is right again ends an alarm, or the rule's own end,
-//! or somebody who has seen it when the thing is gone.
+//! Invariant: only evidence that is newer than an alarm resolves it. An alarm that ends for another reason has an [`Ending`],
+//! and is no all-clear.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -19,7 +19,7 @@ use crate::time::Wall;
 pub const ALARMS_MAX: usize = 512;
 /// Alarms that a rule can always have, however many the others have.
 const RESERVED_PER_RULE: usize = 4;
-/// An alarm that is over is kept for at most this long while somebody is still to be told.
+/// An alarm that is over waits this long for a receiver that no gateway has. For others it waits without a limit.
 pub const KEPT: Duration = Duration::from_secs(2 * 3600);
 
 /// One that has ended without a good value is kept this long in any case, so that the events of all gateways say how.
@@ -43,6 +43,22 @@ pub struct Alarms {
     #[serde(skip)]
     #[doc(hidden)]
     pub agreed: Vec<Rule>,
+    /// The units of limits whose rules state none, by rule.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    #[doc(hidden)]
+    pub units: BTreeMap<String, Vec<String>>,
+    /// The gateways of this region, while a rule watches gateways.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    #[doc(hidden)]
+    pub members: BTreeSet<NodeId>,
+    /// The watched gateways of any region that were stopped in order.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    #[doc(hidden)]
+    pub stopped: BTreeSet<NodeId>,
+    /// The id of the last missed excursion that was taken over from each gateway.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    #[doc(hidden)]
+    pub backfilled: BTreeMap<NodeId, u64>,
 }
 
 fn is_zero(value: &u64) -> bool {
@@ -98,6 +114,15 @@ pub struct Alarm {
     /// Whether a silence holds back its messages.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub silenced: bool,
+    /// The time of the newest reading that showed its condition.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub evidence: Option<Wall>,
+    /// Since when nothing is known of its subject.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub missing: Option<Wall>,
+    /// When it escalates unless somebody acknowledges it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub escalates: Option<Wall>,
 }
 
 /// Why an alarm has ended without a good value.
@@ -107,8 +132,12 @@ pub struct Alarm {
 pub enum Ending {
     /// Its rule was removed or renamed.
     RuleRemoved,
-    /// What it was about no longer exists, and somebody had seen the alarm.
+    /// What it was about was removed, or somebody has acknowledged that it is missing.
     Gone,
+    /// The group that was missing is there, and has an alarm of its own.
+    Replaced,
+    /// It was found afterwards, in readings that came late. It says nothing about the present.
+    Past,
     /// Something that a newer version knows.
     #[serde(other)]
     Unknown,
@@ -130,6 +159,9 @@ pub struct Delivery {
     /// Why it could not be sent.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub failed: Option<String>,
+    /// Since when a notification waits to be sent.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub due: Option<Wall>,
 }
 
 /// The state of an alarm. One that is quiet is not there.
@@ -167,8 +199,23 @@ impl Alarm {
     }
 
     /// Whether it stands for the things of its rule that have no room.
-    fn is_overflow(&self) -> bool {
+    pub(crate) fn is_overflow(&self) -> bool {
         self.is_on() && self.sight.cause == Some(Cause::Overflow)
+    }
+
+    /// Whether a finding rests on older readings than this alarm.
+    fn is_newer_than(&self, finding: &Finding) -> bool {
+        // Alarms of older versions have no evidence. A silence begins with the last reading.
+        let silent_since = (self.sight.cause == Some(Cause::Silent)).then_some(self.since);
+        finding.evidence.is_some() && finding.evidence < self.evidence.or(silent_since)
+    }
+
+    /// Whether an alarm that is over stays in the list. `receivers` are those that some gateway has.
+    fn is_retained(&self, receivers: &BTreeSet<&String>, now: Wall) -> bool {
+        let Some(ended) = self.news_at.or(self.over) else { return false };
+        let mut unsent = self.told.iter().filter(|(_, delivery)| delivery.news < self.news);
+        unsent.any(|(to, _)| receivers.contains(to) || now < ended + KEPT)
+            || (self.ended.is_some() && now < ended + ENDING_SHOWN)
     }
 
     fn tell(&mut self, now: Wall) {
@@ -186,14 +233,17 @@ impl Alarms {
         let ringing: BTreeSet<usize> = on.filter_map(|alarm| places.get(alarm.rule.as_str()).copied()).collect();
         for (at, rule) in rules.iter().enumerate().filter(|(at, _)| !finding.contains(at) && !ringing.contains(at)) {
             // It names one thing, and there is no such thing.
-            found.extend(rule.one().filter(|_| rule.is_expected).map(|about| ((at, about), unknown(Sight::default()))));
+            found.extend(
+                rule.one().filter(|_| rule.is_expected).map(|about| ((at, about), Finding::missing(&Sight::default()))),
+            );
         }
+        let wrong: BTreeSet<usize> =
+            found.iter().filter(|(_, finding)| finding.verdict == Verdict::Wrong).map(|((at, _), _)| *at).collect();
+        let receivers: BTreeSet<&String> = self.said.values().flat_map(|said| &said.sends).collect();
         let last = &mut self.last;
         self.alarms.retain_mut(|alarm| {
             if !alarm.is_on() {
-                let is_told = alarm.told.values().all(|told| told.news >= alarm.news);
-                let shown = if alarm.ended.is_some() { ENDING_SHOWN } else { Duration::ZERO };
-                return alarm.over.is_some_and(|over| now < over + if is_told { shown } else { KEPT });
+                return alarm.is_retained(&receivers, now);
             }
             let Some(at) = places.get(alarm.rule.as_str()).copied() else {
                 return end(alarm, Some(Ending::RuleRemoved), now);
@@ -203,17 +253,32 @@ impl Alarms {
             }
             let is_found = finding.contains(&at) && rules[at].one().as_ref() == Some(&alarm.about);
             match found.remove(&(at, alarm.about.clone())) {
-                Some(finding) => step(alarm, &rules[at], finding, now, last),
+                Some(finding) => {
+                    alarm.missing = None;
+                    step(alarm, &rules[at], finding, now, last)
+                }
                 // What was missing is there, and has a finding of its own.
-                None if is_found => end(alarm, None, now),
-                None if alarm.seen.is_some() => end(alarm, Some(Ending::Gone), now),
-                None => step(alarm, &rules[at], unknown(alarm.sight.clone()), now, last),
+                None if is_found => end(alarm, wrong.contains(&at).then_some(Ending::Replaced), now),
+                // An acknowledgement from before the subject went missing does not say that it is gone.
+                None if alarm.missing.is_some() && alarm.seen > alarm.missing => end(alarm, Some(Ending::Gone), now),
+                None => {
+                    alarm.missing.get_or_insert(now);
+                    let finding = Finding::missing(&alarm.sight);
+                    step(alarm, &rules[at], finding, now, last)
+                }
             }
         });
         let omitted = self.admit(rules, found, now);
         self.omitted = omitted.iter().sum();
         self.count_omitted(rules, &omitted, now);
-        self.drop_oldest_ends();
+        self.merge_oldest_ends(now);
+    }
+
+    /// Ends the alarms for which `ending` has a reason.
+    pub(crate) fn end_where(&mut self, now: Wall, ending: impl Fn(&Alarm) -> Option<Ending>) {
+        self.alarms.retain_mut(|alarm| {
+            !alarm.is_on() || alarm.is_overflow() || ending(alarm).is_none_or(|why| end(alarm, Some(why), now))
+        });
     }
 
     /// Begins an alarm for each thing that is wrong and has room. Returns how many have none, for each rule.
@@ -244,8 +309,8 @@ impl Alarms {
             let held = self.alarms.iter().position(|alarm| alarm.is_overflow() && alarm.rule == rule.rule().name);
             let sight = Sight { value: Some(*count as f64), cause: Some(Cause::Overflow), ..Sight::default() };
             let finding = match count {
-                0 => Finding { verdict: Verdict::Right, sight: Sight::default(), since: None },
-                _ => Finding { verdict: Verdict::Wrong, sight, since: None },
+                0 => Finding::new(Verdict::Right, Sight::default()),
+                _ => Finding::new(Verdict::Wrong, sight),
             };
             let at = match held {
                 Some(at) => at,
@@ -261,22 +326,49 @@ impl Alarms {
         }
     }
 
-    /// Alarms that are over pile up while a receiver is away, and a document has a limit.
-    fn drop_oldest_ends(&mut self) {
-        let mut excess = self.alarms.iter().filter(|alarm| !alarm.is_on()).count().saturating_sub(2 * ALARMS_MAX);
-        self.alarms.retain(|alarm| {
-            let is_dropped = excess > 0 && !alarm.is_on();
-            excess -= usize::from(is_dropped);
-            !is_dropped
-        });
+    /// Alarms that are over pile up while a receiver is away, and a document has a limit. The oldest of each rule become one
+    /// notification that counts them.
+    fn merge_oldest_ends(&mut self, now: Wall) {
+        if self.alarms.iter().filter(|alarm| !alarm.is_on()).count() <= 2 * ALARMS_MAX {
+            return;
+        }
+        let mut summaries: BTreeMap<String, Alarm> = BTreeMap::new();
+        for alarm in self.alarms.extract_if(.., |alarm| !alarm.is_on()).take(ALARMS_MAX) {
+            let summary = summaries.entry(alarm.rule.clone()).or_insert_with(|| Alarm {
+                rule: alarm.rule.clone(),
+                state: State::Over,
+                ended: Some(Ending::Past),
+                since: alarm.since,
+                rang: alarm.rang,
+                severity: alarm.severity,
+                sight: Sight { cause: Some(Cause::Overflow), ..Sight::default() },
+                ..Alarm::default()
+            });
+            let count = if alarm.sight.cause == Some(Cause::Overflow) { alarm.sight.value } else { None };
+            *summary.sight.value.get_or_insert(0.0) += count.unwrap_or(1.0);
+            summary.over = summary.over.max(alarm.over);
+            let unsent = alarm.told.into_iter().filter(|(_, delivery)| delivery.news < alarm.news);
+            summary.told.extend(unsent.map(|(to, _)| (to, Delivery::default())));
+        }
+        for mut summary in summaries.into_values() {
+            self.last += 1;
+            summary.number = Some(self.last);
+            summary.tell(now);
+            self.alarms.insert(0, summary);
+        }
+    }
+
+    /// The rule and subject of each alarm that waits or fires.
+    pub(crate) fn active(&self) -> BTreeSet<(&str, &About)> {
+        self.alarms.iter().filter(|alarm| alarm.is_on()).map(|alarm| (alarm.rule.as_str(), &alarm.about)).collect()
     }
 
     /// Adds to `found` what was beyond a limit between two looks and is right again. An alarm that is on goes by `found`.
     #[doc(hidden)]
     pub fn add_excursions(&self, rules: &[Checked], found: &mut Findings, excursions: Findings) {
+        let active = self.active();
         for ((at, about), finding) in excursions {
-            let is_on = |alarm: &Alarm| alarm.is_on() && alarm.rule == rules[at].rule().name && alarm.about == about;
-            let is_on = self.alarms.iter().any(is_on);
+            let is_on = active.contains(&(rules[at].rule().name.as_str(), &about));
             let key = (at, about);
             if !is_on && found.get(&key).is_none_or(|now| now.verdict != Verdict::Wrong) {
                 found.insert(key, finding);
@@ -287,7 +379,11 @@ impl Alarms {
     /// Somebody has seen the alarm with this number. Returns false if none rings with it.
     pub fn see(&mut self, number: u64, now: Wall) -> bool {
         let ringing = self.alarms.iter_mut().find(|alarm| alarm.number == Some(number) && alarm.is_on());
-        ringing.map(|alarm| alarm.seen.get_or_insert(now)).is_some()
+        let Some(alarm) = ringing else { return false };
+        if alarm.seen.is_none() || alarm.missing.is_some() {
+            alarm.seen = Some(now);
+        }
+        true
     }
 }
 
@@ -296,10 +392,16 @@ fn step(alarm: &mut Alarm, rule: &Checked, finding: Finding, now: Wall, last: &m
     let is_ringing = alarm.state == State::Ringing;
     let cause_told = alarm.unsure.map(|(cause, _)| cause).or(alarm.sight.cause);
     alarm.severity = rule.rule().severity;
-    match finding.verdict {
+    // A clock that was ahead must not keep the alarm from resolving.
+    alarm.evidence = alarm.evidence.min(Some(now));
+    let is_outdated = finding.verdict != Verdict::Wrong && alarm.is_newer_than(&finding);
+    let verdict = if is_outdated { Verdict::Unknown } else { finding.verdict };
+    match verdict {
+        Verdict::Unknown if !is_ringing => return true,
+        Verdict::Unknown => {}
         Verdict::Right => {
             let is_kept = end(alarm, None, now);
-            alarm.sight = finding.sight;
+            alarm.sight = Sight { limit: alarm.sight.limit, ..finding.sight };
             return is_kept;
         }
         Verdict::Between if !is_ringing => return false,
@@ -308,7 +410,10 @@ fn step(alarm: &mut Alarm, rule: &Checked, finding: Finding, now: Wall, last: &m
             let (cause, limit) = (alarm.sight.cause, alarm.sight.limit);
             alarm.sight = Sight { cause, limit, ..finding.sight };
         }
-        Verdict::Wrong => alarm.sight = finding.sight,
+        Verdict::Wrong => {
+            alarm.sight = finding.sight;
+            alarm.evidence = alarm.evidence.max(finding.evidence).min(Some(now));
+        }
     }
     if is_ringing {
         note_cause(alarm, cause_told, rule, now);
@@ -316,6 +421,12 @@ fn step(alarm: &mut Alarm, rule: &Checked, finding: Finding, now: Wall, last: &m
     if !is_ringing && alarm.since + rule.delay() <= now {
         *last += 1;
         (alarm.state, alarm.number, alarm.rang) = (State::Ringing, Some(*last), Some(now));
+        alarm.tell(now);
+    }
+    if let Some(valid) = rule.rule().seen_for_ms.map(Duration::from_millis)
+        && alarm.seen.is_some_and(|seen| seen + valid <= now)
+    {
+        alarm.seen = None;
         alarm.tell(now);
     }
     let repeat = rule.rule().repeat_ms.filter(|_| is_ringing && alarm.seen.is_none()).map(Duration::from_millis);
@@ -351,12 +462,6 @@ fn end(alarm: &mut Alarm, ending: Option<Ending>, now: Wall) -> bool {
     }
     alarm.tell(now);
     true
-}
-
-fn unknown(sight: Sight) -> Finding {
-    let cause = sight.cause.filter(|cause| matches!(cause, Cause::Silent | Cause::Lost)).unwrap_or(Cause::CannotTell);
-    let sight = Sight { cause: Some(cause), unit: sight.unit, ..Sight::default() };
-    Finding { verdict: Verdict::Wrong, sight, since: None }
 }
 
 #[cfg(test)]

@@ -1,8 +1,10 @@
 //! What rules see at one moment: of each group, sensor and gateway whether it is as it should be.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use crate::alarm::about::{About, Cause, Sight};
+use crate::alarm::limit_units;
 use crate::alarm::rule::{Checked, Of, Wrong};
 use crate::fusion::estimate::{Estimate, Status};
 use crate::fusion::groups::{GroupKey, Groups};
@@ -37,8 +39,10 @@ pub enum Verdict {
     Right,
     /// Nothing begins, and what rings goes on.
     Between,
-    /// It is not, or nobody can tell.
+    /// It is not, or a value that it needs is missing.
     Wrong,
+    /// There is no evidence either way. An alarm stays as it is.
+    Unknown,
 }
 
 /// What one rule says of one thing.
@@ -50,6 +54,28 @@ pub struct Finding {
     pub sight: Sight,
     /// Since when it is wrong, if that is known.
     pub since: Option<Wall>,
+    /// The time of the readings that show this. Older ones than those of an alarm do not resolve it.
+    pub evidence: Option<Wall>,
+    /// Whether readings of some sensors of the group have expired.
+    pub is_partial: bool,
+}
+
+impl Finding {
+    pub(crate) fn new(verdict: Verdict, sight: Sight) -> Self {
+        Self { verdict, sight, since: None, evidence: None, is_partial: false }
+    }
+
+    /// The finding about a subject that should exist and has no reading. `last` is what was last known of it.
+    pub(super) fn missing(last: &Sight) -> Self {
+        let cause = last.cause.filter(|cause| matches!(cause, Cause::Silent | Cause::Lost));
+        blamed(Sight { unit: last.unit.clone(), ..Sight::default() }, cause.unwrap_or(Cause::CannotTell), None)
+    }
+
+    /// Sets the evidence. With `must_be_new`, the reading that an alarm fired on does not resolve that alarm.
+    fn measured_at(self, time: Wall, must_be_new: bool) -> Self {
+        let margin = Duration::from_millis(u64::from(must_be_new && self.verdict != Verdict::Wrong));
+        Self { evidence: Some(time - margin), ..self }
+    }
 }
 
 /// What all rules say, by the place of the rule and what it is about.
@@ -67,6 +93,7 @@ pub fn look(rules: &[Checked], scene: &Scene<'_>) -> Findings {
     };
     if rules.iter().any(Checked::watches_groups) {
         let groups = scene.groups();
+        let newest = newest_readings(&groups);
         for (key, _) in groups.subjects().into_iter().filter(|(_, region)| region.is_some()) {
             let (about, naming) = naming(rules, &key, scene.region);
             if naming.is_empty() {
@@ -74,7 +101,10 @@ pub fn look(rules: &[Checked], scene: &Scene<'_>) -> Findings {
             }
             let estimate = groups.estimate(&key, Some(scene.region), scene.at);
             for at in naming {
-                let finding = of_group(rules[at].wrong, &estimate);
+                // An estimate also changes when the reading of one sensor expires.
+                let time = newest.get(&key).copied().unwrap_or(scene.at);
+                let is_partial = estimate.stale > 0;
+                let finding = Finding { is_partial, ..of_group(&rules[at], &estimate).measured_at(time, is_partial) };
                 // A sensor that has failed says no unit, and so stands apart from the others of its group.
                 match key.measures.is_none() && estimate.status == Status::Insufficient {
                     true => unitless.push(((at, about.clone()), finding)),
@@ -100,7 +130,7 @@ pub fn look(rules: &[Checked], scene: &Scene<'_>) -> Findings {
                     let about = About { gateway: Some(node.to_string()), ..About::default() };
                     let sight = Sight { cause: is_lost.then_some(Cause::Lost), ..Sight::default() };
                     let verdict = if *is_lost { Verdict::Wrong } else { Verdict::Right };
-                    add(at, about, Finding { verdict, sight, since: None });
+                    add(at, about, Finding::new(verdict, sight));
                 }
             }
             Of::Regions(names) => {
@@ -116,7 +146,7 @@ pub fn look(rules: &[Checked], scene: &Scene<'_>) -> Findings {
                         Some(_) => Verdict::Between,
                     };
                     let sight = Sight { cause, ..Sight::default() };
-                    add(at, about, Finding { verdict, sight, since: None });
+                    add(at, about, Finding::new(verdict, sight));
                 }
             }
         }
@@ -127,6 +157,30 @@ pub fn look(rules: &[Checked], scene: &Scene<'_>) -> Findings {
     found
 }
 
+/// The time of the newest reading in each group.
+fn newest_readings(groups: &Groups) -> BTreeMap<&GroupKey, Wall> {
+    let mut newest = BTreeMap::new();
+    for (sensor, time) in groups.sensors() {
+        for (group, _) in groups.of(sensor) {
+            let known = newest.entry(group).or_insert(time);
+            *known = time.max(*known);
+        }
+    }
+    newest
+}
+
+/// Adds the subjects whose last readings have `expired`. They begin to wait, so documents remember them from then on.
+pub(crate) fn add_expired(rules: &[Checked], expired: &Scene<'_>, found: &mut Findings) {
+    for ((at, about), last) in look(rules, expired) {
+        let finding = match rules[at].wrong {
+            Wrong::Silent => blamed(last.sight, Cause::Silent, last.evidence),
+            Wrong::Beyond { .. } => Finding::missing(&last.sight),
+            Wrong::Disagree | Wrong::Lost | Wrong::Unhealthy => continue,
+        };
+        found.entry((at, about)).or_insert(finding);
+    }
+}
+
 /// Estimates that are computed for the changes between two looks, at most.
 const EXCURSION_ESTIMATES_MAX: usize = 2000;
 
@@ -134,34 +188,58 @@ const EXCURSION_ESTIMATES_MAX: usize = 2000;
 #[doc(hidden)]
 pub fn excursions(rules: &[Checked], before: &Scene<'_>, changes: &[(Key, Reading)]) -> Findings {
     let mut found = Findings::new();
-    let mut add = |at: usize, about: &About, finding: Finding| {
-        if matches!(finding.sight.cause, Some(Cause::Above | Cause::Below)) {
-            found.entry((at, about.clone())).or_insert(finding);
-        }
-    };
     let mut groups = rules.iter().any(|rule| rule.is_instant() && rule.watches_groups()).then(|| before.groups());
     let mut estimates = 0;
     for (key, reading) in changes {
-        for (at, rule) in rules.iter().enumerate().filter(|(_, rule)| rule.is_instant()) {
-            let Of::Sensors(pattern) = &rule.of else { continue };
-            if pattern.matches(before.region.as_str(), key.origin.as_str(), &key.channel.written()) {
-                add(
-                    at,
-                    &About { sensor: Some(key.to_string()), ..About::default() },
-                    of_sensor(rule, key, reading, before),
-                );
-            }
+        let mut findings = of_reading(rules, Checked::is_instant, key, reading, before);
+        if estimates < EXCURSION_ESTIMATES_MAX
+            && let Some(groups) = &mut groups
+        {
+            groups.put(before.region, &key.origin, &key.channel, reading);
+            let of_groups = of_groups_with(rules, Checked::is_instant, key, groups, before);
+            estimates += usize::from(!of_groups.is_empty());
+            findings.extend(of_groups);
         }
-        let Some(groups) = groups.as_mut().filter(|_| estimates < EXCURSION_ESTIMATES_MAX) else { continue };
-        groups.put(before.region, &key.origin, &key.channel, reading);
-        for (group, _) in groups.of(&Sensor { node: key.origin.clone(), channel: key.channel.clone() }) {
-            let (about, mut naming) = naming(rules, group, before.region);
-            naming.retain(|at| rules[*at].is_instant());
-            if !naming.is_empty() {
-                estimates += 1;
-                let estimate = groups.estimate(group, Some(before.region), before.at);
-                naming.into_iter().for_each(|at| add(at, &about, of_group(rules[at].wrong, &estimate)));
-            }
+        for (subject, finding) in findings.into_iter().filter(|(_, finding)| finding.sight.is_beyond_limit()) {
+            found.entry(subject).or_insert(finding.measured_at(reading.time, false));
+        }
+    }
+    found
+}
+
+/// What the selected rules on sensors say of one reading.
+pub(crate) fn of_reading(
+    rules: &[Checked],
+    is_selected: fn(&Checked) -> bool,
+    key: &Key,
+    reading: &Reading,
+    scene: &Scene<'_>,
+) -> Findings {
+    let mut found = Findings::new();
+    for (at, rule) in rules.iter().enumerate() {
+        if is_selected(rule) && !rule.watches_groups() && rule.watches_sensor(scene.region, key, scene.rules) {
+            let about = About { sensor: Some(key.to_string()), ..About::default() };
+            found.insert((at, about), of_sensor(rule, key, reading, scene));
+        }
+    }
+    found
+}
+
+/// What the selected rules say of the groups that a sensor is in.
+pub(crate) fn of_groups_with(
+    rules: &[Checked],
+    is_selected: fn(&Checked) -> bool,
+    key: &Key,
+    groups: &Groups,
+    scene: &Scene<'_>,
+) -> Findings {
+    let mut found = Findings::new();
+    for (group, _) in groups.of(&Sensor { node: key.origin.clone(), channel: key.channel.clone() }) {
+        let (about, mut naming) = naming(rules, group, scene.region);
+        naming.retain(|at| is_selected(&rules[*at]));
+        if !naming.is_empty() {
+            let estimate = groups.estimate(group, Some(scene.region), scene.at);
+            found.extend(naming.into_iter().map(|at| ((at, about.clone()), of_group(&rules[at], &estimate))));
         }
     }
     found
@@ -189,7 +267,7 @@ impl Scene<'_> {
     }
 }
 
-fn of_group(wrong: Wrong, estimate: &Estimate) -> Finding {
+fn of_group(rule: &Checked, estimate: &Estimate) -> Finding {
     let is_sure = estimate.status == Status::Ok;
     let sight = Sight {
         value: estimate.value.filter(|_| is_sure),
@@ -197,42 +275,41 @@ fn of_group(wrong: Wrong, estimate: &Estimate) -> Finding {
         unit: estimate.subject.unit.clone(),
         ..Sight::default()
     };
-    match (wrong, estimate.status) {
+    match (rule.wrong, estimate.status) {
         (Wrong::Disagree, Status::Inconsistent) => blamed(sight, Cause::Disagree, None),
-        (Wrong::Disagree, Status::Ok) => Finding { verdict: Verdict::Right, sight, since: None },
+        (Wrong::Disagree, Status::Ok) => Finding::new(Verdict::Right, sight),
         // Nobody is left to contradict anybody.
-        (Wrong::Disagree, Status::Insufficient) => Finding { verdict: Verdict::Between, sight, since: None },
-        _ => measured(wrong, sight),
+        (Wrong::Disagree, Status::Insufficient) => Finding::new(Verdict::Between, sight),
+        _ => measured(rule, sight),
     }
 }
 
 fn of_sensor(rule: &Checked, key: &Key, reading: &Reading, scene: &Scene<'_>) -> Finding {
     let speaks = reading.value.is_some() && reading.quality != Quality::Bad;
     let sight = Sight { unit: reading.unit.clone(), ..Sight::default() };
-    let known = || Sight { value: reading.value, sigma: reading.sigma, ..sight.clone() };
-    let is_within = |limit_ms: u64| scene.at.millis_after(reading.time) < limit_ms as i64;
-    match rule.wrong {
+    let known = || {
+        let value = scene.rules.calibrated(scene.region, &key.origin, &key.channel, reading).or(reading.value);
+        Sight { value, sigma: reading.sigma, ..sight.clone() }
+    };
+    let is_within = |limit_ms: u64| i128::from(scene.at.millis_after(reading.time)) < i128::from(limit_ms);
+    let is_current = || is_within(scene.rules.ttl_ms(scene.region, &key.origin, &key.channel));
+    let finding = match rule.wrong {
         Wrong::Silent if !speaks => blamed(sight, Cause::Silent, None),
-        // Its last word tells since when it is silent, so nobody has to wait for anything.
-        Wrong::Silent if is_within(rule.rule().for_ms.max(1)) => {
-            Finding { verdict: Verdict::Right, sight: known(), since: None }
-        }
+        // The last reading shows since when the sensor is silent, so the alarm need not wait.
+        Wrong::Silent if is_within(rule.rule().for_ms.max(1)) => Finding::new(Verdict::Right, known()),
         Wrong::Silent => blamed(known(), Cause::Silent, Some(reading.time)),
-        _ if speaks
-            && reading.quality.is_good()
-            && is_within(scene.rules.ttl_ms(scene.region, &key.origin, &key.channel)) =>
-        {
-            measured(rule.wrong, known())
-        }
-        _ => measured(rule.wrong, sight),
-    }
+        _ if reading.usable_value().is_some() && is_current() => measured(rule, known()),
+        _ => measured(rule, sight),
+    };
+    finding.measured_at(reading.time, rule.wrong == Wrong::Silent)
 }
 
 /// Compares a value with limits. Without a value nobody can tell.
-fn measured(wrong: Wrong, sight: Sight) -> Finding {
-    let Wrong::Beyond { above, below, until } = wrong else {
-        return Finding { verdict: Verdict::Between, sight, since: None };
+fn measured(rule: &Checked, sight: Sight) -> Finding {
+    let Wrong::Beyond { above, below, until } = rule.wrong else {
+        return Finding::new(Verdict::Between, sight);
     };
+    let sight = limit_units::convert(rule, sight);
     let Some(value) = sight.value else { return blamed(sight, Cause::CannotTell, None) };
     if let Some(limit) = above.filter(|limit| value > *limit) {
         return blamed(Sight { limit: Some(limit), ..sight }, Cause::Above, None);
@@ -242,11 +319,11 @@ fn measured(wrong: Wrong, sight: Sight) -> Finding {
     }
     let is_back = until.is_none_or(|until| if above.is_some() { value <= until } else { value >= until });
     let verdict = if is_back { Verdict::Right } else { Verdict::Between };
-    Finding { verdict, sight, since: None }
+    Finding::new(verdict, sight)
 }
 
 fn blamed(sight: Sight, cause: Cause, since: Option<Wall>) -> Finding {
-    Finding { verdict: Verdict::Wrong, sight: Sight { cause: Some(cause), ..sight }, since }
+    Finding { since, ..Finding::new(Verdict::Wrong, Sight { cause: Some(cause), ..sight }) }
 }
 
 #[cfg(test)]
@@ -354,6 +431,23 @@ mod tests {
         assert_eq!(seen(Reading { value: Some(2.5), ..good.clone() }).1, Verdict::Right);
         let doubted = Reading { value: Some(3.0), quality: Quality::Uncertain, ..good };
         assert_eq!(seen(doubted).2, Some(Cause::CannotTell));
+    }
+
+    #[test]
+    fn a_statistical_mark_does_not_hide_a_value() {
+        let rule = Rule { sensor: Some("rack".into()), above: Some(35.0), ..Rule::default() };
+        let (key, hot) = reading("gw-1", "rack", 44.0, 1);
+        let marked = Reading { quality: Quality::Uncertain, note: Some("drift".into()), ..hot };
+        assert_eq!(seen(rule, &[(key, marked)])[0].2, Some(Cause::Above));
+    }
+
+    #[test]
+    fn a_value_is_converted_to_the_stated_unit_or_cannot_be_compared() {
+        let cause = |unit: &str| {
+            let rule = Rule { sensor: Some("t".into()), above: Some(40.0), unit: Some(unit.into()), ..Rule::default() };
+            seen(rule, &[reading("gw-1", "t", 10.0, 1)])[0].2
+        };
+        assert_eq!(["°C", "°F", "hPa"].map(cause), [None, Some(Cause::Above), Some(Cause::CannotTell)]);
     }
 
     #[test]

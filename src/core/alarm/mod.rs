@@ -7,6 +7,8 @@
 //! - [`look`]: what each rule sees at one moment.
 //! - [`judge`]: which alarms wait, ring or are over after that.
 //! - [`post`]: who is told, and by which gateway.
+//! - `routing`: which receivers an alarm goes to, with their hours and escalation.
+//! - `limit_units`: the unit in which a limit counts.
 //! - [`silence`]: times in which nobody is notified.
 
 pub mod about;
@@ -14,5 +16,7 @@ pub mod rule;
 pub mod look;
 pub mod judge;
 pub mod post;
+mod routing;
+pub(crate) mod limit_units;
 #[doc(hidden)]
 pub mod silence;

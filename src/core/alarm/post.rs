@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use crate::alarm::judge::{Alarm, Alarms, State};
+use crate::alarm::judge::{Alarm, Alarms, Delivery, State};
 use crate::alarm::rule::{Checked, Rule};
 use crate::id::{NodeId, RegionId};
 use crate::state::entry::{VALUE_BYTES_MAX, Value};
@@ -20,8 +20,6 @@ const RULES_MAX: usize = 256;
 pub const ABROAD_MAX: usize = 32;
 /// Most characters that are kept of the reason why a message could not be sent.
 pub(crate) const FAILED_CHARS_MAX: usize = 300;
-/// The same in each alarm of a document.
-const FAILED_CHARS_SHOWN: usize = 100;
 
 /// What a gateway reports of its receivers.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -64,18 +62,21 @@ pub struct AlarmConfig {
 pub struct Marks {
     /// Those that documents may not know yet.
     pub marks: Vec<Mark>,
+    /// Those of other regions that have no leader. Older versions must not take them for agreed ones.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub unconfirmed: Vec<Mark>,
 }
 
 impl Marks {
     /// As many of these, from the first on, as fit into a value.
     pub fn first(marks: &[Mark]) -> Self {
-        let mut room = VALUE_BYTES_MAX - Value::of(&Self::default()).as_str().len();
+        let mut room = VALUE_BYTES_MAX - r#"{"marks":[],"unconfirmed":[]}"#.len();
         let fits = |mark: &&Mark| {
             let left = room.checked_sub(Value::of(mark).as_str().len() + 1);
             room = left.unwrap_or_default();
             left.is_some()
         };
-        Self { marks: marks.iter().take_while(fits).cloned().collect() }
+        Self { marks: marks.iter().take_while(fits).cloned().collect(), unconfirmed: Vec::new() }
     }
 }
 
@@ -96,6 +97,9 @@ pub struct Mark {
     /// Why it could not be sent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failed: Option<String>,
+    /// When its alarm fired, since numbers that no document has are used again.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub fired: Option<Wall>,
 }
 
 /// `@tell`: messages that a region cannot send itself, for gateways of other regions.
@@ -104,6 +108,9 @@ pub struct Mark {
 pub struct Letters {
     /// Those that are to be sent now.
     pub letters: Vec<Notification>,
+    /// The same from a region without a leader. Older versions, which would send them again and again, skip them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub unconfirmed: Vec<Notification>,
 }
 
 /// A message that is to be sent.
@@ -131,7 +138,7 @@ impl Notification {
         let Alarm { number, news, .. } = self.alarm;
         let (region, to) = (self.region.clone(), self.to.clone());
         let failed = outcome.err().map(|why| why.chars().take(FAILED_CHARS_MAX).collect());
-        Mark { region, number: number.unwrap_or_default(), news, to, at, failed }
+        Mark { region, number: number.unwrap_or_default(), news, to, at, failed, fired: self.alarm.rang }
     }
 
     /// Whether this tells the same reader of the same alarm.
@@ -145,17 +152,36 @@ impl Mark {
     /// Whether this was about the letter, or a later one to the same reader.
     pub fn covers(&self, letter: &Notification) -> bool {
         let is_same = Some(self.number) == letter.alarm.number && self.region == letter.region && self.to == letter.to;
-        is_same && self.news >= letter.alarm.news
+        is_same && self.is_of(&letter.alarm) && self.news >= letter.alarm.news
+    }
+
+    fn is_of(&self, alarm: &Alarm) -> bool {
+        alarm.number == Some(self.number) && (self.fired.is_none() || self.fired == alarm.rang)
+    }
+
+    fn apply(&self, alarm: &mut Alarm) {
+        if self.is_of(alarm)
+            && let Some(delivery) = alarm.told.get_mut(&self.to)
+            && delivery.news < self.news
+        {
+            let by = delivery.by.take();
+            *delivery = Delivery { by, news: self.news, at: Some(self.at), failed: self.failed.clone(), due: None };
+        }
     }
 }
 
 impl Alarms {
     /// The rules that count: the agreed ones, and of two others with one name that of the file which was changed last.
     pub fn rules(&self) -> Vec<Checked> {
-        self.counting().into_values().filter_map(|rule| rule.clone().check().ok()).collect()
+        let with_units = |(name, rule): (&str, &Rule)| {
+            let mut checked = rule.clone().check().ok()?;
+            checked.units = self.units.get(name).cloned().unwrap_or_default();
+            Some(checked)
+        };
+        self.counting().into_iter().filter_map(with_units).collect()
     }
 
-    fn counting(&self) -> BTreeMap<&str, &Rule> {
+    pub(super) fn counting(&self) -> BTreeMap<&str, &Rule> {
         let mut newest: BTreeMap<&str, (Wall, &Rule)> = BTreeMap::new();
         for (since, rule) in self.said.values().flat_map(|said| said.rules.iter().map(|rule| (said.since, rule))) {
             let held = newest.entry(&rule.name).or_insert((since, rule));
@@ -167,71 +193,17 @@ impl Alarms {
         of_files.chain(&self.agreed).map(|rule| (rule.name.as_str(), rule)).collect()
     }
 
-    /// Names a gateway for each message that is to be sent. Only those that are `there` can send, the first of them that
-    /// knows how.
-    pub fn address(&mut self, there: &[NodeId]) {
-        self.address_by(there, &BTreeMap::new());
-    }
-
-    /// Like [`Alarms::address`], by what gateways report of their receivers. One that fails is replaced by one that does not,
-    /// or else by the one that has failed longest ago. A receiver outside its hours gets only the ends of alarms.
-    pub(crate) fn address_by(&mut self, there: &[NodeId], reports: &BTreeMap<NodeId, ReceiverStates>) {
-        let failure = |node: &NodeId, name: &str| reports.get(node)?.failing.get(name);
-        let mut senders: BTreeMap<String, &NodeId> = BTreeMap::new();
-        let mut off_hours = BTreeSet::new();
-        for (node, said) in there.iter().filter_map(|node| Some((node, self.said.get(node)?))) {
-            for name in &said.sends {
-                if reports.get(node).is_some_and(|report| report.off_hours.contains(name)) {
-                    off_hours.insert(name);
-                    continue;
-                }
-                let best = senders.entry(name.clone()).or_insert(node);
-                if failure(node, name).map(|failure| failure.at) < failure(best, name).map(|failure| failure.at) {
-                    *best = node;
-                }
-            }
-        }
-        // Gateways may give one receiver different hours. One that is outside them still sends the ends of alarms.
-        off_hours.retain(|name| !senders.contains_key(*name));
-        for name in &off_hours {
-            let has_it = |node: &&NodeId| self.said.get(*node).is_some_and(|said| said.sends.contains(*name));
-            senders.extend(there.iter().find(has_it).map(|node| ((*name).clone(), node)));
-        }
-        // A receiver whose gateways are all away is still to be told.
-        let all: BTreeSet<&String> = self.said.values().flat_map(|said| &said.sends).collect();
-        let receivers = |rule: &Rule| match rule.send.is_empty() {
-            true => all.iter().copied().cloned().collect(),
-            false => rule.send.clone(),
-        };
-        let named: BTreeMap<String, Vec<String>> =
-            self.counting().into_iter().map(|(name, rule)| (name.to_owned(), receivers(rule))).collect();
-        for alarm in self.alarms.iter_mut().filter(|alarm| alarm.number.is_some()) {
-            if alarm.state == State::Ringing && !alarm.silenced {
-                for name in named.get(&alarm.rule).into_iter().flatten().filter(|name| !off_hours.contains(name)) {
-                    alarm.told.entry(name.clone()).or_default();
-                }
-            }
-            for (name, told) in alarm.told.iter_mut().filter(|(_, told)| told.news < alarm.news) {
-                if alarm.state == State::Ringing && off_hours.contains(name) {
-                    (told.by, told.failed) = (None, None);
-                    continue;
-                }
-                let has_it = |by: &NodeId| self.said.get(by).is_some_and(|said| said.sends.contains(name));
-                if told.by.as_ref().is_none_or(|by| !there.contains(by) || !has_it(by) || failure(by, name).is_some()) {
-                    told.by = senders.get(name).copied().cloned().or(told.by.take());
-                }
-                let why = told.by.as_ref().and_then(|by| failure(by, name)).map(|failure| &failure.why);
-                told.failed = why.map(|why| why.chars().take(FAILED_CHARS_SHOWN).collect());
-            }
-        }
-    }
-
     /// A gateway says that it has sent a message.
     pub fn mark(&mut self, mark: &Mark) {
-        let alarm = self.alarms.iter_mut().find(|alarm| alarm.number == Some(mark.number));
-        let told = alarm.and_then(|alarm| alarm.told.get_mut(&mark.to)).filter(|told| told.news < mark.news);
-        if let Some(told) = told {
-            (told.news, told.at, told.failed) = (mark.news, Some(mark.at), mark.failed.clone());
+        self.mark_all(std::slice::from_ref(mark));
+    }
+
+    pub(crate) fn mark_all(&mut self, marks: &[Mark]) {
+        let mut numbered: BTreeMap<_, _> = self.alarms.iter_mut().map(|alarm| (alarm.number, alarm)).collect();
+        for mark in marks {
+            if let Some(alarm) = numbered.get_mut(&Some(mark.number)) {
+                mark.apply(alarm);
+            }
         }
     }
 
@@ -282,6 +254,15 @@ impl Alarms {
             waiting.map(|alarm| (alarm.rule.clone(), alarm.about.clone(), alarm.since)).collect::<BTreeSet<_>>()
         };
         !waiting(self).is_subset(&waiting(document))
+    }
+
+    /// Whether a document that says this lacks something else that a new leader could not find out.
+    pub(crate) fn remembers_more_than(&self, document: &Self) -> bool {
+        self.said != document.said
+            || self.units != document.units
+            || self.members != document.members
+            || self.stopped != document.stopped
+            || self.backfilled != document.backfilled
     }
 }
 
@@ -390,7 +371,7 @@ mod tests {
         let mut after_failure = |name: &str, second| {
             let failing = [("duty".to_owned(), SendFailure { at: at(second), why: name.into() })].into();
             reports.insert(node(name), ReceiverStates { failing, ..ReceiverStates::default() });
-            alarms.address_by(&[node("a"), node("b")], &reports);
+            alarms.route(&[node("a"), node("b")], &reports, at(second));
             let told = &alarms.alarms[0].told["duty"];
             (told.by.clone().unwrap().to_string(), told.failed.clone())
         };
@@ -403,10 +384,43 @@ mod tests {
     fn a_receiver_gets_what_still_rings_when_its_hours_begin() {
         let mut alarms = ringing([("a", said(1, vec![rule(5.0, &[])], &["day"])), ("b", AlarmConfig::default())]);
         let off = ReceiverStates { off_hours: ["day".to_owned()].into(), ..ReceiverStates::default() };
-        alarms.address_by(&[node("a")], &[(node("a"), off)].into());
+        alarms.route(&[node("a")], &[(node("a"), off)].into(), at(0));
         assert_eq!(alarms.letters("").count(), 0);
         alarms.address(&[node("a")]);
         assert_eq!(alarms.letters("").count(), 1);
+    }
+
+    #[test]
+    fn a_receiver_is_not_woken_outside_its_hours_after_its_gateway_was_away() {
+        let mut alarms = ringing([("a", said(1, vec![rule(5.0, &[])], &["day"])), ("b", AlarmConfig::default())]);
+        alarms.address(&[node("b")]);
+        alarms.judge(&[], BTreeMap::new(), at(5));
+        let off = ReceiverStates { off_hours: ["day".to_owned()].into(), ..ReceiverStates::default() };
+        alarms.route(&[node("a")], &[(node("a"), off)].into(), at(6));
+        assert_eq!(alarms.letters("").count(), 0);
+    }
+
+    #[test]
+    fn an_alarm_escalates_unless_it_is_delivered_and_acknowledged_in_time() {
+        let escalates_at = |is_delivered: bool, is_acknowledged: bool| {
+            let rule = Rule { escalate: vec!["boss".into()], escalate_after_ms: Some(900_000), ..rule(5.0, &[]) };
+            let mut alarms = ringing([("a", said(1, vec![rule], &["boss", "duty"])), ("b", AlarmConfig::default())]);
+            alarms.address(&[node("a")]);
+            let first = alarms.letters("").next().unwrap();
+            if is_delivered {
+                alarms.mark(&first.mark(at(1), Ok(())));
+            }
+            if is_acknowledged {
+                alarms.see(1, at(2));
+            }
+            (3..1000).find(|second| {
+                alarms.route(&[node("a")], &BTreeMap::new(), at(*second));
+                alarms.letters("").any(|letter| letter.to == "boss")
+            })
+        };
+        assert_eq!(escalates_at(false, false), Some(60));
+        assert_eq!(escalates_at(true, false), Some(900));
+        assert_eq!(escalates_at(true, true), None);
     }
 
     #[test]

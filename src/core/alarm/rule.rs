@@ -10,6 +10,7 @@ use crate::fusion::groups::is_meant;
 use crate::fusion::params::Rules;
 use crate::id::RegionId;
 use crate::pattern::{OPTIONS, Pattern};
+use crate::spelling::written;
 use crate::state::entry::Key;
 
 /// Longest name of a rule or of somebody who is told, and longest pattern, in bytes.
@@ -61,6 +62,18 @@ pub struct Rule {
     /// How urgent it is; a warning if absent.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub severity: Option<Severity>,
+    /// The unit of the limits. If absent, the unit of the values when the rule first applies.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub unit: Option<String>,
+    /// Further receivers, for when one of `send` fails or nobody acknowledges in time.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub escalate: Vec<String>,
+    /// That time, in milliseconds.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub escalate_after_ms: Option<u64>,
+    /// An acknowledgement expires after this time, in milliseconds.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub seen_for_ms: Option<u64>,
 }
 
 /// How urgent an alarm is, from the least.
@@ -98,6 +111,8 @@ pub enum When {
     Disagree,
     /// A gateway does not answer, or most voters of a region.
     Lost,
+    /// A gateway reports a problem with its disk, sources, outputs or receivers.
+    Unhealthy,
     /// Something that a newer version knows.
     #[serde(other)]
     Unknown,
@@ -121,11 +136,13 @@ pub struct Checked {
     pub(super) wrong: Wrong,
     /// Whether what it names must exist in the region that judges. In one region of several it may be in another.
     pub(super) is_expected: bool,
+    /// The units in which its limits count if it states none: one for each dimension.
+    pub(crate) units: Vec<String>,
 }
 
 impl PartialEq for Checked {
     fn eq(&self, other: &Self) -> bool {
-        self.rule == other.rule
+        self.rule == other.rule && self.units == other.units
     }
 }
 
@@ -150,6 +167,7 @@ pub(super) enum Wrong {
     Silent,
     Disagree,
     Lost,
+    Unhealthy,
 }
 
 /// Names by a glob, in which `*` stands for names with `/` too.
@@ -188,12 +206,12 @@ impl Rule {
         match (&of, wrong) {
             (Of::Groups(_), Wrong::Beyond { .. } | Wrong::Disagree) => {}
             (Of::Sensors(_), Wrong::Beyond { .. } | Wrong::Silent) => {}
-            (Of::Gateways(_) | Of::Regions(_), Wrong::Lost) => {}
+            (Of::Gateways(_) | Of::Regions(_), Wrong::Lost) | (Of::Gateways(_), Wrong::Unhealthy) => {}
             (Of::Groups(_), _) => {
                 return Err(refuse("group", "needs above, below or when = \"disagree\""));
             }
             (Of::Sensors(_), _) => return Err(refuse("sensor", "needs above, below or when = \"silent\"")),
-            (Of::Gateways(_), _) => return Err(refuse("gateway", "needs when = \"lost\"")),
+            (Of::Gateways(_), _) => return Err(refuse("gateway", "needs when = \"lost\" or \"unhealthy\"")),
             (Of::Regions(_), _) => return Err(refuse("region", "needs when = \"lost\"")),
         }
         if self.quantity.is_some() && self.group.is_none() {
@@ -202,7 +220,30 @@ impl Rule {
         if self.repeat_ms.is_some_and(|repeat| repeat < 60_000) {
             return Err(refuse("repeat", "is too short; it must be 1m or more"));
         }
-        Ok(Checked { rule: self, of, wrong, is_expected: true })
+        if self.seen_for_ms.is_some_and(|time| time < 60_000) {
+            return Err(refuse("seen_for", "is too short; it must be 1m or more"));
+        }
+        if self.unit.is_some() && !matches!(wrong, Wrong::Beyond { .. }) {
+            return Err(refuse("unit", "needs above or below"));
+        }
+        if self.unit.as_ref().is_some_and(|unit| unit.trim().is_empty()) {
+            return Err(refuse("unit", "is empty; write the unit of the limit, or leave it out"));
+        }
+        self.check_escalation()?;
+        Ok(Checked { rule: self, of, wrong, is_expected: true, units: Vec::new() })
+    }
+
+    fn check_escalation(&self) -> Result<(), RuleError> {
+        if self.escalate.is_empty() && self.escalate_after_ms.is_some() {
+            return Err(refuse("escalate_after", "needs escalate, the receivers that are notified then"));
+        }
+        if let Some(name) = self.escalate.iter().find(|name| self.send.contains(name)) {
+            return Err(refuse("escalate", format!("has {name:?}, which is in send too; name another receiver")));
+        }
+        if self.send.len() + self.escalate.len() > SEND_MAX {
+            return Err(refuse("escalate", format!("and send may have at most {SEND_MAX} names together")));
+        }
+        Ok(())
     }
 
     fn check_texts(&self) -> Result<(), RuleError> {
@@ -216,9 +257,11 @@ impl Rule {
             ("gateway", self.gateway.as_ref()),
             ("region", self.region.as_ref()),
             ("quantity", self.quantity.as_ref()),
+            ("unit", self.unit.as_ref()),
         ];
         let sends = self.send.iter().map(|name| ("send", Some(name)));
-        for (key, text) in texts.into_iter().chain(sends) {
+        let further = self.escalate.iter().map(|name| ("escalate", Some(name)));
+        for (key, text) in texts.into_iter().chain(sends).chain(further) {
             let Some(text) = text else { continue };
             if text.len() > NAME_BYTES_MAX || text.chars().any(char::is_control) {
                 return Err(refuse(key, format!("must have at most {NAME_BYTES_MAX} bytes, and be one line")));
@@ -277,7 +320,8 @@ impl Rule {
             Some(When::Silent) => Ok(Wrong::Silent),
             Some(When::Disagree) => Ok(Wrong::Disagree),
             Some(When::Lost) => Ok(Wrong::Lost),
-            Some(When::Unknown) => Err(refuse("when", "must be \"silent\", \"disagree\" or \"lost\"")),
+            Some(When::Unhealthy) => Ok(Wrong::Unhealthy),
+            Some(When::Unknown) => Err(refuse("when", "must be \"silent\", \"disagree\", \"lost\" or \"unhealthy\"")),
             None if above.is_none() && below.is_none() => {
                 Err(refuse("above", "is missing; say what is wrong by above, below or when"))
             }
@@ -321,10 +365,36 @@ impl Checked {
         Self { is_expected, ..self }
     }
 
+    pub(crate) fn with_double_delay(mut self) -> Self {
+        self.rule.for_ms = self.rule.for_ms.saturating_mul(2);
+        self
+    }
+
     /// Whether a single reading beyond a limit makes it ring.
     #[doc(hidden)]
     pub fn is_instant(&self) -> bool {
-        self.rule.for_ms == 0 && matches!(self.wrong, Wrong::Beyond { .. })
+        self.rule.for_ms == 0 && self.has_limit()
+    }
+
+    /// Whether it compares values with a limit.
+    pub(crate) fn has_limit(&self) -> bool {
+        matches!(self.wrong, Wrong::Beyond { .. })
+    }
+
+    /// Whether a subject in this region fits its pattern.
+    pub(crate) fn matches(&self, region: &RegionId, about: &About) -> bool {
+        match &self.of {
+            Of::Groups(_) => match (&about.group, &about.quantity) {
+                (Some(group), Some(quantity)) => self.watches_group(group, true, quantity),
+                _ => false,
+            },
+            Of::Sensors(pattern) => {
+                let key = about.sensor.as_deref().and_then(|sensor| sensor.split_once(':'));
+                key.is_some_and(|(node, channel)| pattern.matches(region.as_str(), node, &written(channel)))
+            }
+            Of::Gateways(names) => about.gateway.as_deref().is_some_and(|name| names.matches(name)),
+            Of::Regions(names) => about.other_region.as_deref().is_some_and(|name| names.matches(name)),
+        }
     }
 
     /// Whether a sensor's readings can matter to it, where groups are made by `fusion`.
@@ -398,6 +468,9 @@ mod tests {
             (Rule { above: Some(5.0), when: Some(When::Silent), ..sensor() }, "when cannot stand"),
             (Rule { above: Some(5.0), repeat_ms: Some(1), ..group() }, "repeat is too short"),
             (Rule { above: Some(5.0), quantity: text("temp"), ..sensor() }, "quantity belongs"),
+            (Rule { when: Some(When::Silent), unit: text("°C"), ..sensor() }, "unit needs above"),
+            (Rule { above: Some(5.0), escalate_after_ms: Some(1), ..group() }, "escalate_after needs"),
+            (Rule { above: Some(5.0), send: vec!["a".into()], escalate: vec!["a".into()], ..group() }, "escalate has"),
             (Rule { above: Some(5.0), group: text("["), ..Rule::default() }, "group is no pattern"),
         ];
         for (wrong, expected) in refused {

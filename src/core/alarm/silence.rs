@@ -58,6 +58,13 @@ impl Silence {
         fits(&self.alarm, rule)
     }
 
+    /// Whether it holds back an alarm of a region at this time.
+    pub(crate) fn applies(&self, alarm: &Alarm, region: &RegionId, at: Wall) -> bool {
+        self.region.as_ref().is_none_or(|only| only == region)
+            && (self.from..self.until).contains(&at)
+            && self.covers(alarm)
+    }
+
     fn covers(&self, alarm: &Alarm) -> bool {
         let about = &alarm.about;
         let channel = about.sensor.as_deref().and_then(|sensor| Some(sensor.split_once(':')?.1));
@@ -76,11 +83,8 @@ fn fits(wanted: &str, text: &str) -> bool {
 impl Alarms {
     /// Marks the alarms of a region that these silences cover now.
     pub(crate) fn silence(&mut self, silences: &[Silence], region: &RegionId, now: Wall) {
-        let is_here = |silence: &&Silence| silence.region.as_ref().is_none_or(|only| only == region);
-        let active: Vec<&Silence> =
-            silences.iter().filter(is_here).filter(|s| (s.from..s.until).contains(&now)).collect();
         for alarm in self.alarms.iter_mut().filter(|alarm| alarm.is_on()) {
-            alarm.silenced = active.iter().any(|silence| silence.covers(alarm));
+            alarm.silenced = silences.iter().any(|silence| silence.applies(alarm, region, now));
         }
     }
 }

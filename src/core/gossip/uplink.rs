@@ -8,6 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use crate::alarm::post::Marks;
 use crate::cx::Cx;
 use crate::id::{Channel, LinkId, NodeId, RegionId, Term};
 use crate::ledger::rules_report;
@@ -65,6 +66,12 @@ fn concerns_all(channel: &Channel) -> bool {
     let named = [NODE, LEADER, VOTERS, TOP, HEALTH, ALARMS, TOLD, TELL, UPGRADE, rules_report::CHANNEL];
     let name = channel.as_str();
     channel.is_system() && (named.contains(&name) || name.starts_with(system::SUSPECT) || system::is_forget(channel))
+}
+
+/// The regions for which an entry of `@told` has receipts. Their next notifications wait for those.
+fn regions_with_receipts(replica: &Replica, key: &Key) -> BTreeSet<RegionId> {
+    let marks: Marks = replica.held(key).and_then(|entry| entry.value.read().ok()).unwrap_or_default();
+    marks.marks.into_iter().chain(marks.unconfirmed).filter_map(|mark| mark.region).collect()
 }
 
 /// True for the channels of a site that wait for its next batch.
@@ -206,6 +213,7 @@ impl Uplinks {
             source.suspected.extend(suspect.clone());
         }
         let claim = replica.held(key).filter(|_| name == system::TOP).and_then(|top| top.value.read::<TopClaim>().ok());
+        let notified = if name == system::TOLD { regions_with_receipts(replica, key) } else { BTreeSet::new() };
         let stale = claim.as_ref().map_or(0, count_stale);
         let top = claim.map(|claim| (claim.term, claim.outline.map_or(0, |outline| outline.layout)));
         for (_, uplink) in
@@ -214,6 +222,7 @@ impl Uplinks {
             let is_urgent = match name {
                 _ if uplink.is_own => confirm || !may_wait(&key.channel),
                 system::TELL => true,
+                system::TOLD => notified.contains(&uplink.site),
                 system::TOP => std::mem::replace(&mut uplink.top, top) != top || stale < uplink.stale,
                 system::NODE => uplink.suspected.remove(&key.origin),
                 _ if suspect.as_ref().is_some_and(|suspect| uplink.suspected.contains(suspect)) => true,

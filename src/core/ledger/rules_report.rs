@@ -56,6 +56,12 @@ pub struct Flaws {
     /// Those with a receiver that no running gateway has, and its name. That is empty if there is no receiver at all.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub unreachable: BTreeMap<String, String>,
+    /// The receivers that a firing alarm cannot reach, each with the rule of one such alarm.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub undelivered: BTreeMap<String, String>,
+    /// True if a rule there watches for lost regions or gateways, so that sites leave those to this region if it is their hub.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub reports_lost: bool,
 }
 
 /// The digests of [`RulesReport::file`].

@@ -262,7 +262,7 @@ impl Node {
     }
 
     fn on_leadership_changed(&mut self, cx: &mut Cx<'_>) {
-        self.alarming.on_leadership_changed();
+        self.alerting.on_leadership_changed();
         self.mind_rules(cx);
         self.quiet.outbox = Outbox::default();
         self.region.on_leadership_changed(cx.now.mono);

@@ -20,6 +20,7 @@ use crate::view::Liveness;
 impl Node {
     /// Keeps valid readings of our own sensors, also those that are older than the newest.
     pub(super) fn keep_readings(&mut self, cx: &mut Cx<'_>, readings: &[(Channel, Reading)]) {
+        self.alerting.on_own_readings(cx.now, readings);
         let Some(history) = &mut self.history else { return };
         let valid = readings.iter().filter(|(channel, reading)| !channel.is_system() && reading.check().is_ok());
         valid.for_each(|(channel, reading)| history.take(cx, channel, reading));

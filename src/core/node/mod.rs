@@ -9,15 +9,13 @@
 //! Large handlers that no reading passes are never inlined: they would spread a reading's way over many pages of code.
 //!
 //! The other files pass facts between them: [`agreement`] those of groups and archive, [`spreading`] those of gossip,
-//! [`access`] those of the roster, [`history`] those of the past, [`alarms`] what people are told, [`alone`] the same while nobody
-//! leads, [`top`] those of the top level, [`turns`] who may restart. [`commands`] carries out what clients ask, [`queries`] routes
+//! [`access`] those of the roster, [`history`] those of the past, [`alarms`] those of alerting,
+//! [`top`] those of the top level, [`turns`] who may restart. [`commands`] carries out what clients ask, [`queries`] routes
 //! requests for other gateways, [`quiet`], [`news`] and [`metered`] keep the traffic between regions low, [`probes`] measures
 //! spreading, [`rules`] has the agreed rules, and [`viewing`] makes what is shown.
 
 mod access;
 mod alarms;
-mod alone;
-mod receivers;
 mod rules;
 mod sharing;
 mod region;
@@ -47,6 +45,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::access::Access;
+use crate::alerting::Alerting;
 use crate::archive::Archive;
 use crate::consensus::Group;
 use crate::cx::Cx;
@@ -73,7 +72,6 @@ use crate::time::{Mono, Now};
 use crate::vec_map::VecMap;
 use crate::writes::Writes;
 
-use alarms::Alarming;
 use clients::Clients;
 use joining::Joining;
 use metered::Metered;
@@ -108,7 +106,7 @@ pub struct Node {
     metered: Metered,
     joining: Joining,
     clients: Clients,
-    alarming: Alarming,
+    alerting: Alerting,
     ruling: Ruling,
     turns: Turns,
     shortage: Shortage,
@@ -152,7 +150,7 @@ impl Node {
             metered: Metered::default(),
             joining: Joining::default(),
             clients: Clients::default(),
-            alarming: Alarming::default(),
+            alerting: Alerting::default(),
             ruling: Ruling::new(&params),
             turns: Turns::default(),
             shortage: Shortage::default(),
@@ -168,6 +166,7 @@ impl Node {
         let mut cx = Cx { now, raw_wall: now.wall, rng: &mut rng, writes: &mut writes, fx: &mut fx };
         node.sharing.keeps_history = node.history.is_some();
         node.recall_deliveries(&recovered.own);
+        recovered.own.iter().for_each(|own| node.alerting.recall(&own.channel, &own.value));
         node.sharing.restore(&cx, recovered.own, bodies);
         if recovered.cluster.is_some() {
             node.resume(&mut cx, recovered.hard, documents);
@@ -200,7 +199,7 @@ impl Node {
                 self.sharing.on_sent(now.mono, *link);
                 self.on_sent_metered(now.mono, *link, message);
             } else if let Effect::Changed { key, entry } = effect {
-                self.alarming.on_changed(key, entry);
+                self.alerting.on_changed(now.mono, key, entry);
                 self.quicken_for(key);
             }
         }
@@ -259,7 +258,7 @@ impl Node {
                 }
             }
             Event::Computed { done } => self.on_computed(cx, *done),
-            Event::Told { letter, outcome } => self.on_told(cx, &letter, outcome),
+            Event::Told { letter, outcome } => self.on_told(cx, &letter, &outcome),
             Event::Sensed { readings } => {
                 self.keep_sensed(cx, &readings);
                 self.sharing.on_sensed(cx, readings);

@@ -10,7 +10,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::alarm::judge::State;
-use crate::alarm::post::ReceiverStates;
 use crate::alarm::rule::Rule;
 use crate::consensus::Group;
 use crate::cx::Cx;
@@ -237,8 +236,8 @@ impl Node {
             number: self.ruling.set.number,
             refused: self.ruling.refused.as_ref().map(|(_, why)| why.clone()),
             file: self.ruling.file.clone(),
-            receivers: self.alarming.receivers.states(cx.now.mono),
-            flaws: self.alarming.flaws.clone(),
+            receivers: self.alerting.receiver_states(cx.now.mono),
+            flaws: self.alerting.flaws().cloned(),
             ringing: self.ringing_by_rule(),
         };
         let key = Key::new(self.me.node.clone(), system::channel(rules_report::CHANNEL));
@@ -266,10 +265,5 @@ impl Node {
             .of_channel(rules_report::CHANNEL)
             .map(|(node, entry)| (node.clone(), entry.value.clone()))
             .collect()
-    }
-
-    /// What all gateways report of their receivers.
-    pub(super) fn receiver_states(&self) -> BTreeMap<NodeId, ReceiverStates> {
-        self.rules_reports().into_iter().filter_map(|(node, value)| Some((node, value.read().ok()?))).collect()
     }
 }

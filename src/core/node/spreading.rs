@@ -83,9 +83,7 @@ impl Node {
                 gossip::Fact::Confirmed { by, confirm } => self.clients.on_confirm(cx, &by, &confirm),
                 gossip::Fact::OwnOrigin { key, entry } => {
                     let is_history = key.channel.as_str() == system::HISTORY;
-                    if key.channel.as_str() == system::TOLD {
-                        self.alarming.recall(&entry);
-                    }
+                    self.alerting.recall(&key.channel, &entry.value);
                     self.sharing.on_own_origin(cx, key, entry, self.region.part());
                     // After our clock was set back, others give us back what we said before that: say it anew.
                     if is_history {

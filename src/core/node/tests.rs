@@ -1,4 +1,5 @@
 mod alarms;
+mod alerting;
 mod beginning;
 mod beside;
 mod clock;

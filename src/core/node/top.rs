@@ -1,13 +1,11 @@
 //! Passes messages and facts between the top level and the other parts: what crosses regions, and what the leaders of
 //! regions publish.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use crate::cx::Cx;
 use crate::event::{RefusedCommand, Reply};
 use crate::hard_state::Position;
 use crate::hierarchy::Hierarchy;
-use crate::id::{GroupId, Index, LinkId, NodeId, RegionId, Voter};
+use crate::id::{GroupId, Index, LinkId, NodeId, Voter};
 use crate::ledger::document::Document;
 use crate::message::relay::Carried;
 use crate::message::{AgreementMessage, RelayMessage};
@@ -246,22 +244,6 @@ impl Node {
         self.mind_metering(cx);
         // The top learns of the region's checkpoints from the next one on (H13).
         self.region.group_mut().into_iter().for_each(|group| group.hasten(cx));
-    }
-
-    /// All regions, and whether each one is lost: so many of its voters are dead that nobody leads it, and so nobody there
-    /// judges alarms.
-    pub(super) fn regions_lost(&self) -> BTreeMap<RegionId, bool> {
-        let home = &self.params.region;
-        let Some(hierarchy) = &self.hierarchy else { return BTreeMap::from([(home.clone(), false)]) };
-        let is_lost = |region: &RegionId, voters: &BTreeSet<Voter>| {
-            let voters = hierarchy.regions().voters(region).unwrap_or(voters);
-            let lives = || voters.iter().filter_map(|voter| self.sharing.life_of(&voter.node));
-            let gone = lives().filter(|life| matches!(life, Liveness::Dead | Liveness::Left)).count();
-            // Whoever was stopped in order is not lost.
-            region != home && 2 * gone >= voters.len() && lives().any(|life| life == Liveness::Dead)
-        };
-        let present = hierarchy.group().newest().header().all_regions();
-        present.map(|(region, voters)| (region.clone(), is_lost(region, voters))).collect()
     }
 
     /// The leader of the top, as far as this node knows.

@@ -360,6 +360,16 @@ impl Replica {
         Wall::from_millis((wall - self.retain).as_millis() / batch * batch)
     }
 
+    /// The readings that [`Replica::expire`] would drop.
+    pub(crate) fn expiring(&self, wall: Wall) -> Vec<(Key, Entry)> {
+        let horizon = self.horizon(wall);
+        if horizon <= self.expired_to {
+            return Vec::new();
+        }
+        let old = self.iter().filter(|(key, entry)| entry.stamp.wall() < horizon && !key.channel.is_system());
+        old.map(|(key, entry)| (key.to_key(), entry.clone())).collect()
+    }
+
     /// Drops entries that have expired by the clock `wall`. Costs nothing most of the time.
     pub fn expire(&mut self, wall: Wall) -> Vec<Key> {
         let horizon = self.horizon(wall);

@@ -176,7 +176,7 @@ mod tests {
     #[test]
     fn a_sentence_is_one_line_and_a_removed_rule_is_no_all_clear() {
         let unit = Some("C\r\n<!channel>\u{1b}".into());
-        let sight = Sight { value: Some(30.0), unit, cause: Some(Cause::Above), limit: Some(5.0), sigma: None };
+        let sight = Sight { value: Some(30.0), unit, cause: Some(Cause::Above), limit: Some(5.0), ..Sight::default() };
         let ended = Some(Ending::RuleRemoved);
         let alarm = Alarm { rule: "warm".into(), state: State::Over, sight, ended, ..Alarm::default() };
         assert_eq!(

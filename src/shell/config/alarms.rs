@@ -39,6 +39,8 @@ pub struct RawAlarm {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub until: Option<f64>,
     #[serde(skip_serializing_if = "Option::is_none")]
+    pub unit: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub when: Option<When>,
     #[serde(rename = "for")]
     pub delay: Span,
@@ -48,79 +50,60 @@ pub struct RawAlarm {
     pub repeat: Option<Span>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub severity: Option<Severity>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub escalate: Vec<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub escalate_after: Option<Span>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub seen_for: Option<Span>,
 }
 
 impl RawAlarm {
     pub(super) fn rule(&self) -> Rule {
-        let Self {
-            name,
-            group,
-            sensor,
-            gateway,
-            region,
-            quantity,
-            above,
-            below,
-            until,
-            when,
-            delay,
-            send,
-            repeat,
-            severity,
-        } = self.clone();
+        let raw = self.clone();
         let ms = |span: Span| u64::try_from(span.0.as_millis()).unwrap_or(u64::MAX);
-        let (for_ms, repeat_ms) = (ms(delay), repeat.map(ms));
         Rule {
-            name,
-            group,
-            sensor,
-            gateway,
-            region,
-            quantity,
-            above,
-            below,
-            until,
-            when,
-            for_ms,
-            send,
-            repeat_ms,
-            severity,
+            name: raw.name,
+            group: raw.group,
+            sensor: raw.sensor,
+            gateway: raw.gateway,
+            region: raw.region,
+            quantity: raw.quantity,
+            above: raw.above,
+            below: raw.below,
+            until: raw.until,
+            unit: raw.unit,
+            when: raw.when,
+            send: raw.send,
+            severity: raw.severity,
+            escalate: raw.escalate,
+            for_ms: ms(raw.delay),
+            repeat_ms: raw.repeat.map(ms),
+            escalate_after_ms: raw.escalate_after.map(ms),
+            seen_for_ms: raw.seen_for.map(ms),
         }
     }
 
     pub(super) fn of(rule: Rule) -> Self {
-        let Rule {
-            name,
-            group,
-            sensor,
-            gateway,
-            region,
-            quantity,
-            above,
-            below,
-            until,
-            when,
-            for_ms,
-            send,
-            repeat_ms,
-            severity,
-        } = rule;
-        let (delay, repeat) = (Span::millis(for_ms), repeat_ms.map(Span::millis));
         Self {
-            name,
-            group,
-            sensor,
-            gateway,
-            region,
-            quantity,
-            above,
-            below,
-            until,
-            when,
-            delay,
-            send,
-            repeat,
-            severity,
+            name: rule.name,
+            group: rule.group,
+            sensor: rule.sensor,
+            gateway: rule.gateway,
+            region: rule.region,
+            quantity: rule.quantity,
+            above: rule.above,
+            below: rule.below,
+            until: rule.until,
+            unit: rule.unit,
+            when: rule.when,
+            send: rule.send,
+            severity: rule.severity,
+            escalate: rule.escalate,
+            delay: Span::millis(rule.for_ms),
+            repeat: rule.repeat_ms.map(Span::millis),
+            escalate_after: rule.escalate_after_ms.map(Span::millis),
+            seen_for: rule.seen_for_ms.map(Span::millis),
         }
     }
 }
@@ -156,6 +139,9 @@ pub(super) fn doubts(raw: &RawNode, sends: &[SendConfig], mut add: impl FnMut(&[
     for (place, alarm) in raw.alarm.iter().enumerate() {
         for why in alarm.send.iter().filter_map(|name| receivers::unknown(name, sends)) {
             add(&["alarm", &place.to_string(), "send"], why);
+        }
+        for why in alarm.escalate.iter().filter_map(|name| receivers::unknown(name, sends)) {
+            add(&["alarm", &place.to_string(), "escalate"], why);
         }
         if let Some(why) = alarm.group.as_deref().and_then(|group| unknown_group(group, raw)) {
             add(&["alarm", &place.to_string(), "group"], why);

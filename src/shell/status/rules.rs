@@ -115,6 +115,9 @@ impl Reports {
             found
                 .notes
                 .extend(unmatched.map(|rule| format!("the alarm {rule:?} matches nothing in {region}: {CHECK}")));
+            found.reasons.extend(flaws.undelivered.iter().map(|(receiver, rule)| {
+                format!("the alarm {rule:?} rings in {region} and has not reached {receiver:?}: see `sensorctl alarms -o wide`")
+            }));
         }
         let mut by_receiver: BTreeMap<&str, BTreeSet<String>> = BTreeMap::new();
         for (rule, receiver) in known().flat_map(|(_, flaws)| &flaws.unreachable) {

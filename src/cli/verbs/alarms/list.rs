@@ -11,7 +11,7 @@ use crate::error::{CliError, Kind};
 use crate::print::output::{Column, NONE, duration_ms, or_dash, say, text, value_text, wide};
 use crate::print::{output, time};
 use sensorctl_core::alarm::about::Cause;
-use sensorctl_core::alarm::judge::State;
+use sensorctl_core::alarm::judge::{Ending, State};
 use sensorctl_core::spelling::encode;
 use sensorctl_shell::api::alarms::{AlarmList, AlarmRow, ToldRow};
 use sensorctl_shell::api::rules::SilenceRow;
@@ -75,6 +75,7 @@ const COLUMNS: &[Column<AlarmRow>] = &[
         State::Waiting => "waiting".to_owned(),
         State::Ringing if row.silenced => "silenced".to_owned(),
         State::Ringing => "ringing".to_owned(),
+        State::Over if row.ended == Some(Ending::Past) => "past".to_owned(),
         State::Over if row.ended.is_some() => "unwatched".to_owned(),
         State::Over => "over".to_owned(),
         State::Unknown => NONE.to_owned(),
@@ -103,7 +104,8 @@ const COLUMNS: &[Column<AlarmRow>] = &[
     wide(text("severity", |row| row.severity.as_str().to_owned())),
     wide(text("because", |row| {
         let limit = row.sight.limit.map(|limit| format!(" {limit}")).unwrap_or_default();
-        or_dash(row.sight.cause.map(|cause| format!("{}{limit}", cause.as_str())))
+        let detail = row.sight.detail.as_ref().map(|detail| format!(": {detail}")).unwrap_or_default();
+        or_dash(row.sight.cause.map(|cause| format!("{}{limit}{detail}", cause.as_str())))
     })),
     wide(text("told", |row| {
         let one = |told: &ToldRow| match (&told.failed, &told.by) {

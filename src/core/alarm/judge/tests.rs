@@ -20,7 +20,7 @@ fn cold() -> About {
 
 fn found(verdict: Verdict, value: Option<f64>) -> Findings {
     let cause = (verdict == Verdict::Wrong).then_some(if value.is_some() { Cause::Above } else { Cause::CannotTell });
-    Findings::from([((0, cold()), Finding { verdict, sight: Sight { value, cause, ..Sight::default() }, since: None })])
+    Findings::from([((0, cold()), Finding::new(verdict, Sight { value, cause, ..Sight::default() }))])
 }
 
 /// What is shown of the only alarm: its state and number.
@@ -90,7 +90,52 @@ fn an_alarm_about_what_is_gone_ends_when_somebody_has_seen_it() {
     alarms.judge(&rules, found(Verdict::Wrong, Some(6.0)), at(12));
     assert_eq!(shown(&alarms), Some((State::Ringing, Some(1))), "seen is not over");
     alarms.judge(&rules, Findings::new(), at(13));
-    assert_eq!(shown(&alarms), Some((State::Over, Some(1))));
+    alarms.judge(&rules, Findings::new(), at(14));
+    assert_eq!(shown(&alarms), Some((State::Ringing, Some(1))), "nobody has seen that it is missing");
+    assert!(alarms.see(1, at(15)));
+    alarms.judge(&rules, Findings::new(), at(16));
+    assert_eq!(alarms.alarms[0].ended, Some(Ending::Gone));
+}
+
+#[test]
+fn only_a_reading_that_is_not_older_than_the_alarm_resolves_it() {
+    let rules = checked(Rule { for_ms: 0, ..warm() });
+    let mut alarms = Alarms::default();
+    let steps = [(Verdict::Wrong, 5), (Verdict::Right, 4), (Verdict::Unknown, 6), (Verdict::Right, 6)];
+    let states = steps.map(|(verdict, measured)| {
+        let mut found = found(verdict, Some(6.0));
+        found.values_mut().for_each(|finding| finding.evidence = Some(at(measured)));
+        alarms.judge(&rules, found, at(9));
+        alarms.alarms[0].state
+    });
+    assert_eq!(states, [State::Ringing, State::Ringing, State::Ringing, State::Over]);
+}
+
+#[test]
+fn an_acknowledgement_expires_if_the_rule_says_so() {
+    let rules = checked(Rule { for_ms: 0, seen_for_ms: Some(60 * MINUTE), ..warm() });
+    let mut alarms = Alarms::default();
+    let notifications = [0, 59, 60].map(|minute| {
+        alarms.judge(&rules, found(Verdict::Wrong, Some(6.0)), at(minute));
+        alarms.see(1, at(minute));
+        alarms.alarms[0].news
+    });
+    assert_eq!(notifications, [1, 1, 2]);
+}
+
+#[test]
+fn unsent_alarms_wait_for_weeks_and_those_without_room_are_counted() {
+    let rule = Rule { for_ms: 0, ..warm() };
+    let (mut alarms, there) = with_receiver(&rule);
+    let rules = checked(rule);
+    alarms.judge(&rules, found(Verdict::Wrong, Some(6.0)), at(0));
+    alarms.address(&there);
+    alarms.judge(&rules, found(Verdict::Right, Some(1.0)), at(1));
+    alarms.alarms = vec![alarms.alarms[0].clone(); 1100];
+    alarms.judge(&rules, found(Verdict::Right, Some(1.0)), at(30 * 24 * 60));
+    let (summary, single) = alarms.alarms.split_first().unwrap();
+    assert_eq!((summary.sight.value, single.len()), (Some(512.0), 1100 - 512));
+    assert!(summary.told["duty"].news < summary.news);
 }
 
 #[test]
@@ -202,7 +247,7 @@ fn an_end_is_kept_until_it_is_told_and_a_new_alarm_has_a_number_of_its_own() {
     alarms.alarms[0].told.insert("duty".into(), Delivery { news: 2, ..Delivery::default() });
     alarms.judge(&rules, found(Verdict::Wrong, Some(6.0)), at(3));
     assert_eq!(states(&alarms), [(State::Ringing, Some(2))]);
-    // Nobody can be told for ever.
+    // No gateway has this receiver.
     alarms.alarms[0].told.insert("nobody".into(), Delivery::default());
     alarms.judge(&rules, found(Verdict::Right, Some(3.0)), at(4));
     alarms.judge(&rules, found(Verdict::Right, Some(3.0)), at(123));
@@ -218,7 +263,7 @@ fn a_silence_that_began_long_ago_rings_at_once() {
     let (rules, mut alarms) = (checked(silent), Alarms::default());
     let sight = Sight { cause: Some(Cause::Silent), ..Sight::default() };
     let about = About { sensor: Some("gw-1:temp".into()), ..About::default() };
-    let finding = Finding { verdict: Verdict::Wrong, sight, since: Some(at(0)) };
+    let finding = Finding { since: Some(at(0)), ..Finding::new(Verdict::Wrong, sight) };
     alarms.judge(&rules, Findings::from([((0, about), finding)]), at(10));
     assert_eq!((shown(&alarms), alarms.alarms[0].since), (Some((State::Ringing, Some(1))), at(0)));
 }
@@ -228,7 +273,7 @@ fn alarms_without_room_ring_as_one_and_leave_room_for_other_rules() {
     let mut rules = checked(Rule { group: Some("*".into()), ..warm() });
     rules.extend(checked(Rule { name: "boiler".into(), group: Some("b*".into()), for_ms: 0, ..warm() }));
     let sight = Sight { value: Some(6.0), cause: Some(Cause::Above), ..Sight::default() };
-    let finding = Finding { verdict: Verdict::Wrong, sight, since: None };
+    let finding = Finding::new(Verdict::Wrong, sight);
     let about = |n: usize| About { group: Some(format!("cold-{n}")), ..About::default() };
     let many: Findings = (0..ALARMS_MAX + 3).map(|n| ((0, about(n)), finding.clone())).collect();
     let mut alarms = Alarms::default();

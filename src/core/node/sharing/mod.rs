@@ -71,6 +71,8 @@ pub(super) struct Sharing {
     aged: Wall,
     /// Since when the gateway has run without a sleep or a step of its clock.
     awake_since: Wall,
+    /// Readings of our region that have expired, until alerting takes them.
+    expired: Vec<(Key, Entry)>,
 }
 
 /// The role of this node in its region, as far as it matters for its entries.
@@ -100,6 +102,7 @@ impl Sharing {
             age_due: Mono::ZERO,
             aged: Wall::from_millis(0),
             awake_since: Wall::from_millis(0),
+            expired: Vec::new(),
             params: Arc::clone(params),
             me: me.clone(),
         }
@@ -118,6 +121,8 @@ impl Sharing {
         for keyed in bodies.iter().filter_map(|body| body.entries().ok()).flatten() {
             if keyed.origin == self.me.node {
                 self.restore_agreed(cx, keyed);
+            } else if keyed.stamp.wall() < self.replica.horizon(cx.now.wall) {
+                self.expired.push(keyed.into_parts());
             } else {
                 self.replica.admit(keyed, cx.now.wall);
             }
@@ -186,12 +191,6 @@ impl Sharing {
     pub fn confirming(&self) -> BTreeSet<NodeId> {
         let able = self.members_at_home().filter(|(_, info)| info.confirms);
         able.map(|(node, _)| node.clone()).collect()
-    }
-
-    /// Nodes of other regions.
-    pub fn members_abroad(&self) -> BTreeSet<NodeId> {
-        let others = self.replica.of_channel(system::NODE).filter(|(node, _)| self.is_abroad(node));
-        others.map(|(node, _)| node.clone()).collect()
     }
 
     /// What the nodes of our region say about the history that they hold.
@@ -318,6 +317,16 @@ impl Sharing {
         self.flush_own(cx);
     }
 
+    /// Takes the readings of our region that have expired since the last call.
+    pub fn take_expired(&mut self) -> Vec<(Key, Entry)> {
+        std::mem::take(&mut self.expired)
+    }
+
+    /// The wall clock at this node's start, once it may issue stamps.
+    pub fn began(&self) -> Option<Wall> {
+        self.own.began()
+    }
+
     /// Drops entries that are too old.
     fn let_age(&mut self, cx: &mut Cx<'_>, part: Part) {
         // After a start, a sleep or a step of the clock, much time has passed at once.
@@ -327,6 +336,8 @@ impl Sharing {
         self.aged = cx.now.wall;
         // First, since our own may all be too old then.
         self.renew(cx, part);
+        let expiring = self.replica.expiring(cx.now.wall).into_iter();
+        self.expired.extend(expiring.filter(|(key, _)| !self.gossip.is_foreign(&key.origin)));
         for key in self.replica.expire(cx.now.wall) {
             if key.channel.as_str() == system::NODE {
                 self.liveness.on_forgotten(&key.origin);

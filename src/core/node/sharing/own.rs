@@ -199,6 +199,7 @@ impl Sharing {
             system::UPLINK => true,
             // One gateway's rules count for all, and regions send each other's messages.
             system::ALARMS | system::TOLD | system::TELL | crate::ledger::rules_report::CHANNEL => true,
+            system::MISSED => return Scope::Region,
             _ => system::is_forget(channel),
         };
         if needed { Scope::Global } else { self.params.scope }
@@ -335,7 +336,12 @@ impl Sharing {
     /// An entry of our own is new in the replica: it is signed soon, and goes to disk if its kind does.
     fn note_own_kept(&mut self, cx: &Cx<'_>, channel: &Channel) {
         self.signing.note(channel);
-        if !channel.is_system() || system::is_forget(channel) || channel.as_str().starts_with(system::OUTPUT) {
+        let name = channel.as_str();
+        if !channel.is_system()
+            || system::is_forget(channel)
+            || name.starts_with(system::OUTPUT)
+            || name == system::MISSED
+        {
             self.flush_soon(cx, channel.clone());
         }
     }

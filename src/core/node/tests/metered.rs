@@ -2,7 +2,7 @@
 
 use super::top::{names, region};
 use super::*;
-use crate::alarm::rule::Rule;
+use crate::alarm::rule::{Rule, When};
 use crate::message::UplinkMessage;
 use crate::message::uplink::UplinkBatch;
 use crate::params::AlarmParams;
@@ -14,13 +14,16 @@ fn first() -> BTreeMap<RegionId, Vec<NodeId>> {
 
 /// A hub of three, of which `gw-1` can tell of alarms, and metered sites of these sizes. All keep a history.
 fn hub_and(sites: &[(&str, usize)]) -> World {
+    with_rule(sites, &Rule { name: "warm".into(), sensor: Some("temp".into()), above: Some(5.0), ..Rule::default() })
+}
+
+fn with_rule(sites: &[(&str, usize)], rule: &Rule) -> World {
     let mut world = World::empty();
     for (store, node) in (1..).zip(THREE) {
         let mut params = params_of(node, "main");
         (params.bootstrap, params.initial_voters) = (THREE.map(Into::into).to_vec(), first());
         if node == "gw-1" {
-            let rule = Rule { name: "warm".into(), sensor: Some("temp".into()), above: Some(5.0), ..Rule::default() };
-            params.alarms = AlarmParams { rules: vec![rule], sends: ["duty".to_owned()].into() };
+            params.alarms = AlarmParams { rules: vec![rule.clone()], sends: ["duty".to_owned()].into() };
         }
         world.pasts.insert(node.to_owned(), MemoryHistory::default());
         world.start_with(node, params, store);
@@ -77,6 +80,19 @@ fn a_site_has_one_link_is_never_dialed_and_does_not_stop_the_top() {
         global(w).header().regions.values().filter(|it| it.stale_ms.is_some()).count() == 2
     });
     assert_eq!(world.dialed, []);
+}
+
+#[test]
+fn a_site_is_not_lost_because_its_hub_gateway_is() {
+    let rule = Rule { name: "lost".into(), region: Some("*".into()), when: Some(When::Lost), ..Rule::default() };
+    let mut world = with_rule(&[("a", 1)], &rule);
+    let (_, silent) = uplinks(&world, "a").remove(0);
+    world.nodes.remove(&silent);
+    world.pass(SECONDS(150));
+    assert_eq!(world.told, []);
+    world.kill("a1");
+    world.run_until(SECONDS(30), |w| !w.told.is_empty());
+    assert_eq!(world.told[0].1.id, "main:1");
 }
 
 #[test]

@@ -43,6 +43,8 @@ pub(super) struct World {
     pub waiting: Option<Vec<(String, Work)>>,
     /// What becomes of a message between two nodes; nothing if it is lost.
     pub tamper: Box<Tamper>,
+    /// Changes the parameters of each node that starts or restarts.
+    pub configure: Box<dyn Fn(&mut Params)>,
 }
 
 pub(super) type Tamper = dyn Fn(&str, &str, Message) -> Option<Message>;
@@ -112,6 +114,7 @@ impl World {
             undialable: BTreeSet::new(),
             waiting: None,
             tamper: Box::new(|_, _, message| Some(message)),
+            configure: Box::new(|_| {}),
         }
     }
 
@@ -186,6 +189,7 @@ impl World {
         let identity = StoreIdentity { id: StoreId(store), fresh: true };
         let history = self.pasts.get(node).map(MemoryHistory::found);
         let recovered = Recovered { history, roster: self.roster.clone(), ..Recovered::default() };
+        (self.configure)(&mut params);
         let started = Node::recover(params, identity, recovered, store as u64, self.now);
         let started = self.with_signer(started);
         self.nodes.insert(node.to_owned(), started);
@@ -366,6 +370,7 @@ impl World {
         (params.scope, params.uplink.metered) = (scope, self.metered.contains(node));
         let store = voters.values().flatten().position(|n| n.as_str() == node).unwrap() as u128 + 1;
         let identity = StoreIdentity { id: StoreId(store), fresh: false };
+        (self.configure)(&mut params);
         let started = Node::recover(params, identity, recovered, store as u64, self.now);
         let started = self.with_signer(started);
         self.nodes.insert(node.to_owned(), started);

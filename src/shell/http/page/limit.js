@@ -63,7 +63,7 @@ const times = n => ['', 'once', 'twice'][n] ?? `${n} times`;
 
 /** The keys of the alarm. Null removes one that it had. */
 function keys(row, { above, until, delay }) {
-  return { name: `${nameOf(row)} ${row.quantity} too high`, group: row.group, quantity: row.quantity, above,
+  return { name: `${nameOf(row)} ${row.quantity} too high`, group: row.group, quantity: row.quantity, above, unit: row.unit || null,
     until: until === above ? null : until, for: delay > 0 ? `${Math.round(delay * 60)}s` : null };
 }
 

@@ -97,8 +97,11 @@ pub(super) fn limits(alarms: &[Checked], of: &Subject) -> Vec<LimitRow> {
     let Some(region) = &of.region else { return Vec::new() };
     let watching =
         alarms.iter().filter(|alarm| alarm.watches_group(&of.group, of.group != region.as_str(), &of.quantity));
-    let limited = watching.map(Checked::rule).filter(|rule| rule.above.is_some() || rule.below.is_some());
-    limited.map(|rule| LimitRow { name: rule.name.clone(), above: rule.above, below: rule.below }).collect()
+    let row = |alarm: &Checked| {
+        let [above, below] = alarm.limits_in(of.unit.as_deref());
+        above.or(below).map(|_| LimitRow { name: alarm.rule().name.clone(), above, below })
+    };
+    watching.filter_map(row).collect()
 }
 
 #[cfg(test)]

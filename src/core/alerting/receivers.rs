@@ -4,11 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::alarm::post::{FAILED_CHARS_MAX, ReceiverStates, SendFailure};
-use crate::cx::Cx;
-use crate::event::Reply;
-use crate::id::RequestId;
-use crate::node::Node;
-use crate::node::clients::reply;
 use crate::time::{Mono, Now};
 
 /// The wait after the first failure. It doubles up to the longest.
@@ -26,7 +21,7 @@ const REPORTED_MAX: usize = 16;
 pub(super) struct Receivers {
     failing: BTreeMap<String, Failing>,
     /// Those outside their hours, as the driver has said.
-    off_hours: BTreeSet<String>,
+    pub off_hours: BTreeSet<String>,
 }
 
 #[derive(Debug)]
@@ -64,19 +59,5 @@ impl Receivers {
         let lasting = self.failing.iter().filter(|(_, failing)| failing.attempts >= REPORTED_AFTER).take(REPORTED_MAX);
         let failing = lasting.map(|(name, failing)| (name.clone(), failing.last.clone())).collect();
         ReceiverStates { failing, off_hours: self.off_hours.clone() }
-    }
-}
-
-impl Node {
-    pub(super) fn on_off_hours(&mut self, cx: &mut Cx<'_>, request: RequestId, receivers: BTreeSet<String>) {
-        self.alarming.receivers.off_hours = receivers;
-        self.mind_rules(cx);
-        reply(cx, request, Reply::Done);
-    }
-
-    pub(super) fn on_receiver_works(&mut self, cx: &mut Cx<'_>, request: RequestId, name: &str) {
-        self.alarming.receivers.on_outcome(name, &Ok(()), cx.now);
-        self.mind_rules(cx);
-        reply(cx, request, Reply::Done);
     }
 }

@@ -1,0 +1,70 @@
+//! The unit in which a limit counts: the one that its rule states, or else that of the first values it was compared with.
+//!
+//! Invariant: a limit keeps its unit when sensors with other units join, and when the limit is edited.
+
+use crate::alarm::about::Sight;
+use crate::alarm::look::Findings;
+use crate::alarm::rule::Checked;
+use crate::fusion::units::{self, Conversion};
+
+/// Most dimensions for which one rule keeps a unit.
+const UNITS_MAX: usize = 16;
+
+impl Checked {
+    /// Its limits `above` and `below` in another unit, to be shown beside values that have it.
+    #[doc(hidden)]
+    pub fn limits_in(&self, unit: Option<&str>) -> [Option<f64>; 2] {
+        let mut own = self.rule().unit.iter().chain(&self.units);
+        let conversion = own.find_map(|own| Conversion::between(Some(own), unit?).ok()).unwrap_or(Conversion::IDENTITY);
+        [self.rule().above, self.rule().below].map(|limit| Some(conversion.value(limit?)))
+    }
+}
+
+/// A value in the unit of a rule's limits. It has none if it cannot be converted to a stated unit.
+pub(super) fn convert(rule: &Checked, sight: Sight) -> Sight {
+    let stated = rule.rule().unit.as_ref();
+    let Some(from) = sight.unit.as_deref() else { return sight };
+    let Some(to) = stated.or_else(|| rule.units.iter().find(|to| is_convertible(from, to))) else { return sight };
+    match Conversion::between(Some(from), to) {
+        Ok(conversion) => Sight {
+            value: sight.value.map(|value| conversion.value(value)).filter(|value| value.is_finite()),
+            sigma: sight.sigma.map(|sigma| conversion.sigma(sigma)).filter(|sigma| sigma.is_finite()),
+            unit: Some(to.clone()),
+            ..sight
+        },
+        Err(_) => {
+            let detail = format!("the limit is in {to} and the value in {from}");
+            Sight { unit: Some(to.clone()), detail: Some(detail), ..Sight::default() }
+        }
+    }
+}
+
+/// Gives each rule the most common unit of each dimension that it meets for the first time. Returns true if there was one.
+pub(crate) fn fix(rules: &mut [Checked], found: &Findings) -> bool {
+    let mut new: Vec<Vec<&str>> = vec![Vec::new(); rules.len()];
+    for ((at, _), finding) in found {
+        let rule = &rules[*at];
+        if let Some(unit) = &finding.sight.unit
+            && rule.has_limit()
+            && rule.rule().unit.is_none()
+            && !rule.units.contains(unit)
+        {
+            new[*at].push(unit);
+        }
+    }
+    let mut has_fixed = false;
+    for (rule, mut new) in rules.iter_mut().zip(new) {
+        while rule.units.len() < UNITS_MAX
+            && let Some(unit) = units::common(new.iter().map(|unit| (*unit, 1)))
+        {
+            new.retain(|other| !is_convertible(other, &unit));
+            rule.units.push(unit);
+            has_fixed = true;
+        }
+    }
+    has_fixed
+}
+
+fn is_convertible(from: &str, to: &str) -> bool {
+    Conversion::between(Some(from), to).is_ok()
+}

@@ -1,0 +1,153 @@
+//! Routing: which receivers an alarm goes to, and which gateway sends to each (W5, W8, W9).
+//!
+//! Invariant: a receiver whose gateways are away, or whose hours are unknown, is still due its notifications.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use crate::alarm::judge::{Alarm, Alarms, Delivery, State};
+use crate::alarm::post::{AlarmConfig, ReceiverStates, SendFailure};
+use crate::alarm::rule::Rule;
+use crate::id::NodeId;
+use crate::time::Wall;
+
+/// A notification that has waited this long counts as undelivered, also if no attempt has failed.
+const OVERDUE_AFTER: Duration = Duration::from_secs(60);
+/// Characters of a receiver's reason that each alarm of a document keeps.
+const FAILED_CHARS_SHOWN: usize = 100;
+
+impl Alarms {
+    /// Names a gateway for each message that is to be sent. Only those that are `there` can send, the first of them that
+    /// knows how.
+    pub fn address(&mut self, there: &[NodeId]) {
+        let newest = self.alarms.iter().filter_map(|alarm| alarm.news_at).max();
+        self.route(there, &BTreeMap::new(), newest.unwrap_or_default());
+    }
+
+    /// Like [`Alarms::address`], by what the gateways that are `alive` report of their receivers.
+    pub(crate) fn route(&mut self, alive: &[NodeId], reports: &BTreeMap<NodeId, ReceiverStates>, now: Wall) {
+        let mut alarms = std::mem::take(&mut self.alarms);
+        let senders = Senders::new(&self.said, alive, reports);
+        let rules: BTreeMap<_, _> =
+            self.counting().into_iter().map(|(name, rule)| (name, (rule, self.receivers_of(rule)))).collect();
+        for alarm in alarms.iter_mut().filter(|alarm| alarm.number.is_some()) {
+            if let Some((rule, first)) = rules.get(alarm.rule.as_str()) {
+                if alarm.state == State::Ringing && !alarm.silenced {
+                    senders.add_receivers(alarm, first);
+                }
+                if update_escalation(alarm, rule, now) {
+                    senders.add_receivers(alarm, &rule.escalate);
+                }
+            }
+            senders.assign(alarm, now);
+        }
+        self.alarms = alarms;
+    }
+
+    /// The receivers of a rule before it escalates.
+    pub(crate) fn receivers_of(&self, rule: &Rule) -> Vec<String> {
+        if !rule.send.is_empty() {
+            return rule.send.clone();
+        }
+        let all: BTreeSet<&String> = self.said.values().flat_map(|said| &said.sends).collect();
+        let first: Vec<String> = all.into_iter().filter(|name| !rule.escalate.contains(name)).cloned().collect();
+        if first.is_empty() { rule.escalate.clone() } else { first }
+    }
+
+    /// The receivers that a firing alarm cannot reach, each with the rule of one such alarm.
+    pub(crate) fn undelivered(&self, now: Wall) -> BTreeMap<&String, &String> {
+        let firing = self.alarms.iter().filter(|alarm| alarm.state == State::Ringing && !alarm.silenced);
+        firing.flat_map(|alarm| undelivered(alarm, now).map(|(to, _)| (to, &alarm.rule))).collect()
+    }
+}
+
+fn undelivered(alarm: &Alarm, now: Wall) -> impl Iterator<Item = (&String, &Delivery)> {
+    alarm.told.iter().filter(move |(_, delivery)| {
+        let is_overdue = delivery.due.is_some_and(|due| due + OVERDUE_AFTER <= now);
+        delivery.news < alarm.news && (delivery.failed.is_some() || is_overdue)
+    })
+}
+
+/// Starts or stops the alarm's escalation timer. Returns true if the further receivers are due.
+fn update_escalation(alarm: &mut Alarm, rule: &Rule, now: Wall) -> bool {
+    if alarm.seen.is_some() || alarm.silenced {
+        alarm.escalates = None;
+        return false;
+    }
+    if alarm.state != State::Ringing {
+        return undelivered(alarm, now).any(|(_, delivery)| delivery.news == 0);
+    }
+    let from_now = rule.escalate_after_ms.map(|after| now + Duration::from_millis(after));
+    alarm.escalates = alarm.escalates.or(from_now).min(from_now);
+    alarm.escalates.is_some_and(|at| at <= now) || undelivered(alarm, now).next().is_some()
+}
+
+/// For each receiver the living gateways that have it, in the order of preference.
+struct Senders<'a>(BTreeMap<&'a str, Vec<Sender<'a>>>);
+
+struct Sender<'a> {
+    node: &'a NodeId,
+    is_off_hours: bool,
+    failure: Option<&'a SendFailure>,
+}
+
+impl<'a> Senders<'a> {
+    fn new(
+        configs: &'a BTreeMap<NodeId, AlarmConfig>,
+        alive: &'a [NodeId],
+        reports: &'a BTreeMap<NodeId, ReceiverStates>,
+    ) -> Self {
+        let mut senders: BTreeMap<&str, Vec<Sender<'_>>> = BTreeMap::new();
+        for node in alive {
+            let report = reports.get(node);
+            for name in configs.get(node).into_iter().flat_map(|config| &config.sends) {
+                let is_off_hours = report.is_some_and(|report| report.off_hours.contains(name));
+                let failure = report.and_then(|report| report.failing.get(name));
+                senders.entry(name).or_default().push(Sender { node, is_off_hours, failure });
+            }
+        }
+        // Gateways may give one receiver different hours. Of those that fail, the one that failed longest ago is next.
+        for list in senders.values_mut() {
+            list.sort_by_key(|sender| (sender.is_off_hours, sender.failure.map(|failure| failure.at)));
+        }
+        Self(senders)
+    }
+
+    fn of(&self, receiver: &str) -> &[Sender<'a>] {
+        self.0.get(receiver).map_or(&[], Vec::as_slice)
+    }
+
+    fn is_off_hours(&self, receiver: &str) -> bool {
+        self.of(receiver).first().is_some_and(|best| best.is_off_hours)
+    }
+
+    fn add_receivers(&self, alarm: &mut Alarm, receivers: &[String]) {
+        for name in receivers.iter().filter(|name| !self.is_off_hours(name)) {
+            alarm.told.entry(name.clone()).or_default();
+        }
+    }
+
+    /// Names a sender for each notification of an alarm that is due.
+    fn assign(&self, alarm: &mut Alarm, now: Wall) {
+        let is_firing = alarm.state == State::Ringing;
+        for (name, delivery) in alarm.told.iter_mut().filter(|(_, delivery)| delivery.news < alarm.news) {
+            let is_off_hours = self.is_off_hours(name);
+            if (is_off_hours && (is_firing || delivery.news == 0)) || (is_firing && alarm.silenced) {
+                *delivery = Delivery { news: delivery.news, at: delivery.at, ..Delivery::default() };
+                continue;
+            }
+            if is_off_hours {
+                // It gets the end of an alarm that it knows, without the repetitions that it has missed.
+                delivery.news = alarm.news - 1;
+            }
+            delivery.due = Some(delivery.due.map_or(now, |due| due.min(now)));
+            let senders = self.of(name);
+            let current = senders.iter().find(|sender| Some(sender.node) == delivery.by.as_ref());
+            let working = current.filter(|sender| sender.failure.is_none() && sender.is_off_hours == is_off_hours);
+            if let Some(sender) = working.or(senders.first()) {
+                delivery.by = Some(sender.node.clone());
+                delivery.failed = sender.failure.map(|failure| failure.why.chars().take(FAILED_CHARS_SHOWN).collect());
+            }
+        }
+    }
+}

@@ -1,0 +1,410 @@
+//! Excursions that no leader has seen: those measured while a gateway had none, and those in late readings (W11, W12).
+//!
+//! Each gateway finds them itself, and lists them in `@missed` until a committed document has taken them over. The leader makes
+//! an alarm of each, unless one has fired for the same time.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::alarm::about::{About, Sight};
+use crate::alarm::judge::{Alarm, Alarms, Delivery, Ending, State};
+use crate::alarm::rule::Checked;
+use crate::alerting::episodes::{Episode, Tracker};
+use crate::alerting::{Fact, Inputs, Leadership};
+use crate::id::{Channel, Index, NodeId};
+use crate::reading::Reading;
+use crate::state::entry::{Entry, Key};
+use crate::system;
+use crate::time::{Mono, Now, Wall};
+use crate::view::Liveness;
+
+/// Readings are kept this long, since a gateway notices only later that it has lost its leader.
+const LOOKBACK: Duration = Duration::from_secs(20);
+const RECENT_MAX: usize = 20_000;
+/// A new leader sees all readings after this time.
+const HANDOVER: Duration = Duration::from_secs(5);
+/// A reading is late if its age is between these. Older ones are archives, and notify nobody.
+const LATE_MIN: Duration = Duration::from_secs(10);
+const LATE_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
+/// Late readings that may wait, and readings that are evaluated in one tick.
+const WAITING_MAX: usize = 200_000;
+const READINGS_PER_TICK: usize = 2000;
+/// Late readings are evaluated together once none has come for the first time, or the oldest has waited for the second.
+const UPLOAD_PAUSE: Duration = Duration::from_secs(3);
+const UPLOAD_MAX: Duration = Duration::from_secs(60);
+/// An open episode is given up after this time without a late reading, or with a leader.
+const OPEN_MAX: Duration = Duration::from_secs(6 * 3600);
+/// Episodes in one entry. Beyond that number, those of one subject are merged.
+const LISTED_MAX: usize = 32;
+/// Alarms that are remembered, to tell which episodes were notified.
+const FIRED_MAX: u64 = 2048;
+
+/// `@missed`: the episodes that the writer's region has not taken over yet, each with an id that rises.
+#[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Missed {
+    episodes: Vec<(u64, Episode)>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Backfill {
+    /// The rules with limits, as of this document.
+    rules: Vec<Checked>,
+    index: Option<Option<Index>>,
+    /// The readings of the last seconds, with their times of arrival.
+    recent: VecDeque<(Mono, Key, Entry)>,
+    /// The leader, and since when it has been that without doubt.
+    leader: Option<(NodeId, Mono)>,
+    /// Follows the readings since the leader was lost.
+    gap: Option<Tracker>,
+    late: Late,
+    fired: FiredAlarms,
+    /// Episodes without room in `listed`.
+    waiting: VecDeque<Episode>,
+    listed: Missed,
+}
+
+/// This gateway's late readings.
+#[derive(Debug, Default)]
+struct Late {
+    arrived: Vec<(Channel, Reading)>,
+    /// Those that a rule watches, and when the first and the last of them came.
+    upload: Vec<(Key, Reading)>,
+    first: Mono,
+    last: Mono,
+    /// The rest of the upload that is being evaluated, oldest first.
+    sorted: VecDeque<(Key, Reading)>,
+    tracker: Option<Tracker>,
+}
+
+/// The times for which alarms have fired on a limit, by rule and subject and then by number and start.
+#[derive(Debug, Default)]
+struct FiredAlarms(BTreeMap<(String, About), Times>);
+
+type Times = BTreeMap<(u64, Wall), (Wall, Wall)>;
+
+impl FiredAlarms {
+    fn note<'a>(&mut self, alarms: impl Iterator<Item = &'a Alarm>, now: Wall) {
+        for alarm in alarms.filter(|alarm| alarm.last_wrong.as_ref().unwrap_or(&alarm.sight).is_beyond_limit()) {
+            let Some(number) = alarm.number else { continue };
+            let since = alarm.evidence.map_or(alarm.since, |time| time.min(alarm.since));
+            let times = self.0.entry((alarm.rule.clone(), alarm.about.clone())).or_default();
+            times.entry((number, alarm.since)).or_insert((since, now)).1 = alarm.over.unwrap_or(now);
+        }
+    }
+
+    /// Forgets alarms whose numbers are far below the `last`.
+    fn prune(&mut self, last: u64) {
+        self.0.retain(|_, times| {
+            times.retain(|(number, _), _| *number >= last.saturating_sub(FIRED_MAX));
+            !times.is_empty()
+        });
+    }
+
+    fn covers(&self, episode: &Episode) -> bool {
+        let times = self.0.get(&(episode.rule.clone(), episode.about.clone()));
+        times.is_some_and(|times| {
+            times.values().any(|(since, until)| *since <= episode.until && episode.since <= *until)
+        })
+    }
+}
+
+impl Backfill {
+    /// Whether readings may be needed. Before the first tick the rules are unknown.
+    #[inline]
+    fn is_watching(&self) -> bool {
+        !self.rules.is_empty() || self.index.is_none()
+    }
+
+    #[inline]
+    pub fn on_reading(&mut self, now: Mono, key: &Key, entry: &Entry) {
+        if self.is_watching() {
+            if self.recent.len() == RECENT_MAX {
+                self.recent.pop_front();
+            }
+            self.recent.push_back((now, key.clone(), entry.clone()));
+        }
+    }
+
+    #[inline]
+    pub fn on_own_readings(&mut self, now: Now, readings: &[(Channel, Reading)]) {
+        if self.is_watching() {
+            let times = now.wall - LATE_MAX..now.wall - LATE_MIN;
+            let late = readings.iter().filter(|(_, reading)| times.contains(&reading.time) && reading.check().is_ok());
+            let room = WAITING_MAX.saturating_sub(self.late.arrived.len() + self.late.upload.len());
+            self.late.arrived.extend(late.take(room).cloned());
+        }
+    }
+
+    pub fn on_leadership_changed(&mut self) {
+        self.leader = None;
+    }
+
+    /// Takes what this gateway had listed before its start.
+    pub fn recall(&mut self, earlier: Missed) {
+        self.listed.episodes.extend(earlier.episodes);
+        self.listed.episodes.sort_by_key(|(id, _)| *id);
+        self.listed.episodes.dedup_by_key(|(id, _)| *id);
+        let excess = self.listed.episodes.split_off(LISTED_MAX.min(self.listed.episodes.len()));
+        self.waiting.extend(excess.into_iter().map(|(_, episode)| episode));
+    }
+
+    /// An unconfirmed alarm that has reached all its receivers was not missed.
+    pub fn note_unconfirmed(&mut self, alarms: &Alarms, now: Wall) {
+        let is_delivered =
+            |alarm: &&Alarm| !alarm.told.is_empty() && alarm.told.values().all(|delivery| delivery.news > 0);
+        self.fired.note(alarms.alarms.iter().filter(is_delivered), now);
+    }
+
+    pub fn tick(&mut self, now: Now, inputs: &Inputs<'_>, facts: &mut Vec<Fact>) {
+        if self.index.replace(inputs.index) != Some(inputs.index) {
+            self.on_committed(now.wall, inputs);
+        }
+        let stable_for = self.follow_leader(now.mono, inputs);
+        if self.rules.is_empty() {
+            self.recent = VecDeque::new();
+            self.late = Late::default();
+            self.gap = None;
+        } else {
+            self.follow_gap(now, inputs, stable_for);
+            self.follow_late(now.mono, inputs);
+        }
+        self.list(now.wall, inputs);
+        inputs.publish_if_changed(system::MISSED, &self.listed, facts);
+    }
+
+    fn on_committed(&mut self, now: Wall, inputs: &Inputs<'_>) {
+        let Alarms { said, units, .. } = inputs.committed;
+        let mut known = Alarms {
+            said: said.clone(),
+            units: units.clone(),
+            agreed: inputs.agreed_rules.to_vec(),
+            ..Alarms::default()
+        };
+        known.said.entry(inputs.me().clone()).or_default().rules.clone_from(&inputs.params.alarms.rules);
+        let rules: Vec<Checked> = known.rules().into_iter().filter(Checked::has_limit).collect();
+        if !rules.iter().map(Checked::rule).eq(self.rules.iter().map(Checked::rule)) {
+            // What was beyond an old limit says nothing about the new one.
+            let is_changed = |episode: &Episode| {
+                let of =
+                    |rules: &[Checked]| rules.iter().map(Checked::rule).find(|rule| rule.name == episode.rule).cloned();
+                of(&rules) != of(&self.rules)
+            };
+            self.gap.iter_mut().chain(&mut self.late.tracker).for_each(|tracker| tracker.drop_open(is_changed));
+        }
+        self.rules = rules;
+        self.fired.prune(inputs.committed.last);
+        self.fired.note(inputs.committed.alarms.iter(), now);
+    }
+
+    /// For how long the region has had the same leader, without doubt.
+    fn follow_leader(&mut self, now: Mono, inputs: &Inputs<'_>) -> Duration {
+        let leader = match inputs.leadership {
+            Leadership::Own => Some(inputs.me()),
+            Leadership::Other(node) if inputs.cluster.liveness(node) == Some(Liveness::Alive) => Some(node),
+            Leadership::Other(_) | Leadership::None => None,
+        };
+        if leader != self.leader.as_ref().map(|(node, _)| node) {
+            self.leader = leader.map(|node| (node.clone(), now));
+        }
+        self.leader.as_ref().map_or(Duration::ZERO, |(_, since)| now.since(*since))
+    }
+
+    fn follow_gap(&mut self, now: Now, inputs: &Inputs<'_>, stable_for: Duration) {
+        let is_gap = stable_for < HANDOVER;
+        if is_gap && self.gap.is_none() {
+            self.gap = Some(self.begin_gap(now.wall, inputs));
+        }
+        let Some(tracker) = &mut self.gap else {
+            let old = self.recent.partition_point(|(arrived, ..)| *arrived + LOOKBACK < now.mono);
+            self.recent.drain(..old);
+            return;
+        };
+        let watched =
+            std::iter::from_fn(|| self.recent.pop_front()).filter(|(_, key, _)| is_watched(inputs, &self.rules, key));
+        let readings: Vec<_> =
+            watched.filter_map(|(_, key, entry)| Some((key, on_time(&entry)?))).take(READINGS_PER_TICK).collect();
+        tracker.begins_from = now.wall - 2 * LOOKBACK;
+        tracker.feed(inputs, &self.rules, &readings);
+        let fired = std::mem::take(&mut tracker.fired);
+        if !is_gap {
+            // The leader sees what has begun since. An older episode may end before the leader has seen it for its delay.
+            let handed_over = now.wall - (stable_for - HANDOVER);
+            tracker.drop_open(|episode| stable_for > OPEN_MAX || self.fired.covers(episode));
+            if !tracker.has_open_before(handed_over) {
+                self.gap = None;
+            }
+        }
+        for episode in fired.into_iter().filter(|episode| !self.fired.covers(episode)) {
+            let is_full = self.waiting.len() >= LISTED_MAX;
+            push_or_merge(&mut self.waiting, episode, is_full);
+        }
+    }
+
+    /// A tracker that knows the region as it was before the recent readings.
+    fn begin_gap(&self, now: Wall, inputs: &Inputs<'_>) -> Tracker {
+        let mut tracker = Tracker::new(inputs, now);
+        if self.rules.iter().any(Checked::watches_groups) {
+            let current = inputs.replica.iter().map(|(key, entry)| (key.to_key(), entry));
+            let oldest: BTreeMap<Key, &Entry> =
+                current.chain(self.recent.iter().rev().map(|(_, key, entry)| (key.clone(), entry))).collect();
+            for (key, entry) in oldest.into_iter().filter(|(key, _)| is_watched(inputs, &self.rules, key)) {
+                if let Some(reading) = entry.value.reading() {
+                    tracker.put(inputs, &key, &reading);
+                }
+            }
+        }
+        let waiting = inputs.committed.alarms.iter().filter(|alarm| alarm.state == State::Waiting);
+        for alarm in waiting.filter(|alarm| alarm.sight.is_beyond_limit()) {
+            let Some(rule) = self.rules.iter().find(|rule| rule.rule().name == alarm.rule) else { continue };
+            let episode = Episode {
+                rule: alarm.rule.clone(),
+                about: alarm.about.clone(),
+                since: alarm.since,
+                until: alarm.since,
+                peak: alarm.sight.clone(),
+                resolved: None,
+            };
+            tracker.resume(episode, rule.delay());
+        }
+        tracker
+    }
+
+    fn follow_late(&mut self, now: Mono, inputs: &Inputs<'_>) {
+        let late = &mut self.late;
+        let mut watched: BTreeMap<Channel, bool> = BTreeMap::new();
+        for (channel, reading) in std::mem::take(&mut late.arrived) {
+            let key = Key::new(inputs.me().clone(), channel.clone());
+            if *watched.entry(channel).or_insert_with(|| is_watched(inputs, &self.rules, &key)) {
+                if late.upload.is_empty() {
+                    late.first = now;
+                }
+                late.last = now;
+                late.upload.push((key, reading));
+            }
+        }
+        if late.sorted.is_empty() && (late.last + UPLOAD_PAUSE <= now || late.first + UPLOAD_MAX <= now) {
+            late.upload.sort_by_key(|(_, reading)| reading.time);
+            late.sorted = std::mem::take(&mut late.upload).into();
+            if let Some((tracker, (_, first))) = late.tracker.as_mut().zip(late.sorted.front()) {
+                tracker.restart(inputs, first.time);
+            }
+        }
+        if late.sorted.is_empty() {
+            if late.last + OPEN_MAX <= now {
+                late.tracker = None;
+            }
+            return;
+        }
+        let tracker = late.tracker.get_or_insert_with(|| Tracker::new(inputs, Wall::default()));
+        let readings: Vec<_> = late.sorted.drain(..READINGS_PER_TICK.min(late.sorted.len())).collect();
+        tracker.feed(inputs, &self.rules, &readings);
+        if late.sorted.is_empty() {
+            tracker.report_open();
+            let mut merged = VecDeque::new();
+            for episode in tracker.fired.drain(..).filter(|episode| !self.fired.covers(episode)) {
+                push_or_merge(&mut merged, Episode { resolved: None, ..episode }, true);
+            }
+            self.waiting.extend(merged);
+        }
+    }
+
+    /// Replaces the listed episodes that a committed document has taken over by waiting ones.
+    fn list(&mut self, now: Wall, inputs: &Inputs<'_>) {
+        let adopted = inputs.committed.backfilled.get(inputs.me()).copied().unwrap_or_default();
+        let listed = &mut self.listed.episodes;
+        listed.retain(|(id, _)| *id > adopted);
+        while listed.len() < LISTED_MAX
+            && let Some(episode) = self.waiting.pop_front()
+        {
+            let last = listed.last().map_or(adopted, |(id, _)| *id);
+            listed.push((now.as_millis().max(last.saturating_add(1)), episode));
+        }
+    }
+
+    /// As the leader, makes alarms of the episodes that the gateways of the region list.
+    pub fn adopt(&self, now: Wall, inputs: &Inputs<'_>, rules: &[Checked], alarms: &mut Alarms) {
+        // Alarms that are not committed yet count only while this gateway leads.
+        let mut current = FiredAlarms::default();
+        current.note(alarms.alarms.iter(), now);
+        for (node, missed) in inputs.read_all::<Missed>(system::MISSED) {
+            if inputs.info(node).is_none_or(|info| info.region != inputs.params.region) {
+                continue;
+            }
+            for (id, episode) in missed.episodes.into_iter().take(LISTED_MAX) {
+                if alarms.backfilled.get(node) >= Some(&id) {
+                    continue;
+                }
+                alarms.backfilled.insert(node.clone(), id);
+                let is_merged = episode.peak.detail.is_some();
+                let is_notified = !is_merged && (self.fired.covers(&episode) || current.covers(&episode));
+                if !is_notified && let Some(rule) = rules.iter().find(|rule| rule.rule().name == episode.rule) {
+                    let times = current.0.entry((episode.rule.clone(), episode.about.clone())).or_default();
+                    times.insert((alarms.last + 1, episode.since), (episode.since, episode.until));
+                    add_alarm(alarms, inputs, rule, episode, now);
+                }
+            }
+        }
+    }
+}
+
+fn is_watched(inputs: &Inputs<'_>, rules: &[Checked], key: &Key) -> bool {
+    !key.channel.is_system()
+        && !inputs.cluster.is_remote(&key.origin)
+        && rules.iter().any(|rule| rule.watches_sensor(&inputs.params.region, key, inputs.fusion))
+}
+
+/// The reading of an entry, unless it was late or is only published again.
+fn on_time(entry: &Entry) -> Option<Reading> {
+    entry.value.reading().filter(|reading| entry.stamp.wall() <= reading.time + 2 * LOOKBACK)
+}
+
+/// Adds an episode. With `merges`, it joins the last one of its rule and subject.
+fn push_or_merge(episodes: &mut VecDeque<Episode>, episode: Episode, merges: bool) {
+    if merges && let Some(last) = episodes.iter_mut().rfind(|it| it.rule == episode.rule && it.about == episode.about) {
+        last.since = last.since.min(episode.since);
+        last.until = last.until.max(episode.until);
+        last.resolved = None;
+        last.raise_peak(episode.peak);
+        last.peak.detail = Some("several times".to_owned());
+    } else {
+        episodes.push_back(episode);
+    }
+}
+
+/// Adds an episode as an alarm that is over. Receivers get its start and its end, or one notification about the past if the
+/// end could be taken for an all-clear that nobody can give.
+fn add_alarm(alarms: &mut Alarms, inputs: &Inputs<'_>, rule: &Checked, episode: Episode, now: Wall) {
+    let Episode { rule: name, about, since, until, peak, resolved } = episode;
+    let is_active = alarms.alarms.iter().any(|alarm| alarm.is_on() && alarm.rule == name && alarm.about == about);
+    let fired = (since + rule.delay()).min(until);
+    alarms.last += 1;
+    let mut alarm = Alarm {
+        rule: name,
+        about,
+        state: State::Over,
+        since,
+        number: Some(alarms.last),
+        rang: Some(fired),
+        over: Some(until),
+        news_at: Some(now),
+        severity: rule.rule().severity,
+        ..Alarm::default()
+    };
+    if let Some(resolved) = resolved
+        && !is_active
+    {
+        alarm = Alarm { news: 2, sight: Sight { limit: peak.limit, ..resolved }, last_wrong: Some(peak), ..alarm };
+    } else {
+        alarm = Alarm { news: 1, sight: peak, ended: Some(Ending::Past), ..alarm };
+    }
+    let region = &inputs.params.region;
+    let is_silenced = |at| inputs.rule_set.silences.iter().any(|silence| silence.applies(&alarm, region, at));
+    alarm.silenced = inputs.roster.is_region_closed(region) || (is_silenced(fired) && is_silenced(until));
+    if !alarm.silenced {
+        alarm.told = alarms.receivers_of(rule.rule()).into_iter().map(|name| (name, Delivery::default())).collect();
+    }
+    alarms.alarms.push(alarm);
+}

@@ -1,0 +1,291 @@
+//! Sends the notifications that are assigned to this gateway, publishes receipts for them, and passes on those that are
+//! assigned to gateways of other regions (W4, W5).
+//!
+//! Invariant: a notification is due until there is a receipt, however old it is.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use crate::alarm::judge::State;
+use crate::alarm::post::{ABROAD_MAX, Letters, Mark, Marks, Notification};
+use crate::alerting::evaluator::Unconfirmed;
+use crate::alerting::receivers::Receivers;
+use crate::alerting::{Fact, Inputs, Leadership};
+use crate::cx::Cx;
+use crate::effect::Effect;
+use crate::id::{Index, RegionId, Term};
+use crate::state::entry::Value;
+use crate::system;
+use crate::system::LeaderClaim;
+use crate::time::{Mono, Now};
+
+/// A receipt for another region is remembered this long after that has last asked, since its next leader may ask again.
+const RECEIPT_RETAINED: Duration = Duration::from_secs(7 * 24 * 3600);
+/// Such receipts that are remembered, at most.
+const RETAINED_MAX: usize = 4096;
+/// Up to this many receipts are published one by one. More wait for the next tick, so that a storm costs no more than its size.
+const PUBLISHED_AT_ONCE_MAX: usize = 32;
+
+#[derive(Debug, Default)]
+pub(super) struct Dispatcher {
+    /// The newest document that was committed before this start, once that is known.
+    index_at_start: Option<Option<Index>>,
+    in_flight: BTreeSet<DeliveryId>,
+    receipts: BTreeMap<DeliveryId, Receipt>,
+    /// The receipts that the alarm's region has not noted yet.
+    unnoted: BTreeSet<DeliveryId>,
+    pub receivers: Receivers,
+}
+
+/// One alarm and one of its receivers.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct DeliveryId {
+    is_unconfirmed: bool,
+    region: Option<RegionId>,
+    number: u64,
+    receiver: String,
+}
+
+#[derive(Debug)]
+struct Receipt {
+    mark: Mark,
+    last_needed: Option<Mono>,
+}
+
+impl DeliveryId {
+    fn of(notification: &Notification) -> Self {
+        Self {
+            is_unconfirmed: notification.unconfirmed,
+            region: notification.region.clone(),
+            number: notification.alarm.number.unwrap_or_default(),
+            receiver: notification.to.clone(),
+        }
+    }
+}
+
+impl Dispatcher {
+    pub fn tick(
+        &mut self,
+        cx: &mut Cx<'_>,
+        inputs: &Inputs<'_>,
+        unconfirmed: Option<&Unconfirmed>,
+        facts: &mut Vec<Fact>,
+    ) {
+        // While the newest document is from before our start, its notifications may have been sent already.
+        let is_current = *self.index_at_start.get_or_insert(inputs.index) < inputs.index;
+        let (mut own, remote) = due(inputs, unconfirmed, is_current);
+        request_remote(inputs, remote, facts);
+        if !is_current && unconfirmed.is_none() {
+            return;
+        }
+        own.extend(requested_of_us(inputs));
+        self.update_receipts(cx.now.mono, inputs, &own);
+        self.publish_receipts(inputs, facts);
+        for notification in own {
+            self.send(cx, notification);
+        }
+    }
+
+    /// Sends a notification, unless that is done or under way, or the receiver takes none now.
+    fn send(&mut self, cx: &mut Cx<'_>, notification: Notification) {
+        let id = DeliveryId::of(&notification);
+        let is_sent = self.receipts.get(&id).is_some_and(|receipt| receipt.mark.covers(&notification));
+        let is_new_alarm = notification.alarm.state == State::Ringing || notification.alarm.news == 1;
+        let must_wait = self.receivers.is_waiting(&id.receiver, cx.now.mono)
+            || (is_new_alarm && self.receivers.off_hours.contains(&id.receiver));
+        if !is_sent && !must_wait && self.in_flight.insert(id) {
+            cx.fx.push(Effect::Tell { letter: Box::new(notification) });
+        }
+    }
+
+    pub fn on_sent(
+        &mut self,
+        now: Now,
+        notification: &Notification,
+        outcome: &Result<(), String>,
+        facts: &mut Vec<Fact>,
+    ) {
+        let id = DeliveryId::of(notification);
+        self.in_flight.remove(&id);
+        self.receivers.on_outcome(&id.receiver, outcome, now);
+        if outcome.is_err() {
+            return;
+        }
+        self.receipts.insert(id.clone(), Receipt { mark: notification.mark(now.wall, Ok(())), last_needed: None });
+        if id.is_unconfirmed && id.region.is_none() {
+            return;
+        }
+        self.unnoted.insert(id);
+        if self.unnoted.len() <= PUBLISHED_AT_ONCE_MAX || self.in_flight.is_empty() {
+            facts.push(Fact::Publish { channel: system::TOLD, value: Value::of(&self.marks()) });
+        }
+    }
+
+    /// Takes the receipts that this gateway published before its start.
+    pub fn recall(&mut self, earlier: Marks) {
+        for (is_unconfirmed, marks) in [(false, earlier.marks), (true, earlier.unconfirmed)] {
+            for mark in marks {
+                let id = DeliveryId {
+                    is_unconfirmed,
+                    region: mark.region.clone(),
+                    number: mark.number,
+                    receiver: mark.to.clone(),
+                };
+                self.receipts.entry(id).or_insert(Receipt { mark, last_needed: None });
+            }
+        }
+    }
+
+    /// Finds the receipts that are not noted yet, and drops those that nobody will need again.
+    fn update_receipts(&mut self, now: Mono, inputs: &Inputs<'_>, due: &[Notification]) {
+        self.unnoted.clear();
+        if self.receipts.is_empty() {
+            return;
+        }
+        let due: BTreeSet<DeliveryId> = due.iter().map(DeliveryId::of).collect();
+        let alarms: BTreeMap<_, _> = inputs.committed.alarms.iter().map(|alarm| (alarm.number, alarm)).collect();
+        let has_room = self.receipts.len() <= RETAINED_MAX;
+        self.receipts.retain(|id, receipt| {
+            let is_unnoted = match (&id.region, id.is_unconfirmed) {
+                (Some(_), _) => due.contains(id),
+                (None, true) => return due.contains(id),
+                (None, false) => {
+                    let delivery = alarms.get(&Some(id.number)).and_then(|alarm| alarm.told.get(&id.receiver));
+                    delivery.is_some_and(|delivery| delivery.news < receipt.mark.news)
+                }
+            };
+            if is_unnoted {
+                self.unnoted.insert(id.clone());
+                receipt.last_needed = Some(now);
+                return true;
+            }
+            let is_recent = now < *receipt.last_needed.get_or_insert(now) + RECEIPT_RETAINED;
+            id.region.is_some() && !id.is_unconfirmed && has_room && is_recent
+        });
+    }
+
+    fn publish_receipts(&self, inputs: &Inputs<'_>, facts: &mut Vec<Fact>) {
+        // Agreed receipts may stay in the entry. Unconfirmed ones could be taken for those of the next time without a leader.
+        let has_unconfirmed =
+            || inputs.read(inputs.me(), system::TOLD).is_some_and(|it: Marks| !it.unconfirmed.is_empty());
+        if !self.unnoted.is_empty() || has_unconfirmed() {
+            inputs.publish_if_changed(system::TOLD, &self.marks(), facts);
+        }
+    }
+
+    /// The unnoted receipts that fit into an entry, the newest first: a site that is cut off notes none for a long time.
+    fn marks(&self) -> Marks {
+        let mut unnoted: Vec<_> =
+            self.unnoted.iter().filter_map(|id| Some((id, &self.receipts.get(id)?.mark))).collect();
+        unnoted.sort_by_key(|(_, mark)| std::cmp::Reverse(mark.at));
+        let fitting = Marks::first(&unnoted.iter().map(|(_, mark)| (*mark).clone()).collect::<Vec<_>>());
+        let mut marks = Marks::default();
+        for ((id, _), mark) in unnoted.into_iter().zip(fitting.marks) {
+            if id.is_unconfirmed {
+                marks.unconfirmed.push(mark);
+            } else {
+                marks.marks.push(mark);
+            }
+        }
+        marks
+    }
+}
+
+/// The notifications of this region that this gateway sends, and those that it requests of other regions.
+fn due(
+    inputs: &Inputs<'_>,
+    unconfirmed: Option<&Unconfirmed>,
+    is_current: bool,
+) -> (Vec<Notification>, Vec<Notification>) {
+    let mut own = Vec::new();
+    let mut remote = Vec::new();
+    if inputs.committed.alarms.is_empty() && unconfirmed.is_none() {
+        return (own, remote);
+    }
+    let prefix = if inputs.has_other_regions { format!("{}:", inputs.params.region) } else { String::new() };
+    // The newest agreed notification of each delivery that a gateway of this region sends, also without a leader.
+    let mut agreed = BTreeMap::new();
+    for notification in inputs.committed.letters(&prefix) {
+        let is_own = notification.by == *inputs.me();
+        if inputs.cluster.is_remote(&notification.by) {
+            if inputs.leadership == Leadership::Own {
+                remote.push(notification);
+            }
+        } else if inputs.is_alive(&notification.by) && (is_current || !is_own) {
+            agreed.insert(DeliveryId::of(&notification), notification.alarm.news);
+            if is_own {
+                own.push(notification);
+            }
+        }
+    }
+    let Some(unconfirmed) = unconfirmed else { return (own, remote) };
+    for mut notification in unconfirmed.alarms.letters(&prefix) {
+        if !unconfirmed.is_agreed(&notification.alarm) {
+            notification.id.clear();
+        } else if agreed.get(&DeliveryId::of(&notification)) >= Some(&notification.alarm.news) {
+            continue;
+        }
+        notification.unconfirmed = true;
+        if notification.by == *inputs.me() {
+            own.push(notification);
+        } else if unconfirmed.requests_remote && inputs.cluster.is_remote(&notification.by) {
+            remote.push(notification);
+        }
+    }
+    (own, remote)
+}
+
+/// Publishes what gateways of other regions are to send. Receivers share the room, so that one that fails blocks no other.
+fn request_remote(inputs: &Inputs<'_>, mut notifications: Vec<Notification>, facts: &mut Vec<Fact>) {
+    notifications.sort_by_key(|it| (std::cmp::Reverse(it.alarm.severity.unwrap_or_default()), !it.alarm.is_on()));
+    let mut counts: BTreeMap<String, usize> = BTreeMap::new();
+    let mut ranked = Vec::new();
+    for notification in notifications {
+        let count = counts.entry(notification.to.clone()).or_default();
+        *count += 1;
+        ranked.push((*count, Notification { region: Some(inputs.params.region.clone()), ..notification }));
+    }
+    ranked.sort_by_key(|(rank, _)| *rank);
+    let first = ranked.into_iter().take(ABROAD_MAX).map(|(_, notification)| notification);
+    let (unconfirmed, letters) = first.partition(|notification| notification.unconfirmed);
+    let mut request = Letters { letters, unconfirmed };
+    // A new value alone is no reason to use a metered uplink again.
+    if let Some(before) = inputs.read::<Letters>(inputs.me(), system::TELL) {
+        let identity = |it: &Notification| (DeliveryId::of(it), it.by.clone(), it.alarm.rang, it.alarm.news);
+        if before.unconfirmed.iter().map(identity).eq(request.unconfirmed.iter().map(identity)) {
+            request.unconfirmed = before.unconfirmed;
+        }
+    }
+    inputs.publish_if_changed(system::TELL, &request, facts);
+}
+
+/// The notifications that other regions request of this gateway.
+fn requested_of_us(inputs: &Inputs<'_>) -> Vec<Notification> {
+    if inputs.params.alarms.sends.is_empty() {
+        return Vec::new();
+    }
+    let mut requested = Vec::new();
+    for (origin, request) in inputs.read_all::<Letters>(system::TELL) {
+        // A leader that has died cannot withdraw its requests.
+        let is_superseded = || {
+            inputs
+                .read(origin, system::LEADER)
+                .is_some_and(|it: LeaderClaim| Some(it.term) < newest_term(inputs, &it.region))
+        };
+        if !request.letters.is_empty() && !is_superseded() {
+            requested.extend(request.letters);
+        }
+        if inputs.is_alive(origin) {
+            requested.extend(request.unconfirmed);
+        }
+    }
+    requested
+        .retain(|it| it.by == *inputs.me() && it.region.as_ref().is_some_and(|region| *region != inputs.params.region));
+    requested
+}
+
+/// The highest term in which a living gateway has claimed to lead a region.
+fn newest_term(inputs: &Inputs<'_>, region: &RegionId) -> Option<Term> {
+    let claims = inputs.read_all::<LeaderClaim>(system::LEADER);
+    claims.filter(|(node, claim)| claim.region == *region && inputs.is_alive(node)).map(|(_, claim)| claim.term).max()
+}

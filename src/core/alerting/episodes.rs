@@ -1,0 +1,165 @@
+//! Finds excursions in a series of readings, by the times at which they were measured.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::alarm::about::{About, Sight};
+use crate::alarm::look::{Finding, Scene, Verdict, of_groups_with, of_reading};
+use crate::alarm::rule::Checked;
+use crate::alerting::Inputs;
+use crate::fusion::groups::Groups;
+use crate::reading::Reading;
+use crate::state::entry::Key;
+use crate::time::Wall;
+
+/// A time in which a value was beyond a limit.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Episode {
+    pub rule: String,
+    pub about: About,
+    pub since: Wall,
+    pub until: Wall,
+    /// The value that was furthest beyond the limit.
+    pub peak: Sight,
+    /// The value that ended it, if that is known.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub resolved: Option<Sight>,
+}
+
+impl Episode {
+    pub fn raise_peak(&mut self, other: Sight) {
+        let excess = |sight: &Sight| Some((sight.value? - sight.limit?).abs());
+        if excess(&other) > excess(&self.peak) {
+            self.peak = other;
+        }
+    }
+}
+
+/// An episode whose end is not known yet. Its `until` is the time of its last reading.
+#[derive(Debug)]
+struct Open {
+    episode: Episode,
+    delay: Duration,
+    /// How long its last reading counts.
+    ttl: Duration,
+    /// Whether this gateway has seen enough of it to report it.
+    is_reportable: bool,
+    is_reported: bool,
+}
+
+impl Open {
+    fn has_fired(&self) -> bool {
+        self.episode.since + self.delay <= self.episode.until
+    }
+
+    fn is_due(&self) -> bool {
+        self.is_reportable && !self.is_reported && self.has_fired()
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct Tracker {
+    groups: Groups,
+    open: BTreeMap<(String, About), Open>,
+    /// Episodes begin with readings from this time on.
+    pub begins_from: Wall,
+    /// The episodes that have lasted for their rule's delay, for the caller to take.
+    pub fired: Vec<Episode>,
+}
+
+impl Tracker {
+    pub fn new(inputs: &Inputs<'_>, begins_from: Wall) -> Self {
+        let groups = Groups::new((**inputs.fusion).clone());
+        Self { groups, open: BTreeMap::new(), begins_from, fired: Vec::new() }
+    }
+
+    pub fn has_open_before(&self, time: Wall) -> bool {
+        self.open.values().any(|open| open.episode.since <= time)
+    }
+
+    /// Readings from this time on follow. Keeps the open episodes that they continue.
+    pub fn restart(&mut self, inputs: &Inputs<'_>, time: Wall) {
+        self.open.retain(|_, open| (open.episode.since..=open.episode.until + open.ttl).contains(&time));
+        self.groups = Groups::new((**inputs.fusion).clone());
+    }
+
+    /// Takes a reading for the estimates of its groups, without evaluating it.
+    pub fn put(&mut self, inputs: &Inputs<'_>, key: &Key, reading: &Reading) {
+        self.groups.put(&inputs.params.region, &key.origin, &key.channel, reading);
+    }
+
+    /// Goes on with an episode that began earlier.
+    pub fn resume(&mut self, episode: Episode, delay: Duration) {
+        let subject = (episode.rule.clone(), episode.about.clone());
+        self.open
+            .insert(subject, Open { episode, delay, ttl: Duration::ZERO, is_reportable: false, is_reported: false });
+    }
+
+    /// Evaluates readings in their order.
+    pub fn feed(&mut self, inputs: &Inputs<'_>, rules: &[Checked], readings: &[(Key, Reading)]) {
+        let region = &inputs.params.region;
+        let watches_groups = rules.iter().any(Checked::watches_groups);
+        let (gateways, regions) = (&BTreeMap::new(), &BTreeMap::new());
+        // Sensors that were read together change their group together.
+        for together in readings.chunk_by(|(a, first), (b, second)| a != b && first.time == second.time) {
+            if watches_groups {
+                together.iter().for_each(|(key, reading)| self.put(inputs, key, reading));
+            }
+            for (key, reading) in together {
+                let scene = Scene { at: reading.time, region, rules: inputs.fusion, readings: &[], gateways, regions };
+                let mut found = of_reading(rules, Checked::has_limit, key, reading, &scene);
+                found.extend(of_groups_with(rules, Checked::has_limit, key, &self.groups, &scene));
+                for ((at, about), finding) in found {
+                    self.step(inputs, &rules[at], about, finding, (key, reading.time));
+                }
+            }
+        }
+    }
+
+    fn step(&mut self, inputs: &Inputs<'_>, rule: &Checked, about: About, finding: Finding, (key, time): (&Key, Wall)) {
+        let subject = (rule.rule().name.clone(), about);
+        let is_beyond = finding.sight.is_beyond_limit();
+        let mut open = match self.open.remove(&subject) {
+            Some(open) => open,
+            None if is_beyond && self.begins_from <= time => {
+                let (name, about) = subject.clone();
+                let episode = Episode { rule: name, about, since: time, until: time, ..Episode::default() };
+                Open { episode, delay: rule.delay(), ttl: Duration::ZERO, is_reportable: false, is_reported: false }
+            }
+            None => return,
+        };
+        // Gossip may skip readings of other gateways, so they cannot show how long something has lasted.
+        open.is_reportable |= key.origin == *inputs.me() || (inputs.is_voter && rule.is_instant());
+        let last = open.episode.until;
+        if is_beyond {
+            open.ttl = Duration::from_millis(inputs.fusion.ttl_ms(&inputs.params.region, &key.origin, &key.channel));
+            open.episode.until = last.max(time);
+            open.episode.raise_peak(finding.sight);
+        } else if finding.verdict != Verdict::Wrong {
+            open.episode.until = time.clamp(last, last + open.ttl);
+            if finding.verdict == Verdict::Right || !open.has_fired() {
+                if open.is_due() {
+                    self.fired.push(Episode { resolved: Some(finding.sight), ..open.episode });
+                }
+                return;
+            }
+        }
+        self.open.insert(subject, open);
+    }
+
+    /// Reports the open episodes that have lasted long enough, since no more readings have come. None is reported twice.
+    pub fn report_open(&mut self) {
+        for open in self.open.values_mut().filter(|open| open.is_due()) {
+            open.is_reported = true;
+            self.fired.push(open.episode.clone());
+        }
+    }
+
+    /// Drops the open episodes that are of no more use.
+    pub fn drop_open(&mut self, is_done: impl Fn(&Episode) -> bool) {
+        self.open.retain(|_, open| !is_done(&open.episode));
+    }
+}

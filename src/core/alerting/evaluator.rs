@@ -1,0 +1,439 @@
+//! Evaluates the rules every second: as the leader for the next document (W2, W3), or unconfirmed while nobody leads (W7).
+//!
+//! Both go on from the alarms of the newest document, and take the same steps.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use crate::alarm::judge::{Alarm, Alarms, Ending, State};
+use crate::alarm::look::Verdict;
+use crate::alarm::post::{Mark, Marks};
+use crate::alarm::rule::{Checked, When};
+use crate::alerting::backfill::Backfill;
+use crate::alerting::presence::Presence;
+use crate::alerting::{Fact, Inputs, Leadership};
+use crate::cx::Cx;
+use crate::effect::Effect;
+use crate::id::{Channel, NodeId};
+use crate::ledger::rules_report::{self, FLAWS_MAX, Flaws};
+use crate::state::entry::{Entry, Key};
+use crate::system;
+use crate::time::{Mono, Now, Wall};
+use crate::work::{Looked, Sights, Work};
+
+/// Time between evaluations. It grows by itself for each so many readings.
+const INTERVAL: Duration = Duration::from_secs(1);
+const READINGS_PER_INTERVAL: usize = 10_000;
+/// Readings between two evaluations that are checked one by one, at most.
+const CHANGES_MAX: usize = 20_000;
+/// Unconfirmed evaluation begins after this time without a leader. An election is over sooner.
+const UNCONFIRMED_AFTER: Duration = Duration::from_secs(10);
+/// Expired readings are kept until the region has had a leader for this long, whose documents then have their alarms.
+const EXPIRED_RETAINED: Duration = Duration::from_secs(60);
+
+#[derive(Debug, Default)]
+pub(super) struct Evaluator {
+    /// The alarms since this gateway leads.
+    leading: Option<Alarms>,
+    flaws: Option<Flaws>,
+    unconfirmed: Option<Unconfirmed>,
+    leaderless_since: Option<Mono>,
+    next: Mono,
+    /// Whether an evaluation is being computed, and whether the leader has changed since it began.
+    is_running: bool,
+    is_outdated: bool,
+    presence: Presence,
+    /// The readings since the last evaluation, while there is a rule without delay.
+    changes: Option<Vec<(Key, Entry)>>,
+    /// The readings of the last evaluation, if such a rule watches groups.
+    last_entries: Vec<(Key, Entry)>,
+    expired: Vec<(Key, Entry)>,
+    /// How many of those were evaluated, and when all are dropped.
+    expired_evaluated: usize,
+    expired_until: Mono,
+}
+
+/// Alarms that no document has.
+#[derive(Debug)]
+pub(super) struct Unconfirmed {
+    pub alarms: Alarms,
+    /// The same without the numbers that documents do not know. `None` once there is a leader again.
+    pub shown: Option<Alarms>,
+    /// Whether this gateway is the one that requests notifications of other regions.
+    pub requests_remote: bool,
+    /// The last number that documents knew when it began.
+    last_agreed: u64,
+    /// What this gateway has sent since the last evaluation.
+    sent: Vec<Mark>,
+}
+
+impl Unconfirmed {
+    /// Whether documents know an alarm by its number.
+    pub fn is_agreed(&self, alarm: &Alarm) -> bool {
+        alarm.number.is_some_and(|number| number <= self.last_agreed)
+    }
+
+    /// There is a leader again. Keeps the alarms that a receiver knows and the leader does not, until their end is sent.
+    fn hand_over(&mut self, committed: &Alarms) {
+        self.shown = None;
+        let firing = committed.alarms.iter().filter(|alarm| alarm.state == State::Ringing);
+        let firing: BTreeMap<_, _> = firing.map(|alarm| ((&alarm.rule, &alarm.about), alarm.number)).collect();
+        let last_agreed = Some(self.last_agreed);
+        self.alarms.alarms.retain_mut(|alarm| {
+            if alarm.number.is_some() && alarm.number <= last_agreed {
+                return false;
+            }
+            if let Some(number) = firing.get(&(&alarm.rule, &alarm.about)) {
+                // The leader goes on with an alarm that was resolved here, and takes its receivers for notified.
+                let is_sent = alarm.number.is_some() && alarm.told.values().all(|delivery| delivery.news > 0);
+                return *number <= last_agreed && alarm.is_on() && !is_sent;
+            }
+            alarm.told.retain(|_, delivery| delivery.news > 0);
+            !alarm.told.is_empty()
+        });
+    }
+
+    /// A minority may lack the very sensors for which an agreed alarm fires, so a part of a group does not resolve that.
+    fn distrust_partial(&self, looked: &mut Looked) {
+        let agreed = self.alarms.alarms.iter().filter(|alarm| alarm.is_on() && self.is_agreed(alarm));
+        let agreed: BTreeSet<_> = agreed.map(|alarm| (&alarm.rule, &alarm.about)).collect();
+        for ((at, about), finding) in &mut looked.found {
+            if finding.is_partial
+                && finding.verdict == Verdict::Right
+                && agreed.contains(&(&looked.rules[*at].rule().name, about))
+            {
+                finding.verdict = Verdict::Unknown;
+            }
+        }
+    }
+}
+
+impl Evaluator {
+    pub fn leading(&self) -> Option<&Alarms> {
+        self.leading.as_ref()
+    }
+
+    /// The leader's alarms, which begin as those of the newest accepted document (W3).
+    pub fn leading_mut(&mut self, inputs: &Inputs<'_>) -> &mut Alarms {
+        self.leading.get_or_insert_with(|| inputs.accepted.clone())
+    }
+
+    pub fn unconfirmed(&self) -> Option<&Unconfirmed> {
+        self.unconfirmed.as_ref()
+    }
+
+    pub fn flaws(&self) -> Option<&Flaws> {
+        self.flaws.as_ref()
+    }
+
+    pub fn on_leadership_changed(&mut self) {
+        self.leading = None;
+        self.flaws = None;
+        self.next = Mono::ZERO;
+        self.is_outdated = true;
+        self.pause();
+    }
+
+    fn pause(&mut self) {
+        self.changes = None;
+        self.last_entries = Vec::new();
+        self.expired_evaluated = 0;
+        self.presence = Presence::default();
+    }
+
+    /// A value that is back before the next evaluation may have to fire.
+    #[inline]
+    pub fn on_reading(&mut self, key: &Key, entry: &Entry) {
+        if let Some(changes) = self.changes.as_mut().filter(|changes| changes.len() < CHANGES_MAX) {
+            changes.push((key.clone(), entry.clone()));
+        }
+    }
+
+    pub fn on_expired(&mut self, now: Mono, entries: Vec<(Key, Entry)>) {
+        if !entries.is_empty() {
+            self.expired.drain(..self.expired.len().saturating_sub(CHANGES_MAX));
+            self.expired.extend(entries);
+            self.expired_evaluated = 0;
+            self.expired_until = now + EXPIRED_RETAINED;
+        }
+    }
+
+    pub fn on_sent_unconfirmed(&mut self, mark: Mark) {
+        if let Some(unconfirmed) = &mut self.unconfirmed {
+            unconfirmed.sent.push(mark);
+        }
+    }
+
+    pub fn tick(&mut self, cx: &mut Cx<'_>, inputs: &Inputs<'_>, facts: &mut Vec<Fact>) {
+        self.follow_leadership(cx.now.mono, inputs);
+        if self.is_running || cx.now.mono < self.next {
+            return;
+        }
+        let Some(alarms) = self.leading.as_mut().or(self.unconfirmed.as_mut().map(|it| &mut it.alarms)) else {
+            return self.pause();
+        };
+        inputs.update_configs(alarms);
+        let rules = rules_here(inputs, alarms);
+        self.presence.survey(cx.now, inputs, &rules, alarms, facts);
+        if rules.is_empty() && alarms.alarms.is_empty() {
+            alarms.units.clear();
+            self.flaws = None;
+            self.next = cx.now.mono + INTERVAL;
+            return self.pause();
+        }
+        self.start(cx, inputs, rules);
+    }
+
+    fn follow_leadership(&mut self, now: Mono, inputs: &Inputs<'_>) {
+        if let Some(unconfirmed) = &mut self.unconfirmed {
+            unconfirmed.alarms.mark_all(&std::mem::take(&mut unconfirmed.sent));
+        }
+        if inputs.leadership == Leadership::None {
+            self.expired_until = now + EXPIRED_RETAINED;
+            if *self.leaderless_since.get_or_insert(now) + UNCONFIRMED_AFTER <= now && inputs.index.is_some() {
+                self.go_on_without_leader(inputs);
+            }
+            return;
+        }
+        self.leaderless_since = None;
+        if inputs.leadership == Leadership::Own {
+            self.leading_mut(inputs);
+        }
+        if let Some(unconfirmed) = &mut self.unconfirmed {
+            unconfirmed.hand_over(inputs.committed);
+        }
+        self.unconfirmed.take_if(|unconfirmed| unconfirmed.alarms.alarms.is_empty());
+        if self.expired_until <= now {
+            self.expired = Vec::new();
+            self.expired_evaluated = 0;
+        }
+    }
+
+    /// Each gateway with a receiver evaluates, and so does the first living one for the receivers of other regions.
+    fn go_on_without_leader(&mut self, inputs: &Inputs<'_>) {
+        let requests_remote =
+            inputs.has_other_regions && inputs.local_members().find(|node| inputs.is_alive(node)) == Some(inputs.me());
+        if let Some(unconfirmed) = self.unconfirmed.as_mut().filter(|it| it.shown.is_some()) {
+            unconfirmed.requests_remote = requests_remote;
+        } else if requests_remote || !inputs.params.alarms.sends.is_empty() {
+            let alarms = inputs.committed.clone();
+            let shown = Some(alarms.clone());
+            self.unconfirmed =
+                Some(Unconfirmed { last_agreed: alarms.last, alarms, shown, requests_remote, sent: Vec::new() });
+            self.is_outdated = true;
+        }
+    }
+
+    /// Hands out everything that the rules look at.
+    fn start(&mut self, cx: &mut Cx<'_>, inputs: &Inputs<'_>, rules: Vec<Checked>) {
+        let is_local = |(key, _): &(Key, Entry)| !inputs.cluster.is_remote(&key.origin);
+        let mut entries = Vec::new();
+        if rules.iter().any(|rule| !rule.watches_gateways()) {
+            let local = inputs
+                .replica
+                .iter()
+                .filter(|(key, _)| !key.channel.is_system() && !inputs.cluster.is_remote(key.origin));
+            entries.extend(local.map(|(key, entry)| (key.to_key(), entry.clone())));
+        }
+        let changes = std::mem::replace(&mut self.changes, rules.iter().any(Checked::is_instant).then(Vec::new));
+        let needs_entries = rules.iter().any(|rule| rule.is_instant() && rule.watches_groups());
+        let before =
+            std::mem::replace(&mut self.last_entries, if needs_entries { entries.clone() } else { Vec::new() });
+        let evaluated = std::mem::replace(&mut self.expired_evaluated, self.expired.len());
+        let sights = Sights {
+            at: cx.now.wall,
+            region: inputs.params.region.clone(),
+            fusion: (**inputs.fusion).clone(),
+            changes: changes.into_iter().flatten().filter(is_local).collect(),
+            expired: self.expired[evaluated..].iter().filter(|expired| is_local(expired)).cloned().collect(),
+            gateways: self.presence.lost_gateways(),
+            regions: self.presence.lost_regions(),
+            rules: rules.into(),
+            before,
+            entries,
+        };
+        self.is_running = true;
+        self.is_outdated = false;
+        cx.fx.push(Effect::Compute { work: Work::Look(Box::new(sights)) });
+    }
+
+    /// Takes the alarms one step further. The leader asks for a document: at once if somebody is to be notified (W3).
+    pub fn on_evaluated(
+        &mut self,
+        now: Now,
+        inputs: &Inputs<'_>,
+        mut looked: Looked,
+        backfill: &Backfill,
+        facts: &mut Vec<Fact>,
+    ) {
+        self.is_running = false;
+        if self.is_outdated {
+            return;
+        }
+        // Ticks are an interval apart, and the next one must not find this a moment too early.
+        self.next = now.mono + (INTERVAL / 2 + INTERVAL * (inputs.replica.len() / READINGS_PER_INTERVAL) as u32);
+        self.presence.apply(inputs, &looked.rules, &mut looked.found);
+        if let Some(unconfirmed) = &mut self.unconfirmed {
+            step_unconfirmed(unconfirmed, inputs, &self.presence, looked.clone());
+        }
+        let Some(alarms) = &mut self.leading else { return };
+        let mut flaws = flaws(inputs, alarms, &looked);
+        let rules = looked.rules.clone();
+        alarms.mark_all(&receipts(inputs).marks);
+        step(alarms, inputs, &self.presence, looked);
+        backfill.adopt(now.wall, inputs, &rules, alarms);
+        route(alarms, inputs, now.wall);
+        let undelivered = alarms.undelivered(now.wall).into_iter().take(FLAWS_MAX);
+        flaws.undelivered = undelivered.map(|(receiver, rule)| (receiver.clone(), rule.clone())).collect();
+        self.flaws = Some(flaws);
+        if alarms.is_news_to(inputs.accepted) {
+            facts.push(Fact::CheckpointNow);
+        } else if alarms.waits_unlike(inputs.accepted) || alarms.remembers_more_than(inputs.accepted) {
+            facts.push(Fact::CheckpointSoon);
+        }
+    }
+}
+
+/// The rules as this gateway applies them.
+fn rules_here(inputs: &Inputs<'_>, alarms: &Alarms) -> Vec<Checked> {
+    let is_here = |name: &str| inputs.local_members().any(|node| node.as_str() == name);
+    let adapted = |mut rule: Checked| {
+        if inputs.leadership == Leadership::None {
+            // A leader that is back soon knows more than a minority.
+            rule = rule.with_double_delay();
+        }
+        if inputs.has_other_regions && !inputs.is_for_this_region(&rule) {
+            rule = rule.among_regions(is_here);
+        }
+        rule
+    };
+    alarms.rules().into_iter().map(adapted).collect()
+}
+
+fn step_unconfirmed(unconfirmed: &mut Unconfirmed, inputs: &Inputs<'_>, presence: &Presence, mut looked: Looked) {
+    unconfirmed.distrust_partial(&mut looked);
+    if unconfirmed.shown.is_none() {
+        // New alarms are the leader's.
+        let active = unconfirmed.alarms.active();
+        looked.found.retain(|(at, about), _| active.contains(&(looked.rules[*at].rule().name.as_str(), about)));
+        looked.rules = looked.rules.iter().map(|rule| rule.clone().among_regions(|_| false)).collect();
+        looked.excursions.clear();
+    }
+    let Marks { mut marks, unconfirmed: remote } = receipts(inputs);
+    marks.retain(|mark| mark.number <= unconfirmed.last_agreed);
+    marks.extend(remote);
+    marks.append(&mut unconfirmed.sent);
+    unconfirmed.alarms.mark_all(&marks);
+    let now = looked.at;
+    step(&mut unconfirmed.alarms, inputs, presence, looked);
+    route(&mut unconfirmed.alarms, inputs, now);
+    if unconfirmed.shown.is_none() {
+        // No other gateway knows these alarms, so none can take over.
+        for alarm in &mut unconfirmed.alarms.alarms {
+            alarm.told.retain(|name, delivery| {
+                if inputs.params.alarms.sends.contains(name) {
+                    delivery.by = Some(inputs.me().clone());
+                    return true;
+                }
+                unconfirmed.requests_remote && delivery.by.as_ref().is_some_and(|by| inputs.cluster.is_remote(by))
+            });
+        }
+        return unconfirmed.hand_over(inputs.committed);
+    }
+    let mut shown = unconfirmed.alarms.clone();
+    for alarm in shown.alarms.iter_mut().filter(|alarm| !unconfirmed.is_agreed(alarm)) {
+        alarm.number = None;
+    }
+    unconfirmed.shown = Some(shown);
+}
+
+fn step(alarms: &mut Alarms, inputs: &Inputs<'_>, presence: &Presence, looked: Looked) {
+    let Looked { rules, at, mut found, excursions } = looked;
+    let region = &inputs.params.region;
+    let fixed = rules.iter().filter(|rule| !rule.units.is_empty() && rule.rule().unit.is_none());
+    alarms.units = fixed.map(|rule| (rule.rule().name.clone(), rule.units.clone())).collect();
+    alarms.add_excursions(&rules, &mut found, excursions);
+    let by_name: BTreeMap<&str, &Checked> = rules.iter().map(|rule| (rule.rule().name.as_str(), rule)).collect();
+    alarms.end_where(at, |alarm| {
+        let rule = by_name.get(alarm.rule.as_str())?;
+        if presence.is_closed(&alarm.about) {
+            return Some(Ending::Gone);
+        }
+        if rule.one().as_ref() == Some(&alarm.about)
+            || rule.rule().region.is_some() && rule.rule().region == alarm.about.other_region
+        {
+            // What a rule names is missed until the rule is changed.
+            return None;
+        }
+        if !rule.matches(region, &alarm.about) {
+            return Some(Ending::RuleRemoved);
+        }
+        (presence.is_removed(inputs, &alarm.about) || is_sensor_removed(inputs, alarm)).then_some(Ending::Gone)
+    });
+    alarms.judge(&rules, found, at);
+    alarms.silence(&inputs.rule_set.silences, region, at);
+    if inputs.roster.is_region_closed(region) {
+        alarms.alarms.iter_mut().filter(|alarm| alarm.is_on()).for_each(|alarm| alarm.silenced = true);
+    }
+}
+
+/// Whether the alarm is about a sensor that an operator has had forgotten, or whose gateway has left the region.
+fn is_sensor_removed(inputs: &Inputs<'_>, alarm: &Alarm) -> bool {
+    let Some((node, channel)) = alarm.about.sensor.as_deref().and_then(|sensor| sensor.split_once(':')) else {
+        return false;
+    };
+    let (Ok(node), Ok(channel)) = (NodeId::new(node), Channel::new(channel)) else { return false };
+    let key = Key::new(node, channel);
+    let is_forgotten = || inputs.replica.of_channel(system::forget_key_channel(&key).as_str()).next().is_some();
+    inputs.cluster.is_remote(&key.origin)
+        || (inputs.replica.get(&key).is_none() && (is_forgotten() || inputs.is_removed(&key.origin)))
+}
+
+fn route(alarms: &mut Alarms, inputs: &Inputs<'_>, now: Wall) {
+    if alarms.alarms.is_empty() {
+        return;
+    }
+    let senders = senders(inputs, alarms);
+    let reports = senders.iter().filter_map(|node| Some((node.clone(), inputs.read(node, rules_report::CHANNEL)?)));
+    alarms.route(&senders, &reports.collect(), now);
+}
+
+/// The living gateways that have receivers, those of this region first.
+fn senders(inputs: &Inputs<'_>, alarms: &Alarms) -> Vec<NodeId> {
+    let living = alarms.said.iter().filter(|(node, config)| !config.sends.is_empty() && inputs.is_alive(node));
+    let mut senders: Vec<NodeId> = living.map(|(node, _)| node.clone()).collect();
+    senders.sort_by_key(|node| inputs.cluster.is_remote(node));
+    senders
+}
+
+/// The receipts that gateways have published for this region. Each region has numbers of its own.
+fn receipts(inputs: &Inputs<'_>) -> Marks {
+    let mut all = Marks::default();
+    for (node, marks) in inputs.read_all::<Marks>(system::TOLD) {
+        let is_ours = |mark: &Mark| match &mark.region {
+            Some(region) => *region == inputs.params.region,
+            None => !inputs.cluster.is_remote(node),
+        };
+        all.marks.extend(marks.marks.into_iter().filter(is_ours));
+        all.unconfirmed.extend(marks.unconfirmed.into_iter().filter(is_ours));
+    }
+    all
+}
+
+/// The rules that match nothing, and those with a receiver that no living gateway has.
+fn flaws(inputs: &Inputs<'_>, alarms: &Alarms, looked: &Looked) -> Flaws {
+    let matched: BTreeSet<usize> = looked.found.keys().map(|(at, _)| *at).collect();
+    let reached: BTreeSet<&String> = senders(inputs, alarms).iter().flat_map(|node| &alarms.said[node].sends).collect();
+    let mut flaws = Flaws::default();
+    for (_, rule) in looked.rules.iter().enumerate().filter(|(at, _)| !matched.contains(at)).take(FLAWS_MAX) {
+        let list = if inputs.is_for_this_region(rule) { &mut flaws.unmatched_here } else { &mut flaws.unmatched };
+        list.insert(rule.rule().name.clone());
+    }
+    let unreachable = looked.rules.iter().map(Checked::rule).filter_map(|rule| {
+        let missing = rule.send.iter().chain(&rule.escalate).find(|name| !reached.contains(name)).cloned();
+        Some((rule.name.clone(), missing.or_else(|| reached.is_empty().then(String::new))?))
+    });
+    flaws.unreachable = unreachable.take(FLAWS_MAX).collect();
+    flaws.reports_lost = looked.rules.iter().any(|rule| rule.rule().when == Some(When::Lost));
+    flaws
+}

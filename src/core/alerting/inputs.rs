@@ -1,0 +1,153 @@
+//! What alerting may read of the rest of the node.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use crate::alarm::judge::Alarms;
+use crate::alarm::post::AlarmConfig;
+use crate::alarm::rule::{Checked, Rule};
+use crate::alerting::Fact;
+use crate::fusion::params::Rules;
+use crate::id::{Index, NodeId, RegionId, Voter};
+use crate::ledger::rules::{ALARM, RuleSet};
+use crate::params::Params;
+use crate::replica::Replica;
+use crate::roster::Roster;
+use crate::state::entry::{Entry, Key, Value};
+use crate::system;
+use crate::system::NodeInfo;
+use crate::time::Wall;
+use crate::view::Liveness;
+
+/// The node at one moment.
+pub(crate) struct Inputs<'a> {
+    pub params: &'a Params,
+    /// When this gateway started.
+    pub started: Wall,
+    pub replica: &'a Replica,
+    pub roster: &'a Roster,
+    pub cluster: &'a dyn Cluster,
+    pub leadership: Leadership<'a>,
+    pub is_voter: bool,
+    /// The index of the region's newest committed document.
+    pub index: Option<Index>,
+    /// The alarms of that document, and of the newest accepted one.
+    pub committed: &'a Alarms,
+    pub accepted: &'a Alarms,
+    /// The agreed rules, their alarms for this region, and the fusion rules in effect.
+    pub rule_set: &'a RuleSet,
+    pub agreed_rules: &'a [Rule],
+    pub fusion: &'a Arc<Rules>,
+    pub has_other_regions: bool,
+}
+
+/// Who leads the region.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Leadership<'a> {
+    Own,
+    /// A gateway that is not known to be dead.
+    Other(&'a NodeId),
+    None,
+}
+
+/// Questions about other gateways, which are answered only if a rule needs them.
+pub(crate) trait Cluster {
+    fn liveness(&self, node: &NodeId) -> Option<Liveness>;
+    /// Whether a gateway is known to be of another region.
+    fn is_remote(&self, node: &NodeId) -> bool;
+    /// The gateways to which this one has a link.
+    fn peers(&self) -> BTreeSet<NodeId>;
+    /// All regions by the newest documents, this one included.
+    fn regions(&self, now: Wall) -> BTreeMap<RegionId, RegionState>;
+}
+
+/// What documents say of a region.
+#[derive(Debug)]
+pub(crate) struct RegionState {
+    pub voters: BTreeSet<Voter>,
+    /// Whether it is one of the first regions, to which the others connect.
+    pub is_hub: bool,
+    /// Whether its news are overdue. `None` if there is no recent global document.
+    pub is_overdue: Option<bool>,
+}
+
+impl Inputs<'_> {
+    pub(super) fn me(&self) -> &NodeId {
+        &self.params.node
+    }
+
+    pub(super) fn entry(&self, node: &NodeId, channel: &str) -> Option<&Entry> {
+        self.replica.get(&Key::new(node.clone(), system::channel(channel)))
+    }
+
+    /// A gateway's value on a system channel.
+    pub(super) fn read<T: DeserializeOwned>(&self, node: &NodeId, channel: &str) -> Option<T> {
+        self.entry(node, channel)?.value.read().ok()
+    }
+
+    /// The values of all gateways on a system channel.
+    pub(super) fn read_all<T: DeserializeOwned>(&self, channel: &'static str) -> impl Iterator<Item = (&NodeId, T)> {
+        self.replica.of_channel(channel).filter_map(|(node, entry)| Some((node, entry.value.read().ok()?)))
+    }
+
+    /// Publishes a value unless the replica has it. No entry stands for the default.
+    pub(super) fn publish_if_changed<T>(&self, channel: &'static str, new: &T, facts: &mut Vec<Fact>)
+    where
+        T: Serialize + Default + PartialEq,
+    {
+        let is_published = match self.entry(self.me(), channel) {
+            Some(entry) => entry.value == Value::of(new),
+            None => *new == T::default(),
+        };
+        if !is_published {
+            facts.push(Fact::Publish { channel, value: Value::of(new) });
+        }
+    }
+
+    pub(super) fn info(&self, node: &NodeId) -> Option<NodeInfo> {
+        self.read(node, system::NODE)
+    }
+
+    /// Whether a gateway runs, as far as is known. A suspect does.
+    pub(super) fn is_alive(&self, node: &NodeId) -> bool {
+        node == self.me() || matches!(self.cluster.liveness(node), Some(Liveness::Alive | Liveness::Suspect))
+    }
+
+    /// The gateways of this region that have an entry, by name.
+    pub(super) fn local_members(&self) -> impl Iterator<Item = &NodeId> {
+        self.replica.of_channel(system::NODE).map(|(node, _)| node).filter(|node| !self.cluster.is_remote(node))
+    }
+
+    /// Whether an operator has removed a gateway, or had it forgotten.
+    pub(super) fn is_removed(&self, node: &NodeId) -> bool {
+        let is_forgotten = || self.replica.of_channel(system::forget_channel(node).as_str()).next().is_some();
+        !self.is_alive(node)
+            && (self.roster.removed_names().contains(node)
+                || (self.entry(node, system::NODE).is_none() && is_forgotten()))
+    }
+
+    /// Whether a rule is an agreed one that names this region.
+    pub(super) fn is_for_this_region(&self, rule: &Checked) -> bool {
+        let mut alarms = self.rule_set.tables.iter().filter(|table| table.kind == ALARM);
+        alarms.any(|table| table.regions.contains(&self.params.region) && table.name() == rule.rule().name)
+    }
+
+    /// Takes the newest rules and receivers into `alarms`. Those of a dead gateway stay until it is removed (W1).
+    pub(super) fn update_configs(&self, alarms: &mut Alarms) {
+        for (node, mut config) in self.read_all::<AlarmConfig>(system::ALARMS) {
+            // A restart with the same rules is no change, and wins over none.
+            if let Some(known) = alarms.said.get(node).filter(|known| known.rules == config.rules) {
+                config.since = known.since;
+            }
+            alarms.said.insert(node.clone(), config);
+        }
+        alarms.agreed = self.agreed_rules.to_vec();
+        alarms.said.retain(|node, config| {
+            let is_empty = config.rules.is_empty() && config.sends.is_empty();
+            !is_empty && (self.entry(node, system::ALARMS).is_some() || !self.is_removed(node))
+        });
+    }
+}

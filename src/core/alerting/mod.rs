@@ -1,0 +1,183 @@
+//! Alerting: evaluates the alarm rules of a region, and notifies receivers (W1 to W12).
+//!
+//! It reads [`Inputs`] and returns [`Fact`]s. The rules and the states of an alarm are in `crate::alarm`.
+//!
+//! - [`evaluator`]: evaluates the rules, as the leader or while there is none.
+//! - [`presence`]: which gateways and regions should exist, and whether they are lost.
+//! - [`backfill`] and [`episodes`]: excursions that no leader has seen.
+//! - [`dispatcher`] and [`receivers`]: send notifications, and try again.
+//!
+//! Invariant: missing information never resolves an alarm, and never drops a notification.
+
+mod backfill;
+mod dispatcher;
+mod episodes;
+mod evaluator;
+mod inputs;
+mod presence;
+mod receivers;
+
+use std::collections::BTreeSet;
+
+use crate::alarm::judge::Alarms;
+use crate::alarm::post::{AlarmConfig, Notification, ReceiverStates};
+use crate::cx::Cx;
+use crate::id::{Channel, NodeId};
+use crate::ledger::rules_report::Flaws;
+use crate::reading::Reading;
+use crate::state::entry::{Entry, Key, Value};
+use crate::system;
+use crate::time::{Mono, Now, Wall};
+use crate::work::Looked;
+
+use backfill::Backfill;
+use dispatcher::Dispatcher;
+use evaluator::Evaluator;
+
+pub(crate) use inputs::{Cluster, Inputs, Leadership, RegionState};
+
+/// Something that the node has to act on.
+#[derive(Debug, PartialEq)]
+pub(crate) enum Fact {
+    /// Write this entry under our own name.
+    Publish { channel: &'static str, value: Value },
+    /// Somebody is to be notified, or was: the next document is due at once.
+    CheckpointNow,
+    /// A new leader should know what has changed.
+    CheckpointSoon,
+    /// Suspect this gateway, so that it either answers or counts as dead.
+    Challenge(NodeId),
+}
+
+/// The alarms of one gateway.
+#[derive(Debug, Default)]
+pub(crate) struct Alerting {
+    evaluator: Evaluator,
+    backfill: Backfill,
+    dispatcher: Dispatcher,
+    facts: Vec<Fact>,
+}
+
+impl Alerting {
+    /// Takes what happened since the last call, in order.
+    pub fn take_facts(&mut self) -> Vec<Fact> {
+        std::mem::take(&mut self.facts)
+    }
+
+    /// Does what is due: called every second, and when a document is committed.
+    pub fn tick(&mut self, cx: &mut Cx<'_>, inputs: &Inputs<'_>) {
+        self.publish_config(inputs);
+        if let Some(unconfirmed) = self.evaluator.unconfirmed() {
+            self.backfill.note_unconfirmed(&unconfirmed.alarms, cx.now.wall);
+        }
+        self.backfill.tick(cx.now, inputs, &mut self.facts);
+        self.evaluator.tick(cx, inputs, &mut self.facts);
+        self.dispatch(cx, inputs);
+    }
+
+    /// The rules were evaluated.
+    pub fn on_evaluated(&mut self, cx: &mut Cx<'_>, inputs: &Inputs<'_>, looked: Looked) {
+        self.evaluator.on_evaluated(cx.now, inputs, looked, &self.backfill, &mut self.facts);
+        if inputs.leadership == Leadership::None {
+            self.dispatch(cx, inputs);
+        }
+    }
+
+    fn dispatch(&mut self, cx: &mut Cx<'_>, inputs: &Inputs<'_>) {
+        self.dispatcher.tick(cx, inputs, self.evaluator.unconfirmed(), &mut self.facts);
+    }
+
+    /// A notification was sent. One that was not stays due, here or on the gateway that the leader names next (W8).
+    pub fn on_sent(&mut self, now: Now, notification: &Notification, outcome: &Result<(), String>) {
+        if outcome.is_ok() && notification.unconfirmed && notification.region.is_none() {
+            self.evaluator.on_sent_unconfirmed(notification.mark(now.wall, Ok(())));
+        }
+        self.dispatcher.on_sent(now, notification, outcome, &mut self.facts);
+    }
+
+    /// Another node leads, or this one anew.
+    pub fn on_leadership_changed(&mut self) {
+        self.evaluator.on_leadership_changed();
+        self.backfill.on_leadership_changed();
+    }
+
+    /// An entry has changed.
+    #[inline]
+    pub fn on_changed(&mut self, now: Mono, key: &Key, entry: &Entry) {
+        if !key.channel.is_system() {
+            self.evaluator.on_reading(key, entry);
+            self.backfill.on_reading(now, key, entry);
+        }
+    }
+
+    /// This gateway has taken readings. Late ones may never become entries.
+    #[inline]
+    pub fn on_own_readings(&mut self, now: Now, readings: &[(Channel, Reading)]) {
+        self.backfill.on_own_readings(now, readings);
+    }
+
+    /// These readings have left the replica for their age.
+    pub fn on_expired(&mut self, now: Mono, entries: Vec<(Key, Entry)>) {
+        self.evaluator.on_expired(now, entries);
+    }
+
+    /// An entry that this gateway wrote before its start is back, from its disk or from a peer.
+    pub fn recall(&mut self, channel: &Channel, value: &Value) {
+        match channel.as_str() {
+            system::TOLD => self.dispatcher.recall(value.read().unwrap_or_default()),
+            system::MISSED => self.backfill.recall(value.read().unwrap_or_default()),
+            _ => {}
+        }
+    }
+
+    /// As the leader, acknowledges an alarm. Returns false if none fires with this number.
+    pub fn acknowledge(&mut self, inputs: &Inputs<'_>, number: u64, now: Wall) -> bool {
+        let is_firing = self.evaluator.leading_mut(inputs).see(number, now);
+        if is_firing {
+            self.facts.push(Fact::CheckpointNow);
+        }
+        is_firing
+    }
+
+    /// These receivers are outside their hours.
+    pub fn set_off_hours(&mut self, receivers: BTreeSet<String>) {
+        self.dispatcher.receivers.off_hours = receivers;
+    }
+
+    /// A test message has reached this receiver.
+    pub fn on_receiver_works(&mut self, now: Now, name: &str) {
+        self.dispatcher.receivers.on_outcome(name, &Ok(()), now);
+    }
+
+    /// What the other gateways are to know of this one's receivers.
+    pub fn receiver_states(&mut self, now: Mono) -> ReceiverStates {
+        self.dispatcher.receivers.states(now)
+    }
+
+    /// The alarms as this gateway has evaluated them since it leads.
+    pub fn leading(&self) -> Option<&Alarms> {
+        self.evaluator.leading()
+    }
+
+    /// The same, or as it evaluates them while nobody leads.
+    pub fn evaluated(&self) -> Option<&Alarms> {
+        self.leading().or_else(|| self.evaluator.unconfirmed()?.shown.as_ref())
+    }
+
+    /// Rules that cannot do their work, while this gateway leads.
+    pub fn flaws(&self) -> Option<&Flaws> {
+        self.evaluator.flaws()
+    }
+
+    /// Publishes the rules and receivers of our configuration, unless the others know them (W1).
+    fn publish_config(&mut self, inputs: &Inputs<'_>) {
+        let own = &inputs.params.alarms;
+        let published = inputs.entry(inputs.me(), system::ALARMS);
+        let is_known = published.is_some() || inputs.accepted.said.contains_key(inputs.me());
+        if own.rules.is_empty() && own.sends.is_empty() && !is_known {
+            return;
+        }
+        let config = AlarmConfig { since: inputs.started, rules: own.rules.clone(), sends: own.sends.clone() };
+        inputs.publish_if_changed(system::ALARMS, &config, &mut self.facts);
+    }
+}

@@ -1,0 +1,395 @@
+//! Which gateways and regions should exist, and whether each is present, lost or unhealthy (W6, W10).
+//!
+//! Who should exist comes from documents and the roster, which do not expire. That nobody suspects a gateway is no sign of
+//! life: where that matters it is challenged, and then either answers or counts as dead.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use crate::alarm::about::{About, Cause, Sight};
+use crate::alarm::judge::Alarms;
+use crate::alarm::look::{Finding, Findings, Verdict};
+use crate::alarm::post::ReceiverStates;
+use crate::alarm::rule::{Checked, When};
+use crate::alerting::{Fact, Inputs, Leadership, RegionState};
+use crate::id::{NodeId, RegionId};
+use crate::ledger::rules_report::{self, RulesReport};
+use crate::system;
+use crate::system::{Health, UplinkReport};
+use crate::time::{Mono, Now, Wall};
+use crate::view::Liveness;
+
+/// A gateway has this long to connect after our start, or after it was admitted.
+const CONNECT_WITHIN: Duration = Duration::from_secs(45);
+/// A metered site has this long to notice that its hub gateway is silent, and to dial another.
+const REDIAL_WITHIN: Duration = Duration::from_secs(120);
+/// A region whose gateways answer is lost all the same once its news have been overdue for this long.
+const OVERDUE_MAX: Duration = Duration::from_secs(120);
+/// A gateway is challenged after this time without a sign of life that is needed.
+const CHALLENGE_AFTER: Duration = Duration::from_secs(10);
+/// Without news of its region, a gateway's last entry counts as a sign of life for this long.
+const SIGN_VALID: Duration = Duration::from_secs(60);
+/// A region that is no hub reports others only after this time, in which a hub may say that it does.
+const TAKEOVER_DELAY: Duration = Duration::from_secs(5);
+/// A gateway counts as healthy again after this time without a problem. It finds its problems anew after each start.
+const HEALTHY_AFTER: Duration = Duration::from_secs(60);
+/// Characters of a gateway's problems that an alarm keeps.
+const DETAIL_CHARS_MAX: usize = 200;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Status {
+    Present,
+    /// Stopped in order.
+    Stopped,
+    /// Its site is closed for a season.
+    Closed,
+    Lost,
+    Unknown,
+}
+
+/// Who reports that a subject is lost.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Reporter {
+    ThisRegion,
+    /// Another region, unless the rule names this one.
+    Another,
+    Nobody,
+}
+
+/// The result of the last survey.
+#[derive(Debug, Default)]
+pub(super) struct Presence {
+    gateways: BTreeMap<NodeId, (Status, Reporter)>,
+    regions: BTreeMap<RegionId, (Status, Reporter)>,
+    /// The health of this region's gateways, as far as it is known.
+    health: BTreeMap<NodeId, Finding>,
+    timers: BTreeMap<Timer, Mono>,
+}
+
+/// A condition that counts once it has lasted.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Timer {
+    Missing(NodeId),
+    Unheard(NodeId),
+    Healthy(NodeId, Wall),
+    Redialing(RegionId),
+    Overdue(RegionId),
+    Takeover,
+}
+
+impl Presence {
+    /// Finds the status of all gateways and regions, and notes in `alarms` who should exist.
+    pub fn survey(
+        &mut self,
+        now: Now,
+        inputs: &Inputs<'_>,
+        rules: &[Checked],
+        alarms: &mut Alarms,
+        facts: &mut Vec<Fact>,
+    ) {
+        let timers = std::mem::take(self).timers;
+        let members = std::mem::take(&mut alarms.members);
+        let stopped = std::mem::take(&mut alarms.stopped);
+        if !rules.iter().any(Checked::watches_gateways) {
+            return;
+        }
+        let lost = alarms.alarms.iter().filter(|alarm| alarm.is_on() && alarm.sight.cause == Some(Cause::Lost));
+        let lost_since = lost.map(|alarm| (alarm.about.clone(), alarm.since)).collect();
+        let peers = inputs.cluster.peers();
+        let mut survey = Survey { now, inputs, peers, stopped, lost_since, timers, facts, result: self };
+        let regions = inputs.cluster.regions(now.wall);
+        if rules.iter().any(|rule| rule.rule().gateway.is_some()) {
+            alarms.members = survey.local_gateways(members, &regions);
+        }
+        if rules.iter().any(|rule| rule.rule().when == Some(When::Unhealthy)) {
+            alarms.members.iter().for_each(|node| survey.health(node));
+        }
+        if rules.iter().any(|rule| rule.rule().when == Some(When::Lost)) {
+            survey.regions(&regions);
+        }
+        let stopped = self.gateways.iter().filter(|(_, (status, _))| *status == Status::Stopped);
+        alarms.stopped = stopped.map(|(node, _)| node.clone()).collect();
+    }
+
+    pub fn lost_gateways(&self) -> BTreeMap<NodeId, bool> {
+        self.gateways.iter().map(|(node, (status, _))| (node.clone(), *status == Status::Lost)).collect()
+    }
+
+    pub fn lost_regions(&self) -> BTreeMap<RegionId, bool> {
+        self.regions.iter().map(|(region, (status, _))| (region.clone(), *status == Status::Lost)).collect()
+    }
+
+    /// Completes the findings about gateways and regions with what is unknown, and with who reports what.
+    pub fn apply(&self, inputs: &Inputs<'_>, rules: &[Checked], found: &mut Findings) {
+        let unknown = Finding::new(Verdict::Unknown, Sight::default());
+        for ((at, about), finding) in found.iter_mut().filter(|((at, _), _)| rules[*at].watches_gateways()) {
+            if rules[*at].rule().when == Some(When::Unhealthy) {
+                *finding = gateway_of(about).and_then(|node| self.health.get(&node)).unwrap_or(&unknown).clone();
+                continue;
+            }
+            finding.verdict = match self.status_of(about) {
+                None => continue,
+                Some((Status::Present | Status::Stopped, _)) => Verdict::Right,
+                Some((Status::Lost, Reporter::ThisRegion)) => Verdict::Wrong,
+                Some((Status::Lost, Reporter::Another)) if inputs.is_for_this_region(&rules[*at]) => Verdict::Wrong,
+                Some((Status::Lost, _)) => Verdict::Between,
+                Some((Status::Unknown | Status::Closed, _)) => Verdict::Unknown,
+            };
+        }
+    }
+
+    /// Whether a subject is a site that is closed for a season, or one of its gateways.
+    pub fn is_closed(&self, about: &About) -> bool {
+        self.status_of(about).is_some_and(|(status, _)| status == Status::Closed)
+    }
+
+    /// Whether a subject is a gateway or region that is no longer expected.
+    pub fn is_removed(&self, inputs: &Inputs<'_>, about: &About) -> bool {
+        (about.other_region.is_some() && self.status_of(about).is_none())
+            || gateway_of(about).is_some_and(|node| inputs.is_removed(&node))
+    }
+
+    fn status_of(&self, about: &About) -> Option<(Status, Reporter)> {
+        match &about.other_region {
+            Some(region) => self.regions.get(&RegionId::new(region).ok()?).copied(),
+            None => self.gateways.get(&gateway_of(about)?).copied(),
+        }
+    }
+}
+
+fn gateway_of(about: &About) -> Option<NodeId> {
+    NodeId::new(about.gateway.as_deref()?).ok()
+}
+
+struct Survey<'a> {
+    now: Now,
+    inputs: &'a Inputs<'a>,
+    peers: BTreeSet<NodeId>,
+    /// Gateways that documents know as stopped in order.
+    stopped: BTreeSet<NodeId>,
+    /// When the alarm about each lost subject began.
+    lost_since: BTreeMap<About, Wall>,
+    /// The timers of the last survey. One that this survey does not ask for starts anew.
+    timers: BTreeMap<Timer, Mono>,
+    facts: &'a mut Vec<Fact>,
+    result: &'a mut Presence,
+}
+
+impl Survey<'_> {
+    fn has_lasted(&mut self, timer: Timer, time: Duration) -> bool {
+        let since = self.timers.get(&timer).copied().unwrap_or(self.now.mono);
+        self.result.timers.insert(timer, since);
+        since + time <= self.now.mono
+    }
+
+    /// Surveys the gateways of this region, and returns them. `members` are those that documents know.
+    fn local_gateways(
+        &mut self,
+        mut members: BTreeSet<NodeId>,
+        regions: &BTreeMap<RegionId, RegionState>,
+    ) -> BTreeSet<NodeId> {
+        let inputs = self.inputs;
+        let home = &inputs.params.region;
+        for node in self.lost_since.keys().filter_map(gateway_of) {
+            // Once its entry has expired, its alarm remembers it, until somebody acknowledges that it is gone.
+            if inputs.info(&node).is_some() {
+                members.insert(node);
+            } else {
+                members.remove(&node);
+            }
+        }
+        let roster = inputs.roster.members();
+        let admitted = roster.iter().filter(|(_, region)| region.map_or(!inputs.has_other_regions, |it| it == home));
+        members.extend(admitted.map(|(node, _)| (*node).clone()));
+        members.extend(inputs.local_members().cloned());
+        members.extend(regions.get(home).into_iter().flat_map(|it| &it.voters).map(|voter| voter.node.clone()));
+        members.retain(|node| !inputs.is_removed(node));
+        for node in &members {
+            let reporter = if inputs.cluster.is_remote(node) { Reporter::Nobody } else { Reporter::ThisRegion };
+            let status = self.gateway(node, None);
+            self.result.gateways.insert(node.clone(), (status, reporter));
+        }
+        members.retain(|node| !inputs.cluster.is_remote(node));
+        members
+    }
+
+    /// Whether a gateway has shown after this time that it runs.
+    fn is_heard_after(&self, node: &NodeId, time: Wall) -> bool {
+        // A time in the future is from a clock that was ahead.
+        let time = if time > self.now.wall { self.now.wall - CHALLENGE_AFTER } else { time };
+        self.peers.contains(node) || self.inputs.replica.newest_of(node).is_some_and(|stamp| stamp.wall() > time)
+    }
+
+    /// A gateway's status. To be present it needs a sign of life after `needed`, and after the start of its alarm.
+    fn gateway(&mut self, node: &NodeId, needed: Option<Wall>) -> Status {
+        let inputs = self.inputs;
+        if node == inputs.me() || self.peers.contains(node) && inputs.is_alive(node) {
+            return Status::Present;
+        }
+        let Some(info) = inputs.info(node) else {
+            if self.stopped.contains(node) {
+                return Status::Stopped;
+            }
+            let is_overdue = self.has_lasted(Timer::Missing(node.clone()), CONNECT_WITHIN);
+            return if is_overdue { Status::Lost } else { Status::Unknown };
+        };
+        let lost_since = self.lost_since.get(&About { gateway: Some(node.to_string()), ..About::default() }).copied();
+        match inputs.cluster.liveness(node) {
+            _ if info.left => Status::Stopped,
+            Some(Liveness::Dead) if self.may_be_connecting(node) => Status::Unknown,
+            Some(Liveness::Dead) => Status::Lost,
+            Some(Liveness::Alive) if needed.max(lost_since).is_none_or(|time| self.is_heard_after(node, time)) => {
+                Status::Present
+            }
+            Some(Liveness::Alive) => {
+                if self.has_lasted(Timer::Unheard(node.clone()), CHALLENGE_AFTER) {
+                    self.facts.push(Fact::Challenge(node.clone()));
+                }
+                Status::Unknown
+            }
+            Some(Liveness::Suspect | Liveness::Left) | None => Status::Unknown,
+        }
+    }
+
+    /// Whether a remote gateway may count as dead only because we were down, and it has not dialed again yet.
+    fn may_be_connecting(&self, node: &NodeId) -> bool {
+        let started = self.inputs.started;
+        let is_starting = (started - CONNECT_WITHIN..started + CONNECT_WITHIN).contains(&self.now.wall);
+        is_starting && self.inputs.cluster.is_remote(node) && !self.is_heard_after(node, started)
+    }
+
+    /// Surveys the other regions, and their gateways: nobody in a lost region reports those.
+    fn regions(&mut self, regions: &BTreeMap<RegionId, RegionState>) {
+        let inputs = self.inputs;
+        let home = &inputs.params.region;
+        let mut gateways = Vec::new();
+        let mut statuses = BTreeMap::from([(home, Status::Present)]);
+        for (region, state) in regions.iter().filter(|(region, _)| *region != home) {
+            let (status, voters) = self.region(region, state);
+            statuses.insert(region, status);
+            gateways.extend(voters.into_iter().map(|(node, status)| (region, node, status)));
+        }
+        let is_hub = |region: &RegionId| regions.get(region).is_some_and(|state| state.is_hub);
+        let is_cut_off = !statuses.iter().any(|(region, status)| is_hub(region) && *status == Status::Present)
+            && !self.peers.iter().any(|peer| inputs.cluster.is_remote(peer));
+        let is_isolated = inputs.leadership == Leadership::None && self.peers.is_empty();
+        let is_first = self.is_first_reporter(regions, &statuses);
+        for (region, status) in statuses {
+            // A site without its hub, or a gateway without any link, knows nothing about the sites.
+            let reporter = if (is_cut_off || is_isolated) && !is_hub(region) {
+                Reporter::Nobody
+            } else if is_cut_off || is_first {
+                Reporter::ThisRegion
+            } else {
+                Reporter::Another
+            };
+            self.result.regions.insert(region.clone(), (status, reporter));
+        }
+        for (region, node, status) in gateways.into_iter().filter(|(_, node, _)| !inputs.is_removed(node)) {
+            let reporter = match self.result.regions[region] {
+                (Status::Lost, reporter) => reporter,
+                _ => Reporter::Nobody,
+            };
+            self.result.gateways.insert(node, (status, reporter));
+        }
+    }
+
+    /// Whether this region reports the others. The first running hub does. If that runs an older version or lacks the rule,
+    /// the first running region by name does.
+    fn is_first_reporter(
+        &mut self,
+        regions: &BTreeMap<RegionId, RegionState>,
+        statuses: &BTreeMap<&RegionId, Status>,
+    ) -> bool {
+        let inputs = self.inputs;
+        let reports = |node: &NodeId| {
+            let report = inputs.read::<RulesReport>(node, rules_report::CHANNEL);
+            report.and_then(|report| report.flaws).is_some_and(|flaws| flaws.reports_lost)
+        };
+        let running =
+            || regions.iter().filter(|(region, _)| matches!(statuses[region], Status::Present | Status::Unknown));
+        let home = &inputs.params.region;
+        match running().find(|(_, state)| state.is_hub) {
+            Some((hub, _)) if hub == home => true,
+            Some((hub, state))
+                if statuses[hub] == Status::Unknown || state.voters.iter().any(|voter| reports(&voter.node)) =>
+            {
+                false
+            }
+            _ => {
+                running().next().is_some_and(|(first, _)| first == home)
+                    && self.has_lasted(Timer::Takeover, TAKEOVER_DELAY)
+            }
+        }
+    }
+
+    /// The status of another region, and of its voters.
+    fn region(&mut self, region: &RegionId, state: &RegionState) -> (Status, Vec<(NodeId, Status)>) {
+        let inputs = self.inputs;
+        let nodes = || state.voters.iter().map(|voter| &voter.node);
+        if inputs.roster.is_region_closed(region) {
+            return (Status::Closed, nodes().map(|node| (node.clone(), Status::Closed)).collect());
+        }
+        let mut needed =
+            self.lost_since.get(&About { other_region: Some(region.to_string()), ..About::default() }).copied();
+        // Sites do not challenge each other, which would cost the square of their number.
+        if (state.is_hub || inputs.params.initial_voters.contains_key(&inputs.params.region))
+            && !nodes().any(|node| self.peers.contains(node))
+        {
+            if state.is_overdue != Some(false) {
+                needed = needed.max(Some(self.now.wall - SIGN_VALID));
+            }
+            if !state.is_hub && self.now.wall < inputs.started + 2 * SIGN_VALID {
+                needed = needed.max(Some(inputs.started));
+            }
+        }
+        let voters: Vec<(NodeId, Status)> = nodes().map(|node| (node.clone(), self.gateway(node, needed))).collect();
+        let count = |wanted: Status| voters.iter().filter(|(_, status)| *status == wanted).count();
+        let has_no_majority = 2 * (count(Status::Lost) + count(Status::Stopped)) >= voters.len();
+        let status = if has_no_majority && count(Status::Lost) == 0 {
+            if count(Status::Unknown) == 0 { Status::Stopped } else { Status::Unknown }
+        } else if has_no_majority {
+            let is_redialing = nodes().any(|node| self.has_lost_its_hub(node))
+                && !self.has_lasted(Timer::Redialing(region.clone()), REDIAL_WITHIN);
+            if is_redialing { Status::Unknown } else { Status::Lost }
+        } else if state.is_overdue == Some(true) {
+            if self.has_lasted(Timer::Overdue(region.clone()), OVERDUE_MAX) { Status::Lost } else { Status::Unknown }
+        } else if 2 * count(Status::Present) > voters.len() {
+            Status::Present
+        } else {
+            Status::Unknown
+        };
+        (status, voters)
+    }
+
+    /// Whether the hub gateway at the other end of this gateway's uplink has failed or restarted.
+    fn has_lost_its_hub(&self, node: &NodeId) -> bool {
+        let inputs = self.inputs;
+        let hub = inputs.read::<UplinkReport>(node, system::UPLINK).and_then(|report| report.hub);
+        hub.is_some_and(|(hub, start)| {
+            !inputs.is_alive(&hub) || inputs.info(&hub).is_none_or(|info| info.start != start)
+        })
+    }
+
+    /// Notes what a present gateway reports of itself and of its receivers.
+    fn health(&mut self, node: &NodeId) {
+        let inputs = self.inputs;
+        let (Some((Status::Present, _)), Some(info)) = (self.result.gateways.get(node), inputs.info(node)) else {
+            return;
+        };
+        let mut problems = inputs.read::<Health>(node, system::HEALTH).unwrap_or_default().reasons;
+        let failing = inputs.read::<ReceiverStates>(node, rules_report::CHANNEL).unwrap_or_default().failing;
+        problems.extend(
+            failing.iter().map(|(name, failure)| format!("it cannot send alarms to {name:?}: {}", failure.why)),
+        );
+        let finding = if !problems.is_empty() {
+            let detail = Some(problems.join("; ").chars().take(DETAIL_CHARS_MAX).collect());
+            Finding::new(Verdict::Wrong, Sight { cause: Some(Cause::Unhealthy), detail, ..Sight::default() })
+        } else if self.has_lasted(Timer::Healthy(node.clone(), info.start.wall()), HEALTHY_AFTER) {
+            Finding::new(Verdict::Right, Sight::default())
+        } else {
+            Finding::new(Verdict::Between, Sight::default())
+        };
+        self.result.health.insert(node.clone(), finding);
+    }
+}

@@ -1,0 +1,290 @@
+//! Alarms through outages, restarts and expiry: none is missed, and none is cleared without evidence.
+
+use super::top::region;
+use super::*;
+use crate::alarm::about::Cause;
+use crate::alarm::judge::{Ending, State};
+use crate::alarm::rule::{Rule, When};
+use crate::params::AlarmParams;
+
+const RETAIN: Duration = Duration::from_secs(60);
+
+/// A cluster in which `gw-1` has one rule and the receiver.
+struct Fleet {
+    world: World,
+    voters: BTreeMap<RegionId, Vec<NodeId>>,
+}
+
+impl Fleet {
+    fn new(regions: &[(&str, &[&str])], rule: Rule) -> Self {
+        let mut world = World::empty();
+        world.configure = Box::new(move |params| {
+            params.retain = RETAIN;
+            if params.node.as_str() == "gw-1" {
+                params.alarms = AlarmParams { rules: vec![rule.clone()], sends: ["duty".to_owned()].into() };
+            }
+        });
+        let named = |(home, nodes): &(&str, &[&str])| (region(home), nodes.iter().map(|node| name(node)).collect());
+        let voters = regions.iter().map(named).collect();
+        for (store, (home, node)) in
+            (1..).zip(regions.iter().flat_map(|(home, nodes)| nodes.iter().map(move |node| (home, node))))
+        {
+            world.start_in(node, home, &voters, store);
+        }
+        world.pass(SECONDS(30));
+        Self { world, voters }
+    }
+
+    fn restart(&mut self, node: &str) {
+        self.world.kill(node);
+        let (home, _) = self.voters.iter().find(|(_, nodes)| nodes.contains(&name(node))).unwrap();
+        self.world.restart_in(node, home.as_str(), &self.voters);
+    }
+
+    fn put(&mut self, node: &str, value: f64) {
+        self.put_reading(node, "temp", Reading::new(value, self.world.now.wall));
+    }
+
+    fn put_reading(&mut self, node: &str, channel: &str, reading: Reading) {
+        let readings = vec![(Channel::new(channel).unwrap(), reading)];
+        self.world.ask(node, Command::Put { readings, ack: Ack::Memory });
+    }
+
+    /// The states that the receiver gets until so many seconds from now, since the last call.
+    fn states(&mut self, seconds: u64) -> Vec<State> {
+        self.world.pass(SECONDS(seconds));
+        self.world.told.drain(..).map(|(_, notification)| notification.alarm.state).collect()
+    }
+
+    /// All gateways are off for this long. None runs afterwards.
+    fn power_cut(&mut self, hours: u64) {
+        self.voters.values().flatten().for_each(|node| self.world.kill(node.as_str()));
+        self.world.pass(SECONDS(hours * 3600));
+    }
+}
+
+const FLAT: &[(&str, &[&str])] = &[("main", &THREE)];
+const SINGLE: &[(&str, &[&str])] = &[("main", &["gw-1"])];
+const SITES: &[(&str, &[&str])] = &[("hub", &["gw-1"]), ("shop", &["shop-1"]), ("yard", &["yard-1"])];
+
+fn warm() -> Rule {
+    Rule { name: "warm".into(), sensor: Some("temp".into()), above: Some(5.0), ..Rule::default() }
+}
+
+fn silent(seconds: u64) -> Rule {
+    Rule { above: None, when: Some(When::Silent), for_ms: seconds * 1000, ..warm() }
+}
+
+fn gateways(when: When) -> Rule {
+    Rule { name: "gateway".into(), gateway: Some("*".into()), when: Some(when), ..Rule::default() }
+}
+
+fn lost_rules() -> [Rule; 2] {
+    [gateways(When::Lost), Rule { gateway: None, region: Some("*".into()), ..gateways(When::Lost) }]
+}
+
+#[test]
+fn an_alarm_of_a_site_is_sent_after_days_without_the_hub() {
+    let mut fleet = Fleet::new(SITES, warm());
+    fleet.world.kill("gw-1");
+    for value in [9.0, 1.0] {
+        fleet.put("shop-1", value);
+        fleet.world.pass(SECONDS(10));
+    }
+    fleet.power_cut(72);
+    fleet.restart("shop-1");
+    fleet.put("shop-1", 1.0);
+    fleet.restart("gw-1");
+    assert_eq!(fleet.states(30), [State::Ringing, State::Over]);
+}
+
+#[test]
+fn a_dead_site_is_lost_through_expiry_and_restarts_until_it_is_back() {
+    for rule in lost_rules() {
+        let mut fleet = Fleet::new(SITES, rule);
+        fleet.world.kill("shop-1");
+        assert_eq!(fleet.states(20), [State::Ringing]);
+        fleet.world.ask("gw-1", Command::SeeAlarm { number: 1 });
+        for _ in 0..2 {
+            fleet.restart("gw-1");
+            assert_eq!(fleet.states(80), []);
+        }
+        fleet.restart("shop-1");
+        assert_eq!(fleet.states(30), [State::Over]);
+    }
+}
+
+#[test]
+fn a_site_that_does_not_return_from_a_power_cut_is_lost_and_a_stopped_one_is_not() {
+    for rule in lost_rules() {
+        let mut fleet = Fleet::new(SITES, rule);
+        fleet.world.queue.push_back(("yard-1".into(), Event::Leave));
+        assert_eq!(fleet.states(20), []);
+        fleet.power_cut(48);
+        fleet.restart("gw-1");
+        fleet.world.pass(SECONDS(90));
+        let lost: Vec<_> = fleet.world.told.iter().map(|(_, it)| it.alarm.about.to_string()).collect();
+        assert!(lost.len() == 1 && lost[0].starts_with("shop"), "{lost:?}");
+    }
+}
+
+#[test]
+fn a_sensor_is_silent_for_longer_than_its_reading_is_retained() {
+    let mut fleet = Fleet::new(SINGLE, silent(300));
+    fleet.put("gw-1", 1.0);
+    assert_eq!(fleet.states(200), []);
+    fleet.restart("gw-1");
+    assert_eq!(fleet.states(90), []);
+    assert_eq!(fleet.states(20), [State::Ringing]);
+}
+
+#[test]
+fn a_sensor_whose_reading_expires_during_a_power_cut_is_missed() {
+    let mut fleet = Fleet::new(FLAT, silent(3600));
+    fleet.put("gw-3", 1.0);
+    fleet.world.pass(SECONDS(10));
+    fleet.power_cut(48);
+    fleet.restart("gw-1");
+    fleet.restart("gw-2");
+    assert_eq!(fleet.states(20), [State::Ringing]);
+}
+
+#[test]
+fn a_lost_majority_does_not_resolve_a_silent_sensor() {
+    let mut fleet = Fleet::new(FLAT, silent(40));
+    fleet.put("gw-1", 1.0);
+    assert_eq!(fleet.states(45), [State::Ringing]);
+    fleet.world.kill("gw-2");
+    fleet.world.kill("gw-3");
+    assert_eq!(fleet.states(60), []);
+}
+
+#[test]
+fn an_unsent_alarm_is_sent_after_a_restart_without_a_majority() {
+    let mut fleet = Fleet::new(FLAT, warm());
+    fleet.put("gw-1", 9.0);
+    fleet.world.run_until(SECONDS(10), |w| !w.told.is_empty());
+    // Nobody has noted that, so it is as if the attempt had failed.
+    fleet.world.told.clear();
+    fleet.power_cut(0);
+    fleet.restart("gw-1");
+    assert_eq!(fleet.states(30), [State::Ringing]);
+}
+
+#[test]
+fn a_site_without_a_majority_notifies_through_the_hub() {
+    let mut fleet = Fleet::new(&[("hub", &["gw-1"]), ("shop", &["shop-1", "shop-2"])], warm());
+    fleet.world.kill("shop-1");
+    fleet.world.pass(SECONDS(3));
+    fleet.put("shop-2", 9.0);
+    assert_eq!(fleet.states(30), [State::Ringing]);
+    fleet.put("shop-2", 1.0);
+    assert_eq!(fleet.states(10), [State::Over]);
+    fleet.restart("shop-1");
+    assert_eq!(fleet.states(20), []);
+}
+
+#[test]
+fn an_unconfirmed_alarm_that_no_leader_takes_over_gets_its_end() {
+    let mut fleet = Fleet::new(FLAT, Rule { for_ms: 20_000, ..warm() });
+    fleet.world.kill("gw-2");
+    fleet.world.kill("gw-3");
+    fleet.put("gw-1", 9.0);
+    assert_eq!(fleet.states(60), [State::Ringing]);
+    fleet.restart("gw-2");
+    assert_eq!(fleet.states(10), []);
+    fleet.put("gw-1", 1.0);
+    assert_eq!(fleet.states(10), [State::Over]);
+}
+
+#[test]
+fn an_alarm_that_a_minority_has_resolved_is_sent_again_if_the_next_leader_goes_on_with_it() {
+    let mut fleet = Fleet::new(FLAT, Rule { for_ms: 10_000, ..warm() });
+    fleet.put("gw-1", 9.0);
+    assert_eq!(fleet.states(15), [State::Ringing]);
+    fleet.world.kill("gw-2");
+    fleet.world.kill("gw-3");
+    fleet.states(15);
+    fleet.put("gw-1", 1.0);
+    assert_eq!(fleet.states(5), [State::Over]);
+    fleet.put("gw-1", 9.0);
+    fleet.states(3);
+    fleet.restart("gw-2");
+    assert_eq!(fleet.states(20), [State::Ringing]);
+}
+
+#[test]
+fn the_sensors_of_a_dead_site_do_not_become_those_of_the_hub() {
+    let mut fleet = Fleet::new(&SITES[..2], warm());
+    fleet.put("shop-1", 1.0);
+    fleet.states(1);
+    fleet.world.kill("shop-1");
+    assert_eq!(fleet.states(90), []);
+}
+
+#[test]
+fn an_excursion_during_an_election_is_sent_once() {
+    for rule in [warm(), Rule { sensor: None, group: Some("main".into()), ..warm() }] {
+        let mut fleet = Fleet::new(FLAT, rule);
+        let leader = fleet.world.leader().unwrap();
+        let other = if leader == "gw-2" { "gw-3" } else { "gw-2" };
+        fleet.put(other, 1.0);
+        fleet.states(25);
+        fleet.world.kill(&leader);
+        fleet.put(other, 9.0);
+        fleet.put(other, 1.0);
+        fleet.world.pass(SECONDS(5));
+        fleet.restart(&leader);
+        assert_eq!(fleet.states(20), [State::Ringing, State::Over]);
+    }
+}
+
+#[test]
+fn late_readings_give_one_notification_about_the_past() {
+    let mut fleet = Fleet::new(SINGLE, Rule { for_ms: 600_000, ..warm() });
+    fleet.put("gw-1", 1.0);
+    let now = fleet.world.now.wall;
+    for minutes in 1..300 {
+        let is_warm = matches!(minutes, 20..25 | 61..=120 | 181..=240);
+        fleet.put_reading("gw-1", "temp", Reading::new(if is_warm { 9.0 } else { 1.0 }, now - SECONDS(60 * minutes)));
+    }
+    fleet.world.pass(SECONDS(20));
+    fleet.restart("gw-1");
+    fleet.world.pass(SECONDS(20));
+    let sent: Vec<_> = fleet.world.told.iter().map(|(_, it)| (it.alarm.ended, it.alarm.since, it.alarm.over)).collect();
+    assert_eq!(sent, [(Some(Ending::Past), now - SECONDS(4 * 3600), Some(now - SECONDS(3600)))]);
+}
+
+#[test]
+fn a_limit_keeps_its_first_unit_through_a_restart() {
+    let mut fleet = Fleet::new(SINGLE, Rule { above: None, below: Some(2.0), ..warm() });
+    for (value, unit, expected) in [(8.0, "°C", 0), (46.4, "°F", 0), (26.6, "°F", 1)] {
+        let reading = Reading { unit: Some(unit.into()), ..Reading::new(value, fleet.world.now.wall) };
+        fleet.put_reading("gw-1", "temp", reading);
+        assert_eq!(fleet.states(10).len(), expected);
+        fleet.restart("gw-1");
+    }
+}
+
+#[test]
+fn a_gateway_with_a_problem_fires_until_it_has_been_healthy_for_a_while() {
+    let mut fleet = Fleet::new(SINGLE, gateways(When::Unhealthy));
+    fleet.world.queue.push_back(("gw-1".into(), Event::Ailing { reasons: vec!["its disk is full".into()] }));
+    fleet.world.pass(SECONDS(5));
+    let sight = fleet.world.told.remove(0).1.alarm.sight;
+    assert_eq!((sight.cause, sight.detail.as_deref()), (Some(Cause::Unhealthy), Some("its disk is full")));
+    fleet.restart("gw-1");
+    assert_eq!(fleet.states(50), []);
+    assert_eq!(fleet.states(20), [State::Over]);
+}
+
+#[test]
+fn other_regions_learn_that_a_firing_alarm_cannot_be_delivered() {
+    let mut fleet = Fleet::new(SITES, warm());
+    let is_undelivered = |w: &World| w.nodes["yard-1"].has_undelivered_alarm(w.now.wall);
+    fleet.world.kill("gw-1");
+    fleet.put("shop-1", 9.0);
+    fleet.world.run_until(SECONDS(70), is_undelivered);
+    fleet.restart("gw-1");
+    fleet.world.run_until(SECONDS(30), |w| !is_undelivered(w));
+}
