@@ -1,12 +1,15 @@
 //! Alarms: sensors that are too warm from time to time, people who are told of it, and an operator who changes the
 //! agreed rules meanwhile.
 
+use std::time::Duration;
+
 use crate::cluster::state::{Cluster, Phase, exponential};
 use crate::fault::Fault;
+use crate::oracles::alarm_truth::Measurement;
 use crate::queue::SimEvent;
 use sensorctl_core::alarm::judge::State;
 use sensorctl_core::alarm::post::Notification;
-use sensorctl_core::alarm::rule::Rule;
+use sensorctl_core::alarm::rule::{Rule, When};
 use sensorctl_core::event::{Command, Event};
 use sensorctl_core::id::{Channel, NodeId};
 use sensorctl_core::ledger::rules::{SENSOR, Table};
@@ -19,6 +22,8 @@ const WATCHED: &str = "c0";
 /// Above this it is too warm; it is well again below the second.
 const ABOVE: f64 = 25.0;
 const UNTIL: f64 = 22.0;
+/// An excursion must be notified if it is longer than this: the delay of the rule, and two evaluations.
+const NOTIFIED_FROM: Duration = Duration::from_secs(3);
 /// It is warm for this long, and then cold, in microseconds.
 const TURN_US: u64 = 8_000_000;
 /// Mean time until a message is sent, and until its gateway knows that it was, in microseconds.
@@ -39,8 +44,9 @@ pub(super) fn params(id: &NodeId) -> AlarmParams {
         for_ms: 1_000,
         ..Rule::default()
     };
+    let lost = Rule { name: "lost".into(), gateway: Some("*".into()), when: Some(When::Lost), ..Rule::default() };
     let (rules, sends) = match id.as_str().trim_start_matches("r1-") {
-        "gw-1" => (vec![rule], vec!["duty"]),
+        "gw-1" => (vec![rule, lost], vec!["duty"]),
         "gw-2" => (Vec::new(), vec!["duty"]),
         "gw-3" => (Vec::new(), vec!["boss"]),
         _ => (Vec::new(), Vec::new()),
@@ -50,10 +56,21 @@ pub(super) fn params(id: &NodeId) -> AlarmParams {
 
 impl Cluster {
     /// What a gateway's watched sensor says now; nothing of other channels, and where no alarms are tried.
-    pub(super) fn warmth(&self, m: usize, channel: &Channel) -> Option<f64> {
-        let is_watched = self.plan.scenario.alarms && channel.as_str() == WATCHED;
-        let turn = (self.queue.now() + m as u64 * TURN_US / 3) / TURN_US;
-        is_watched.then_some(if turn % 2 == 1 { 30.0 } else { 20.0 })
+    pub(super) fn warmth(&mut self, m: usize, channel: &Channel) -> Option<f64> {
+        if !self.plan.scenario.alarms || channel.as_str() != WATCHED {
+            return None;
+        }
+        let now = self.queue.now();
+        let is_warm = (now + m as u64 * TURN_US / 3) / TURN_US % 2 == 1;
+        let value = if is_warm { 30.0 } else { 20.0 } + now as f64 / 1e12;
+        let member = &self.members[m];
+        // The rule applies from when the gateway's region has agreed on it.
+        let is_watched = member.node.as_ref().is_some_and(|node| !node.alarm_rules().is_empty());
+        let time = member.clock.now(now).wall;
+        let measurement =
+            Measurement { time, value, is_beyond_limit: is_warm, process: is_watched.then_some(member.life) };
+        self.oracles.alarms.truth.on_measured(format!("{}:{WATCHED}", member.id), measurement);
+        Some(value)
     }
 
     /// A gateway is to tell somebody.
@@ -71,6 +88,14 @@ impl Cluster {
         if self.plan.seed % 2 == 1 && self.members[m].id.as_str().ends_with("gw-1") {
             return self.step(m, Event::Told { letter, outcome: Err("no route".to_owned()) });
         }
+        let subject =
+            self.members.iter().find(|member| letter.alarm.about.gateway.as_deref() == Some(member.id.as_str()));
+        let now = self.queue.now();
+        let dead_for =
+            subject.filter(|member| member.node.is_none()).map(|member| Duration::from_micros(now - member.died));
+        let dead_since = dead_for.map(|time| self.members[m].clock.now(now).wall - time);
+        let answer = self.oracles.alarms.truth.on_received(&letter, dead_since);
+        self.check("W2 evidence", answer);
         if self.rng.chance(CHANGE_CHANCE) {
             self.change_rules();
         }
@@ -124,9 +149,23 @@ impl Cluster {
         if !self.plan.scenario.alarms {
             return None;
         }
-        let wrong = self.oracles.alarms.untold().or_else(|| self.misjudged()).or_else(|| self.behind());
+        let wrong = self
+            .oracles
+            .alarms
+            .untold()
+            .or_else(|| self.misjudged())
+            .or_else(|| self.missed())
+            .or_else(|| self.behind());
         let nothing = || (self.oracles.alarms.rang() == 0).then(|| "no alarm has ever rung".to_owned());
         wrong.or_else(nothing).map(|why| ("alarms", why))
+    }
+
+    /// An excursion that the receiver on duty has not heard of.
+    fn missed(&self) -> Option<String> {
+        let truth = &self.oracles.alarms.truth;
+        self.members
+            .iter()
+            .find_map(|member| truth.missed(&format!("{}:{WATCHED}", member.id), "duty", NOTIFIED_FROM, member.life))
     }
 
     /// A gateway that does not use the newest rules.
@@ -147,9 +186,17 @@ impl Cluster {
     fn misjudged_by(&self, leader: &Node) -> Option<String> {
         let agreed = leader.group()?.committed()?.header().alarms.as_deref().cloned().unwrap_or_default();
         let region = &leader.params().region;
+        if let Some(lost) = agreed.alarms.iter().find(|alarm| alarm.is_on() && alarm.about.gateway.is_some()) {
+            return Some(format!("{} runs, and counts as lost in {region}", lost.about));
+        }
         self.members.iter().filter(|member| member.params.region == *region).find_map(|member| {
             let key = Key::new(member.id.clone(), Channel::new(WATCHED).ok()?);
-            let value = leader.replica().get(&key)?.value.reading()?.value?;
+            let reading = leader.replica().get(&key)?.value.reading()?;
+            let value = reading.value?;
+            // A crash may have taken a newer reading that was too warm. The older one is no all-clear.
+            if value <= ABOVE && self.oracles.alarms.truth.last_beyond_limit(&key.to_string()) > Some(reading.time) {
+                return None;
+            }
             let about = |sensor: &Option<String>| sensor.as_deref() == Some(&*key.to_string());
             let rings = agreed.alarms.iter().any(|alarm| alarm.state == State::Ringing && about(&alarm.about.sensor));
             (rings != (value > ABOVE)).then(|| format!("{key} is {value}, and rings: {rings}"))

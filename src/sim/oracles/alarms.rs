@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::oracles::OracleResult;
+use crate::oracles::alarm_truth::AlarmTruth;
 use crate::oracles::rules::AgreedRules;
 use sensorctl_core::alarm::about::About;
 use sensorctl_core::alarm::post::Notification;
@@ -31,6 +32,7 @@ pub struct Alarms {
     told: BTreeSet<(Number, String)>,
     /// The agreed rules, which change while alarms ring.
     pub rules: AgreedRules,
+    pub(crate) truth: AlarmTruth,
 }
 
 impl Alarms {

@@ -24,6 +24,7 @@ pub mod memory;
 pub mod written;
 pub mod history;
 pub mod alarms;
+pub(crate) mod alarm_truth;
 #[doc(hidden)]
 pub mod rules;
 pub mod turns;

@@ -1,0 +1,118 @@
+//! Alarms against the truth: what sensors have measured, which gateways were dead, and what receivers have got.
+//!
+//! Each measured value is unique, so a notification shows which measurement it rests on.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use crate::oracles::OracleResult;
+use sensorctl_core::alarm::about::Cause;
+use sensorctl_core::alarm::judge::{Ending, State};
+use sensorctl_core::alarm::post::Notification;
+use sensorctl_core::time::Wall;
+
+/// An excursion must be notified if the process that measured it ran for this long after its end, or still runs.
+const SURVIVED: Duration = Duration::from_secs(30);
+/// Clocks differ by less than this.
+const SKEW_MAX: Duration = Duration::from_secs(1);
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Measurement {
+    pub time: Wall,
+    pub value: f64,
+    pub is_beyond_limit: bool,
+    /// Counts the processes of the sensor's gateway. `None` if none ran that knew the rule.
+    pub process: Option<u32>,
+}
+
+/// The time for which a receiver knows of an alarm.
+#[derive(Debug)]
+struct Notified {
+    since: Wall,
+    /// The newest measurement beyond the limit that it was sent.
+    evidence: Option<Wall>,
+    until: Option<Wall>,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct AlarmTruth {
+    measured: BTreeMap<String, Vec<Measurement>>,
+    /// By sensor and receiver, and then by the time of firing.
+    notified: BTreeMap<(String, String), BTreeMap<Option<Wall>, Notified>>,
+}
+
+impl AlarmTruth {
+    pub fn on_measured(&mut self, sensor: String, measurement: Measurement) {
+        self.measured.entry(sensor).or_default().push(measurement);
+    }
+
+    /// The newest measurement of a sensor that was beyond the limit.
+    pub fn last_beyond_limit(&self, sensor: &str) -> Option<Wall> {
+        self.measured.get(sensor)?.iter().rfind(|it| it.is_beyond_limit).map(|it| it.time)
+    }
+
+    /// A receiver has got a notification. `dead_since` is when the gateway died that it is about, if that is dead now.
+    ///
+    /// # Errors
+    /// If it names a value that was not measured, or is an all-clear without newer evidence.
+    pub fn on_received(&mut self, notification: &Notification, dead_since: Option<Wall>) -> OracleResult {
+        let alarm = &notification.alarm;
+        let is_all_clear = alarm.state == State::Over && alarm.ended.is_none();
+        if alarm.state == State::Over && dead_since.is_some_and(|died| died + SKEW_MAX < alarm.since) {
+            return Err(format!("{} has been dead since {dead_since:?}, and its alarm ends: {alarm:?}", alarm.about));
+        }
+        let Some(sensor) = &alarm.about.sensor else { return Ok(()) };
+        let mut measured = self.measured.get(sensor).into_iter().flatten();
+        let shown = measured.find(|it| Some(it.value) == alarm.sight.value);
+        if alarm.sight.cause == Some(Cause::Above) && shown.is_none_or(|it| !it.is_beyond_limit) {
+            return Err(format!("{sensor} has not measured what fires: {alarm:?}"));
+        }
+        let alarms = self.notified.entry((sensor.clone(), notification.to.clone())).or_default();
+        if !is_all_clear {
+            let known =
+                alarms.entry(alarm.rang).or_insert(Notified { since: alarm.since, evidence: None, until: None });
+            known.since = shown.map_or(known.since, |it| it.time.min(known.since));
+            if !notification.unconfirmed {
+                known.evidence = known.evidence.max(shown.map(|it| it.time));
+            }
+            if alarm.ended == Some(Ending::Past) {
+                known.until = alarm.over;
+            }
+            return Ok(());
+        }
+        let known = alarms.get_mut(&alarm.rang);
+        // A minority may not know what the majority has sent since.
+        let evidence = if notification.unconfirmed { None } else { known.as_ref().and_then(|known| known.evidence) };
+        if shown.is_none_or(|it| it.is_beyond_limit || Some(it.time) < evidence) {
+            return Err(format!("{sensor} was beyond its limit at {evidence:?}, and is cleared by {shown:?}"));
+        }
+        if let Some(known) = known {
+            known.until = known.until.max(alarm.over);
+        }
+        Ok(())
+    }
+
+    /// An excursion of a sensor, longer than `length`, that a receiver has not heard of. `running` is its gateway's process.
+    pub fn missed(&self, sensor: &str, receiver: &str, length: Duration, running: u32) -> Option<String> {
+        let alarms = self.notified.get(&(sensor.to_owned(), receiver.to_owned()));
+        for of_process in
+            self.measured.get(sensor)?.chunk_by(|a, b| a.process == b.process).filter(|it| it[0].process.is_some())
+        {
+            let end = of_process.last()?;
+            for run in of_process.chunk_by(|a, b| a.is_beyond_limit == b.is_beyond_limit) {
+                let (from, to) = (run.first()?.time, run.last()?.time);
+                let is_due = run[0].is_beyond_limit
+                    && from + length < to
+                    && (end.process == Some(running) || to + SURVIVED < end.time);
+                let covers =
+                    |known: &Notified| known.since <= to + SKEW_MAX && known.until.is_none_or(|until| from <= until);
+                if is_due && !alarms.is_some_and(|alarms| alarms.values().any(covers)) {
+                    return Some(format!(
+                        "{sensor} was beyond its limit from {from} to {to}, and {receiver} has not heard of it"
+                    ));
+                }
+            }
+        }
+        None
+    }
+}
