@@ -49,6 +49,7 @@ const SHELL: Floors = &[
     &["connect", "intake", "spans"],
     &["alarms", "status"],
     &["events", "manager", "outputs", "sensors"],
+    &["reload"],
     &["http"],
     &["gateway"],
     &["released", "testing"],

@@ -1,21 +1,23 @@
 //! The backup file: a checkpoint's document, its readings, and the history, each thing on a line of JSON.
 //!
 //! The SHA-256 of the first line is the checkpoint's hash, and that of the readings stands in it as `body`. Lines of the
-//! history begin with `{"history":`, and the last of them has the hash of all others.
+//! history begin with `{"history":`, and the last of them has the hash of all others. Among them are the roster,
+//! and a line before the history of each further region.
 
 use std::fs::File;
-use std::io::{self, BufRead, BufReader, Write};
+use std::io::{self, BufRead, BufReader, Read, Write};
 use std::path::Path;
 
 use data_encoding::BASE64;
 use serde::{Deserialize, Serialize};
 
-use sensorctl_core::id::Hash;
+use sensorctl_core::id::{Hash, RegionId};
 use sensorctl_core::keeping::{Block, Keep, TailPosition};
 use sensorctl_core::ledger::body::Body;
-use sensorctl_core::ledger::document::Document;
+use sensorctl_core::ledger::document::{DOCUMENT_BYTES_MAX, Document};
 use sensorctl_core::message::history::HistoryReturn;
 use sensorctl_core::series::Header;
+use sensorctl_shell::api::fleet::RosterBackup;
 
 /// A checkpoint's document, and its readings if they stand below it.
 ///
@@ -23,6 +25,13 @@ use sensorctl_core::series::Header;
 /// What is damaged.
 pub fn read(text: &str) -> Result<(Document, Option<Body>), String> {
     let (first, readings) = text.split_once('\n').unwrap_or((text, ""));
+    if text.ends_with('\n')
+        && readings.is_empty()
+        && let Ok(document) = Document::parse(first)
+        && document.header().body == Some(Hash::of(&[]))
+    {
+        return Ok((document, Some(Body::of_text(&[]))));
+    }
     // An exported document may have been laid out by hand or by another program.
     if readings.trim().is_empty() || first.trim() == "{" {
         return Document::parse(text).map(|document| (document, None)).map_err(|error| error.to_string());
@@ -46,6 +55,10 @@ enum Line {
     Block { header: Header, payload: Option<String> },
     /// Readings that were in no block yet.
     Tail(HistoryReturn),
+    /// Who belongs to the cluster.
+    Roster(RosterBackup),
+    /// The history that follows is that of this region.
+    Region { name: RegionId },
     /// The last line, with the hash over all before.
     End { sum: Hash },
 }
@@ -79,6 +92,14 @@ impl<W: Write> HistoryWriter<W> {
         self.write(&Line::Tail(tail))
     }
 
+    pub(crate) fn roster(&mut self, roster: RosterBackup) -> io::Result<()> {
+        self.write(&Line::Roster(roster))
+    }
+
+    pub(crate) fn region(&mut self, name: RegionId) -> io::Result<()> {
+        self.write(&Line::Region { name })
+    }
+
     /// # Errors
     /// If the file cannot be written.
     pub fn finish(mut self) -> io::Result<()> {
@@ -92,22 +113,48 @@ impl<W: Write> HistoryWriter<W> {
     }
 }
 
-/// Reads a file line by line, gives each part of its history to `keep`, and returns the text before the history.
+/// Longest line: a block, a tail or the roster.
+const LINE_BYTES_MAX: u64 = 128 << 20;
+
+/// What a file has beside its history.
+#[derive(Debug, Default)]
+pub(crate) struct Contents {
+    /// The text for [`read`].
+    pub checkpoint: String,
+    pub roster: Option<RosterBackup>,
+    /// The regions whose history follows that of the checkpoint's region.
+    pub regions: Vec<RegionId>,
+}
+
+/// Reads a file line by line, and gives each part of its history to `keep`, with its region if that is a further one.
 ///
 /// # Errors
 /// What is damaged, or what `keep` says. Earlier parts were given to `keep` by then.
-pub fn read_file(path: &Path, mut keep: impl FnMut(Keep) -> Result<(), String>) -> Result<String, String> {
+pub(crate) fn read_file(
+    path: &Path,
+    mut keep: impl FnMut(Option<&RegionId>, Keep) -> Result<(), String>,
+) -> Result<Contents, String> {
     let unreadable = |error: io::Error| format!("it cannot be read: {error}");
     let mut file = BufReader::new(File::open(path).map_err(unreadable)?);
-    let (mut checkpoint, mut line) = (String::new(), String::new());
+    let mut contents = Contents::default();
+    let mut line = String::new();
+    // Until a whole document was read, this may be any file.
+    let mut is_backup = false;
     let (mut sum, mut is_whole) = (Hash::of(&[]), true);
     for number in 1.. {
         line.clear();
-        if file.read_line(&mut line).map_err(unreadable)? == 0 {
-            break;
+        let limit = if is_backup { LINE_BYTES_MAX } else { DOCUMENT_BYTES_MAX as u64 + 2 };
+        match file.by_ref().take(limit).read_line(&mut line).map_err(unreadable)? as u64 {
+            0 => break,
+            read if read == limit => return Err(format!("line {number} is too long")),
+            _ => {}
         }
+        is_backup |= number == 1 && Document::parse(line.trim_end()).is_ok();
         if !line.starts_with(HISTORY) {
-            checkpoint.push_str(&line);
+            contents.checkpoint.push_str(&line);
+            if !is_backup && contents.checkpoint.len() > DOCUMENT_BYTES_MAX {
+                return Err("it does not begin with a checkpoint".to_owned());
+            }
             continue;
         }
         let damaged = |why: &dyn std::fmt::Display| format!("line {number} is damaged: {why}");
@@ -119,15 +166,20 @@ pub fn read_file(path: &Path, mut keep: impl FnMut(Keep) -> Result<(), String>) 
                 if payload.as_ref().is_some_and(|payload| !header.holds(payload)) {
                     return Err(damaged(&"its readings are not those that its header names"));
                 }
-                keep(Keep::Block(Block { header, covers: TailPosition::default(), payload }.into()))?;
+                keep(
+                    contents.regions.last(),
+                    Keep::Block(Block { header, covers: TailPosition::default(), payload }.into()),
+                )?;
             }
-            Line::Tail(HistoryReturn { chain, pieces }) => keep(Keep::Copy { chain, pieces })?,
+            Line::Tail(HistoryReturn { chain, pieces }) => keep(contents.regions.last(), Keep::Copy { chain, pieces })?,
+            Line::Roster(roster) => contents.roster = Some(roster),
+            Line::Region { name } => contents.regions.push(name),
             Line::End { sum: written } if written == sum => is_whole = true,
             Line::End { .. } => return Err("lines of its history are missing or changed".to_owned()),
         }
         sum = chained(sum, line.trim_end());
     }
-    if is_whole { Ok(checkpoint) } else { Err("its history is cut short".to_owned()) }
+    if is_whole { Ok(contents) } else { Err("its history is cut short".to_owned()) }
 }
 
 #[cfg(test)]
@@ -135,6 +187,11 @@ mod tests {
     use super::*;
     use sensorctl_core::id::{StoreId, Voter};
     use sensorctl_core::keeping::Piece;
+
+    #[test]
+    fn an_endless_file_is_refused() {
+        assert_eq!(read_file(Path::new("/dev/zero"), |_, _| Ok(())).unwrap_err(), "line 1 is too long");
+    }
 
     #[test]
     fn a_history_comes_back_whole_or_is_refused() {
@@ -148,11 +205,11 @@ mod tests {
         let read = |text: &str| {
             let (path, mut kept) = (dir.path().join("backup"), Vec::new());
             std::fs::write(&path, text).unwrap();
-            let keep = |item| {
+            let keep = |_: Option<&RegionId>, item| {
                 kept.push(item);
                 Ok(())
             };
-            read_file(&path, keep).map(|checkpoint| (checkpoint, kept))
+            read_file(&path, keep).map(|contents| (contents.checkpoint, kept))
         };
         assert_eq!(read(&text), Ok(("{}\n".to_owned(), vec![Keep::Copy { chain, pieces }])));
         assert!(read(&text.replace("AQID", "AQIE")).unwrap_err().contains("changed"));

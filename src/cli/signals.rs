@@ -1,17 +1,46 @@
 //! The signals that end a command.
 
+use std::io::{self, IsTerminal};
+
 use futures_util::future::LocalBoxFuture;
+use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::error::{CliError, Kind};
 
 /// Waits until the program is told to end: by Ctrl-C, by SIGTERM, or because its terminal was closed.
 pub async fn terminated() {
-    use tokio::signal::unix::{SignalKind, signal};
+    terminated_by(!ignores_hangup()).await;
+}
+
+/// The signals of a gateway. SIGHUP ends one that runs in a terminal, and reloads any other.
+pub(crate) struct GatewaySignals {
+    reload: Option<Signal>,
+}
+
+impl GatewaySignals {
+    pub fn listen() -> Self {
+        let has_terminal = io::stdin().is_terminal() || io::stdout().is_terminal() || io::stderr().is_terminal();
+        Self { reload: if has_terminal { None } else { signal(SignalKind::hangup()).ok() } }
+    }
+
+    pub fn terminated(&self) -> impl Future<Output = ()> + use<> {
+        terminated_by(self.reload.is_none() && !ignores_hangup())
+    }
+
+    pub async fn reload(&mut self) {
+        match &mut self.reload {
+            Some(hangup) => hangup.recv().await.unwrap_or_default(),
+            None => std::future::pending().await,
+        }
+    }
+}
+
+async fn terminated_by(hangup: bool) {
     let Ok(mut term) = signal(SignalKind::terminate()) else {
         return std::future::pending().await;
     };
     let hung_up = async {
-        match (!ignores_hangup()).then(|| signal(SignalKind::hangup())) {
+        match hangup.then(|| signal(SignalKind::hangup())) {
             Some(Ok(mut hangup)) => hangup.recv().await,
             _ => std::future::pending().await,
         }

@@ -151,7 +151,11 @@ impl Access {
             return Some(format!("{} holds the key of {} and says that it is {}", hello.addr, place.node, hello.node));
         }
         let region = place.region.as_ref().filter(|region| **region != hello.region)?;
-        Some(format!("{} was let in for region {region}, and says that it is of {}", hello.node, hello.region))
+        let Hello { node, region: claimed, .. } = hello;
+        Some(format!(
+            "{node} was let in for region {region}, and says that it is of {claimed}. To move it, run `sensorctl token \
+             gateway --name {node} --region {claimed}` on another gateway, and on {node} the line that this prints"
+        ))
     }
 
     /// This link is ready for use. If it began before the cluster was closed, it is to be replaced like the others.
@@ -166,7 +170,7 @@ impl Access {
     pub fn greeting(&self, link: LinkId) -> Option<AccessMessage> {
         self.key_on(link)?;
         let fingerprint = Some(self.roster.fingerprint());
-        Some(AccessMessage::Roster(RosterMessage { fingerprint, lines: Vec::new() }))
+        Some(AccessMessage::Roster(RosterMessage { hub_time: None, fingerprint, lines: Vec::new() }))
     }
 
     /// Takes over what a peer says, and returns what it lacks.
@@ -292,7 +296,7 @@ impl Access {
             self.facts.extend(self.old.iter().map(|link| Fact::Replace { link: *link }));
         }
         for lines in portions(changes) {
-            self.facts.push(Fact::Tell { message: RosterMessage { fingerprint: None, lines }, except });
+            self.facts.push(Fact::Tell { message: RosterMessage { hub_time: None, fingerprint: None, lines }, except });
         }
     }
 
@@ -300,7 +304,7 @@ impl Access {
         let unsaid: BTreeSet<&Hash> = self.unsaid.iter().flat_map(|u| &u.changes).map(|(about, _)| about).collect();
         let lines = self.roster.lines().filter(|(about, _)| !unsaid.contains(about));
         let lines = lines.map(|(about, line)| (*about, line.clone())).collect();
-        let message = |lines| AccessMessage::Roster(RosterMessage { fingerprint: None, lines });
+        let message = |lines| AccessMessage::Roster(RosterMessage { hub_time: None, fingerprint: None, lines });
         portions(lines).into_iter().map(message).collect()
     }
 }

@@ -94,6 +94,12 @@ pub enum Command {
     AddRegion { region: RegionId, voters: Vec<NodeId> },
     /// Remove a region (top-level leader only).
     RemoveRegion { region: RegionId },
+    /// Begin a new epoch in a region that has lost its majority (top-level leader only).
+    #[doc(hidden)]
+    RecoverRegion { region: RegionId },
+    /// This node has these receivers from now on.
+    #[doc(hidden)]
+    SetReceivers { names: BTreeSet<String> },
     /// Let in a new gateway that has a token. `me` is the key of this node.
     Admit { newcomer: Newcomer, me: Hash },
     /// Write down what the holder of a token may do. `token` is the SHA-256 of its secret.
@@ -215,6 +221,18 @@ pub enum RefusedCommand {
     /// The last region cannot be removed.
     #[error("{0} is the only region left: a cluster needs one")]
     LastRegion(RegionId),
+    /// The cluster has no such region.
+    #[doc(hidden)]
+    #[error("the cluster has no region {0}")]
+    UnknownRegion(RegionId),
+    /// The region can replace its voters by itself.
+    #[doc(hidden)]
+    #[error("most voters of region {0} are running, so it needs no recovery")]
+    HasMajority(RegionId),
+    /// Nobody could be the region's new voter.
+    #[doc(hidden)]
+    #[error("no gateway of region {0} is running that may vote")]
+    NoCandidate(RegionId),
     /// Others restart, or are missing, or nobody leads.
     #[error("no gateway of this region got its turn to restart for five minutes: too few run, or nobody leads them")]
     NoTurn,

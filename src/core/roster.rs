@@ -169,6 +169,10 @@ pub struct Newcomer {
 pub struct Welcome {
     /// The cluster's name.
     pub cluster: String,
+    /// The cluster's id, which a restore changes. An older version does not say.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[doc(hidden)]
+    pub cluster_id: Option<Hash>,
     /// The newcomer's name.
     pub node: NodeId,
     /// Its region.

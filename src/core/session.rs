@@ -225,6 +225,15 @@ impl Sessions {
         self.links.get(&link)?.peer.as_ref().map(|hello| &hello.node)
     }
 
+    /// The region that a peer has named in its HELLO.
+    pub(crate) fn region_of(&self, node: &NodeId) -> Option<&RegionId> {
+        self.links
+            .values()
+            .filter_map(|link| link.peer.as_ref())
+            .find(|hello| hello.node == *node)
+            .map(|hello| &hello.region)
+    }
+
     /// True if no HELLO has come on `link` yet.
     pub fn awaits_hello(&self, link: LinkId) -> bool {
         self.links.get(&link).is_some_and(|link| link.state == State::Greeting)
@@ -448,7 +457,8 @@ impl Sessions {
                 ErrorCode::Cluster,
                 format!(
                     "{me} belongs to cluster {:?} with id {ours}, {other} to {:?} with id {theirs}: correct the \
-                     bootstrap addresses, or wipe the data directory of the one that is to move over",
+                     bootstrap addresses. If one of the two clusters was restored, keep all data: let the gateways of the other one \
+                     join again with a token, or in an open cluster move their store.redb aside",
                     self.params.cluster, hello.name
                 ),
             )),

@@ -74,9 +74,21 @@ pub struct NodeInfo {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[doc(hidden)]
     pub metered: Option<Metering>,
+    /// Its [`LEVEL`]; 0 for a version that does not say.
+    #[serde(default, skip_serializing_if = "is_level_zero")]
+    #[doc(hidden)]
+    pub level: u32,
     /// True once it has left on purpose.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub left: bool,
+}
+
+/// The protocol features of this version. Level 1 has epochs, and sites without a vote that are not metered.
+#[doc(hidden)]
+pub const LEVEL: u32 = 1;
+
+fn is_level_zero(level: &u32) -> bool {
+    *level == 0
 }
 
 /// How far a gateway with a metered uplink has come (M1).
@@ -183,7 +195,7 @@ pub struct TopClaim {
 pub struct Outline {
     pub taken_at: Wall,
     pub counts: Counts,
-    /// A digest of which regions there are, and of the number of the agreed rules.
+    /// A digest of the regions, of their epochs, and of the number of the agreed rules.
     pub layout: u32,
     /// The first of the regions that it marks as stale, or lacks.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -209,7 +221,8 @@ impl Outline {
         let add = |digest: u64, name: &str| xxh3_64_with_seed(name.as_bytes(), digest);
         let rules = header.rules.as_ref().map_or(0, |set| set.number);
         let voting = header.voters.regions().keys().map(RegionId::as_str).fold(rules, add);
-        header.metered.keys().map(RegionId::as_str).fold(add(voting, "/"), add) as u32
+        let regions = header.metered.keys().map(RegionId::as_str).fold(add(voting, "/"), add);
+        header.epochs.values().map(String::as_str).fold(regions, add) as u32
     }
 }
 

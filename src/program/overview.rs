@@ -62,6 +62,7 @@ const GROUPS: &[(&str, &[Example])] = &[
             ("regions", ""),
             ("leader", ""),
             ("wait", "healthy --timeout 30"),
+            ("reload", ""),
             ("restart", "--in-turn"),
             ("upgrade", "finish"),
             ("rekey", "gw-2"),

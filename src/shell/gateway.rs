@@ -24,11 +24,12 @@ use crate::http::state::{Api, AuthConfig};
 use crate::intake::Intake;
 use crate::intake::diagnosis::Diagnoser;
 use crate::process::Program;
+use crate::reload::{Receivers, Tasks, Wiring};
 use crate::sensors::Positions;
 use crate::status::health::{Health, SourcesStatus};
 use crate::status::reasons;
 use crate::status::troubles::Troubles;
-use crate::{events, new_regions, outputs, ports, rekey, sensors};
+use crate::{events, new_regions, ports, rekey};
 use sensorctl_core::effect::StopReason;
 use sensorctl_core::id::Voter;
 use sensorctl_core::params::Params;
@@ -95,6 +96,7 @@ pub struct Gateway {
     /// Where its store was moved because it was corrupt, if it was.
     pub set_aside: Option<PathBuf>,
     intake: Intake,
+    tasks: Arc<Tasks>,
     task: JoinHandle<Result<StopReason, StopError>>,
     stop: CancellationToken,
     /// The port of its API, which is open as long as this.
@@ -172,10 +174,10 @@ impl Gateway {
         if let Some(why) = reasons::openness(closed, &config.params.addr, config.params.api.as_ref()) {
             warn!("{why}");
         }
-        let name = config.params.node.clone();
+        let settings = config.clone();
         let scheme = if closed.api { "https" } else { "http" };
         let page = config.params.api.as_ref().map(|api| format!("{scheme}://{api}/"));
-        let notifier = Notifier::new(config.sends, Names::of(&config.params), page);
+        let receivers = Receivers::new(Notifier::new(config.sends, Names::of(&config.params), page.clone()));
         let (node, task) = runner::start(Start {
             params: config.params,
             clock,
@@ -184,7 +186,7 @@ impl Gateway {
             opened,
             history,
             seed: entropy::seed(),
-            notifier: Some(Box::new(notifier.clone())),
+            notifier: Some(Box::new(receivers.clone())),
             observer: None,
         });
         if let Some(old) = old_key {
@@ -196,16 +198,22 @@ impl Gateway {
         let intake = Intake::new(node.clone(), diagnoser).with_units(config.units);
         let (out, sensed) = mpsc::channel(SENSED_MAX);
         let (admit, admission) = tokio::sync::watch::channel(None);
-        let sources = Arc::new(sensors::start_guarded(&admission, &positions, &config.sources, &name, clock, &out));
-        let (shown, why) = (sources.clone(), set_aside.as_ref().map(|(_, why)| why.clone()));
-        let shown: SourcesStatus = Arc::new(move || shown.status());
         let troubles = Troubles::default();
-        let (noted, since) = (troubles.clone(), clock);
-        notifier.follow(&node, move |watcher, outcome| {
-            let watcher = format!("the heartbeat watcher {watcher:?}");
-            outcome.map_or_else(|why| noted.begin(&watcher, &why, since.now().mono), |()| noted.end(&watcher));
-        });
-        let outputs = outputs::start(config.mqtt, config.outputs, &node, &fuser, &troubles);
+        let wiring = Wiring {
+            node: node.clone(),
+            fuser: fuser.clone(),
+            troubles: troubles.clone(),
+            receivers,
+            page,
+            admission,
+            positions,
+            sensed: out,
+        };
+        let tasks = Tasks::start(wiring, settings);
+        // The tasks hold the API through `admission`, so the API must not hold them.
+        let weak = Arc::downgrade(&tasks);
+        let shown: SourcesStatus = Arc::new(move || weak.upgrade().map(|tasks| tasks.sources()).unwrap_or_default());
+        let why = set_aside.as_ref().map(|(_, why)| why.clone());
         let health = Health::new(node.clone(), shown.clone(), intake.clone(), troubles, why);
         let door = if matches!(host, Host::OwnProcess) { Shutdown::of(Program::own()) } else { Shutdown::default() };
         let mut serving = None;
@@ -220,7 +228,7 @@ impl Gateway {
             }
             let beginning = begun(node.clone());
             let api = Api::new(node, shown, health, fuser, intake, auth, events);
-            api.use_notifier(notifier);
+            api.use_tasks(&tasks);
             admit.send_replace(Some(crate::http::admission::of(&api)));
             let stop = stop.clone();
             serving = Some(task::spawn(async move {
@@ -233,16 +241,23 @@ impl Gateway {
             task::spawn(new_regions::run(node.clone()));
         }
         let (stopped, running) = (stop.clone(), intake.clone());
+        let owned = tasks.clone();
         task::spawn(async move {
-            // The sources and outputs live as long as this task.
-            let _both = (sources, outputs);
-            tokio::select! {
-                // It ends at once without sources, and outputs go on.
-                () = running.run(sensed) => stopped.cancelled().await,
-                () = stopped.cancelled() => {}
+            stopped.run_until_cancelled(running.run(sensed)).await;
+            owned.stop().await;
+        });
+        Ok(Self { node, set_aside: set_aside.map(|(path, _)| path), intake, tasks, task, stop, port, door, serving })
+    }
+
+    /// Reads its file again in the background, and logs the outcome.
+    #[doc(hidden)]
+    pub fn reload(&self) {
+        let reload = self.tasks.clone().reload();
+        task::spawn(async move {
+            if let Err(error) = reload.await {
+                warn!(err = %error, "nothing was reloaded; the gateway keeps its settings");
             }
         });
-        Ok(Self { node, set_aside: set_aside.map(|(path, _)| path), intake, task, stop, port, door, serving })
     }
 
     /// Takes readings into its node, after the check for faulty sensors.

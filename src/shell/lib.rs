@@ -30,6 +30,9 @@ pub mod events;
 pub mod manager;
 pub mod outputs;
 pub mod sensors;
+// Those tasks together, as the file says now.
+mod reload;
+
 // The API.
 pub mod http;
 // The whole.

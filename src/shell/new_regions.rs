@@ -1,4 +1,5 @@
-//! Adds a region when its first gateway has joined with a token.
+//! Keeps the regions in step with the roster: adds a region when its first gateway has joined with a token, recovers one whose
+//! voters were replaced or removed, and removes the keys of a removed one.
 //!
 //! Only the roster counts, so a mistyped `region` in a configuration file adds nothing.
 
@@ -8,10 +9,11 @@ use std::time::Duration;
 use tracing::info;
 
 use sensorctl_core::event::{Command, RefusedCommand, Reply};
-use sensorctl_core::id::{NodeId, RegionId};
+use sensorctl_core::id::{Hash, NodeId, RegionId, Voter};
 use sensorctl_core::node::Node;
+use sensorctl_core::roster::Grant;
 use sensorctl_core::time::Now;
-use sensorctl_core::view::{Liveness, MemberView};
+use sensorctl_core::view::{Liveness, MemberView, RegionView};
 use sensorctl_runtime::runner::{AskError, NodeHandle};
 
 /// Time between two looks for such gateways.
@@ -23,10 +25,26 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 pub async fn run(node: NodeHandle) {
     // The name of a removed region is not used again.
     let mut removed = BTreeSet::new();
+    let mut stranded = Vec::new();
     let mut looks = tokio::time::interval(LOOK);
     looks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         looks.tick().await;
+        let Ok((about, now_stranded)) =
+            node.inspect(|node, now| (keys_of_removed(node), stranded_regions(node, now))).await
+        else {
+            return;
+        };
+        if !about.is_empty() {
+            let _ = node.ask(Command::Revoke { about }, TIMEOUT).await;
+        }
+        // Only at the second look: news of a region's voters may be a moment behind those of its gateways.
+        for region in now_stranded.iter().filter(|region| stranded.contains(*region)) {
+            if let Ok(Reply::Done) = node.ask(Command::RecoverRegion { region: region.clone() }, TIMEOUT).await {
+                info!(%region, "gave a region new voters, since its majority was replaced or removed");
+            }
+        }
+        stranded = now_stranded;
         let Ok((found, has_top)) = node.inspect(|node, now| (first_gateways(node, now), node.top().is_some())).await
         else {
             return;
@@ -58,4 +76,50 @@ fn first_gateways(node: &Node, now: Now) -> Vec<(RegionId, NodeId)> {
             && view.regions.iter().all(|region| region.id != member.region)
     };
     view.members.iter().filter(is_first).map(|member| (member.region.clone(), member.node.clone())).collect()
+}
+
+/// True if the top has removed this region.
+pub(crate) fn is_removed(node: &Node, region: &RegionId) -> bool {
+    let header = node.top().and_then(|top| top.committed()).map(|document| document.header());
+    header.is_some_and(|header| header.regions.contains_key(region) && !header.has_region(region))
+}
+
+fn leads_closed_top(node: &Node) -> bool {
+    node.roster().is_closed() && node.top().is_some_and(|top| top.is_leader())
+}
+
+/// The keys and tokens that are bound to removed regions, if this node leads the cluster.
+fn keys_of_removed(node: &Node) -> Vec<Hash> {
+    if !leads_closed_top(node) {
+        return Vec::new();
+    }
+    let mut keys = Vec::new();
+    for (key, line) in node.roster().lines().filter(|(_, line)| line.holds()) {
+        let region = match &line.grant {
+            Grant::Gateway(assigned) | Grant::Outpost(assigned) => &assigned.region,
+            Grant::Newcomers { region, .. } => region,
+            Grant::Client { .. } | Grant::Closed(_) => continue,
+        };
+        if region.as_ref().is_some_and(|region| is_removed(node, region)) {
+            keys.push(*key);
+        }
+    }
+    keys
+}
+
+/// The regions that can never have a majority again, if this node leads the cluster. A voter that is only dead may return.
+fn stranded_regions(node: &Node, now: Now) -> Vec<RegionId> {
+    if !leads_closed_top(node) {
+        return Vec::new();
+    }
+    let view = node.view(now);
+    let removed = node.roster().removed_names();
+    let is_stranded = |region: &&RegionView| {
+        let is_gone = |voter: &&Voter| {
+            let member = view.members.iter().find(|member| member.node == voter.node);
+            removed.contains(&voter.node) || member.is_some_and(|it| it.store != voter.store || it.region != region.id)
+        };
+        region.leader.is_none() && 2 * region.voters.iter().filter(is_gone).count() >= region.voters.len()
+    };
+    view.regions.iter().filter(is_stranded).map(|region| region.id.clone()).collect()
 }

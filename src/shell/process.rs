@@ -35,6 +35,13 @@ impl Program {
         found.is_some() && found != self.file
     }
 
+    /// True if the program that lies there now finds no mistake in this configuration file.
+    pub(crate) async fn accepts(&self, config: &Path) -> bool {
+        let Some(path) = &self.path else { return false };
+        let checked = tokio::process::Command::new(path).args(["config", "show"]).arg(config).output().await;
+        checked.is_ok_and(|output| output.status.success())
+    }
+
     /// Begins anew in this process, with the same arguments and the program that lies there. Returns only if that fails.
     pub fn begin_anew(&self, port: Option<BorrowedFd<'_>>) -> io::Error {
         let Some(path) = &self.path else { return io::Error::other("the system does not say where the program is") };

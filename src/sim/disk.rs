@@ -47,8 +47,9 @@ impl Store {
 
     /// The first gap in the ledger of a group. `None` if the ledger has no gap, or is empty.
     pub fn lacks_of_ledger(&self, group: &GroupId) -> Option<Index> {
-        let held = self.ledger.range((group.clone(), Index(0))..).take_while(|((of, _), _)| of == group);
-        (0..).map(Index).zip(held).find_map(|(next, ((_, index), _))| (*index != next).then_some(next))
+        let first = self.hard(group).map_or(Index(0), |hard| hard.accepted.index.epoch_start());
+        let held = self.ledger.range((group.clone(), first)..).take_while(|((of, _), _)| of == group);
+        (first.get()..).map(Index).zip(held).find_map(|(next, ((_, index), _))| (*index != next).then_some(next))
     }
 
     fn apply(&mut self, record: &Record) {

@@ -46,6 +46,8 @@ pub struct Scenario {
     pub closed: bool,
     /// It begins open, and is closed and opened while it runs.
     pub begins_open: bool,
+    /// The last region may lose any number of disks, and an operator has the top recover it.
+    pub recovery: bool,
     /// Limits on what is measured, beside the rules of the protocol.
     pub expect: Expect,
     /// Whether readings go to all regions or stay in their own.
@@ -188,6 +190,7 @@ impl Default for Scenario {
             alarms: false,
             closed: false,
             begins_open: false,
+            recovery: false,
             expect: Expect::default(),
             load: Load::default(),
             timing: Timing::default(),

@@ -21,6 +21,7 @@ mod library;
 mod life;
 mod pages;
 mod regions;
+mod reload;
 mod restarts;
 mod service;
 mod setup;

@@ -45,6 +45,7 @@ const fn world(voters: usize, terms: u64, checkpoints: u64, crashes: u8, late: u
         additions: added,
         removals: removed,
         region_leaders: 0,
+        recovery: false,
         depth: 10_000,
         states: 400_000,
     }

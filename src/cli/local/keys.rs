@@ -7,7 +7,7 @@ use crate::client::{Client, Target, tokens};
 use crate::error::CliError;
 use crate::local::process;
 use sensorctl_core::id::NodeId;
-use sensorctl_core::roster::{Assignment, Change, Grant, Line, Roster};
+use sensorctl_core::roster::{Assignment, Change, Grant, Line, Roster, Setting};
 use sensorctl_core::time::Wall;
 use sensorctl_runtime::access::{Identity, Token, seed};
 use sensorctl_runtime::clock::Clock;
@@ -43,6 +43,12 @@ pub fn enroll(nodes: &[LocalNode], is_new: bool) -> Result<(), CliError> {
 /// The line with which a new cluster begins: only root and a gateway's own user administer without a token.
 pub fn admin_for_owner(first: &NodeId, now: Wall) -> Change {
     let (id, grant) = Roster::default().admin_note(true);
+    (id, Line::new(grant, first, now))
+}
+
+/// The line with which a new fleet begins: its sites have no vote, so that a dead one blocks nothing.
+pub(crate) fn sites_without_vote(first: &NodeId, now: Wall) -> Change {
+    let (id, grant) = Roster::default().setting_note(Setting::SitesVote, false);
     (id, Line::new(grant, first, now))
 }
 

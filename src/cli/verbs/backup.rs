@@ -1,25 +1,27 @@
-//! `sensorctl backup` and `restore`: a checkpoint with its readings and the history in one [file](crate::backup_file).
+//! `sensorctl backup`: a checkpoint with its readings, the roster and the history in one [file](crate::backup_file).
 
 use std::io::{BufWriter, Write};
 use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
+use reqwest::Method;
 use serde::Serialize;
 
-use crate::backup_file::{HistoryWriter, read, read_file};
+use crate::backup_file::{HistoryWriter, read};
 use crate::client::Client;
+use crate::client::refusal::RequestError;
 use crate::context::Context;
 use crate::error::{CliError, Kind};
 use crate::print::output;
-use crate::print::output::{Column, number, text};
+use crate::print::output::{Column, number, say, text};
 use crate::values;
-use crate::verbs::cluster::{ClusterName, recover};
 use crate::verbs::history::tails::tails;
 use crate::verbs::history::verify::{headers, path};
-use sensorctl_core::id::Voter;
+use sensorctl_core::id::{RegionId, Voter};
 use sensorctl_runtime::file;
-use sensorctl_shell::api::model::{BlockChains, Latest};
+use sensorctl_shell::api::fleet::RosterBackup;
+use sensorctl_shell::api::model::{BlockChains, Latest, Status};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -28,21 +30,12 @@ pub struct BackupArgs {
     /// File to write
     #[arg(value_parser = values::path())]
     file: PathBuf,
-    /// Leave the history out
+    /// Leave out the history and the roster
     #[arg(long)]
     no_history: bool,
-}
-
-#[derive(Args)]
-pub struct RestoreArgs {
-    /// File that `sensorctl backup` has written
-    #[arg(value_parser = values::path())]
-    file: PathBuf,
-    /// On a machine of a real cluster: configuration of the gateway to begin with
-    #[arg(long, value_name = "FILE")]
-    config: Option<PathBuf>,
-    #[command(flatten)]
-    named: ClusterName,
+    /// Also back up the history of all other regions
+    #[arg(long, conflicts_with = "no_history")]
+    all: bool,
 }
 
 #[derive(Serialize)]
@@ -100,7 +93,15 @@ pub async fn backup(cx: &Context, args: BackupArgs) -> Result<(), CliError> {
         let mut file = BufWriter::new(std::fs::File::create(&part)?);
         file.write_all(&bytes)?;
         if !args.no_history {
-            written.blocks = write_history(&client, HistoryWriter::new(&mut file), &mut missing).await?;
+            let mut history = HistoryWriter::new(&mut file);
+            if let Some(roster) = roster(&client).await? {
+                history.roster(roster)?;
+            }
+            written.blocks = write_history(&client, &mut history, &mut missing).await?;
+            if args.all {
+                written.blocks += write_other_regions(&client, &mut history, &mut missing).await?;
+            }
+            history.finish()?;
         }
         file.flush()?;
         file.get_ref().sync_all()?;
@@ -121,10 +122,52 @@ pub async fn backup(cx: &Context, args: BackupArgs) -> Result<(), CliError> {
     }
 }
 
+/// The roster, with the tokens' hashes if this client may have them.
+async fn roster(client: &Client) -> Result<Option<RosterBackup>, CliError> {
+    match client.try_command(Method::GET, "/v1/roster/backup", None::<&()>, TIMEOUT).await {
+        Ok(roster) => Ok(Some(roster)),
+        Err(error) if error.is("not_found") => {
+            say("this gateway's version gives no roster: a cluster that is restored from this file may be open");
+            Ok(None)
+        }
+        Err(RequestError::Refused(_)) => {
+            let roster = client.get("/v1/roster/gateways", TIMEOUT).await?;
+            say("only the role admin can back up tokens: after a restore from this file, make new ones");
+            Ok(Some(roster))
+        }
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// Writes the history of the other regions, like [`write_history`].
+async fn write_other_regions(
+    client: &Client,
+    file: &mut HistoryWriter<impl Write>,
+    missing: &mut Vec<String>,
+) -> Result<u64, CliError> {
+    let status: Status = client.get("/v1/status", TIMEOUT).await?;
+    let home = status.nodes.iter().find(|node| node.id == status.answered_by).map(|node| &node.region);
+    let mut blocks = 0;
+    for region in status.regions.iter().filter(|region| Some(&region.id) != home) {
+        let id = &region.id;
+        if region.alive == 0 {
+            missing.push(format!("region {id}, where no gateway runs"));
+            continue;
+        }
+        file.region(RegionId::new(id).map_err(|error| CliError::because("a region's name", &error))?)?;
+        match write_history(&client.of_region(&status, id), file, missing).await {
+            Ok(written) => blocks += written,
+            Err(error) if error.kind == Kind::Unreachable => missing.push(format!("region {id}: {}", error.message)),
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(blocks)
+}
+
 /// Writes the history of the region, and returns the number of its blocks. What nobody has given is added to `missing`.
 async fn write_history(
     client: &Client,
-    mut file: HistoryWriter<impl Write>,
+    file: &mut HistoryWriter<impl Write>,
     missing: &mut Vec<String>,
 ) -> Result<u64, CliError> {
     // The tails come first: what is sealed meanwhile is then there twice, and not missing.
@@ -152,19 +195,7 @@ async fn write_history(
         }
     }
     tails.into_iter().try_for_each(|tail| file.tail(tail))?;
-    file.finish()?;
     Ok(blocks)
-}
-
-pub fn restore(cx: &Context, args: RestoreArgs) -> Result<(), CliError> {
-    std::fs::File::open(&args.file)
-        .map_err(|error| CliError::because(format!("cannot read {}", args.file.display()), &error))?;
-    match read_file(&args.file, |_| Ok(())).and_then(|text| read(&text)) {
-        Ok((_, Some(_))) => recover::from_file(cx, &args.file, args.config, args.named),
-        Ok((_, None)) => Err(CliError::failed(format!("{} has no readings", args.file.display()))
-            .hint("`sensorctl cluster recover --from FILE` begins with a checkpoint alone")),
-        Err(why) => Err(CliError::failed(format!("{} is no whole backup: {why}", args.file.display()))),
-    }
 }
 
 #[cfg(test)]
@@ -172,7 +203,7 @@ mod tests {
     use std::collections::BTreeMap;
 
     use super::*;
-    use sensorctl_core::id::{Hash, NodeId, RegionId, StoreId};
+    use sensorctl_core::id::{Hash, NodeId, StoreId};
     use sensorctl_core::ledger::document::Document;
 
     /// A checkpoint that names these readings.
@@ -194,5 +225,8 @@ mod tests {
         let damaged = read(&format!("{first}\n{}", readings.replace('2', "3"))).unwrap_err();
         assert!(damaged.contains("its readings hash to"), "{damaged}");
         assert!(read(&first).unwrap().1.is_none(), "an exported checkpoint has no readings");
+        let empty = document("");
+        let (found, body) = read(&format!("{empty}\n")).unwrap();
+        assert_eq!((found.bytes(), body.map(|body| body.hash())), (&*empty, found.header().body));
     }
 }

@@ -14,6 +14,7 @@ use crate::print::output::{Column, size, text, until_full};
 use crate::print::{output, time};
 use crate::verbs::status;
 use sensorctl_shell::api::model::{AccessState, DiskUse, Estimates, HistoryUse, Status, Tokens};
+use sensorctl_shell::status::reasons::FRAGILE_TOP;
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 const HOUR_MS: u64 = 3_600_000;
@@ -66,7 +67,7 @@ pub async fn run(cx: &Context, _: DoctorArgs) -> Result<(), CliError> {
                     what: format!("the clocks of two gateways differ by at most {clocks} ms"),
                 });
                 let versions: std::collections::BTreeSet<&str> =
-                    status.nodes.iter().map(|node| node.version.as_str()).collect();
+                    status.nodes.iter().map(|node| node.version.as_str()).filter(|it| !it.is_empty()).collect();
                 let what = format!("versions in use: {}", versions.iter().copied().collect::<Vec<_>>().join(", "));
                 findings.push(Finding { warning: false, check: "versions", ok: versions.len() <= 1, what });
                 let what = if status.healthy { "healthy".to_owned() } else { status.reasons.join("; ") };
@@ -76,6 +77,7 @@ pub async fn run(cx: &Context, _: DoctorArgs) -> Result<(), CliError> {
                 if let Ok(found) = client.get::<DiskUse>("/v1/disk", TIMEOUT).await {
                     findings.extend([Some(disk(&found)), found.history.as_ref().map(history)].into_iter().flatten());
                 }
+                findings.extend(warnings(&status));
                 findings.extend(access(&client, &status).await);
             }
         },
@@ -83,6 +85,13 @@ pub async fn run(cx: &Context, _: DoctorArgs) -> Result<(), CliError> {
     let report = Report { schema: "sensorctl/doctor/v1", ok: findings.iter().all(|finding| finding.ok), findings };
     output::print(cx.format, &report, &report.findings, COLUMNS)?;
     if report.ok { Ok(()) } else { Err(CliError::silent(Kind::Unhealthy)) }
+}
+
+/// Warnings about a top that one failure would block, and files that are not loaded.
+fn warnings(status: &Status) -> impl Iterator<Item = Finding> {
+    let votes = status.notes.iter().filter(|note| note.starts_with(FRAGILE_TOP)).map(|note| ("votes", note));
+    let files = status.nodes.iter().filter_map(|node| Some(("config", node.own.config_note.as_ref()?)));
+    votes.chain(files).map(|(check, what)| Finding { check, ok: true, warning: true, what: what.clone() })
 }
 
 /// Warnings about who may administer, files that all users can read, and tokens of removed gateways.

@@ -20,7 +20,9 @@ pub mod node;
 pub mod plot;
 pub mod put;
 pub mod regions;
+mod reload;
 pub mod restart;
+mod restore;
 #[doc(hidden)]
 pub mod rules;
 pub mod secure;
@@ -63,6 +65,8 @@ pub enum Verb {
     Node(node::NodeArgs),
     /// Let a gateway begin anew with the program that is installed
     Restart(restart::RestartArgs),
+    /// Apply changed sources, receivers and outputs without a restart
+    Reload(reload::ReloadArgs),
     /// End an upgrade, once all gateways run the new version and all is well
     Upgrade(upgrade::UpgradeArgs),
     /// Show all gateways, and what is wrong
@@ -93,7 +97,7 @@ pub enum Verb {
     Source(source::SourceArgs),
     /// Look at the ledger of checkpoints
     Checkpoint(checkpoint::CheckpointArgs),
-    /// Show every region with its leader and newest checkpoint
+    /// Show the regions; close, open or recover one, or change its vote
     Regions(regions::RegionsArgs),
     /// Show which gateway leads
     Leader(leader::LeaderArgs),
@@ -102,7 +106,7 @@ pub enum Verb {
     /// Write the newest checkpoint with its readings into a file
     Backup(backup::BackupArgs),
     /// Begin a new cluster with the checkpoint and the readings of a backup
-    Restore(backup::RestoreArgs),
+    Restore(restore::RestoreArgs),
     /// Check or show a configuration
     Config(config::ConfigArgs),
     /// Look for what is wrong with this machine or cluster
@@ -132,6 +136,7 @@ pub fn run(cx: Context, verb: Verb) -> Result<(), CliError> {
         Verb::Cluster(args) => cluster::run(&cx, args),
         Verb::Node(args) => node::run(&cx, args),
         Verb::Restart(args) => wait_for(restart::run(&cx, args)),
+        Verb::Reload(args) => wait_for(reload::run(&cx, args)),
         Verb::Upgrade(args) => wait_for(upgrade::run(&cx, args)),
         Verb::Status(args) => wait_for(status::run(&cx, args)),
         Verb::Get(args) => wait_for(get::run(&cx, args)),
@@ -151,7 +156,7 @@ pub fn run(cx: Context, verb: Verb) -> Result<(), CliError> {
         Verb::Leader(args) => wait_for(leader::run(&cx, args)),
         Verb::Forget(args) => wait_for(forget::run(&cx, args)),
         Verb::Backup(args) => wait_for(backup::backup(&cx, args)),
-        Verb::Restore(args) => backup::restore(&cx, args),
+        Verb::Restore(args) => restore::run(&cx, args),
         Verb::Config(args) => config::run(&cx, args),
         Verb::Doctor(args) => wait_for(doctor::run(&cx, args)),
         Verb::Top(args) => wait_for(top::run(&cx, args)),

@@ -8,7 +8,7 @@ use tracing::{error, info, warn};
 
 use crate::context::Context;
 use crate::error::{CliError, Kind, chain};
-use crate::signals::terminated;
+use crate::signals::GatewaySignals;
 use crate::verbs::membership::first;
 use sensorctl_runtime::{task, telemetry};
 use sensorctl_shell::config::{NodeConfig, Overrides};
@@ -70,14 +70,15 @@ pub fn run(_: &Context, args: NodeArgs) -> Result<(), CliError> {
     let runtime = process::runtime()?;
     let manager = Manager::find();
     let outcome = runtime.block_on(async {
+        let signals = GatewaySignals::listen();
         if config.access.token.is_some() {
             manager.status("joins its cluster");
         }
         let joined = tokio::select! {
             joined = first::join(&config) => joined?,
-            () = terminated() => return Ok(End::Stopped),
+            () = signals.terminated() => return Ok(End::Stopped),
         };
-        serve(if joined { load()? } else { config }, &manager).await
+        serve(if joined { load()? } else { config }, &manager, signals).await
     });
     // A sensor's command or a slow disk does not hold up the end.
     runtime.shutdown_timeout(std::time::Duration::from_secs(1));
@@ -90,7 +91,7 @@ pub fn run(_: &Context, args: NodeArgs) -> Result<(), CliError> {
     }
 }
 
-async fn serve(config: NodeConfig, manager: &Manager) -> Result<End, CliError> {
+async fn serve(config: NodeConfig, manager: &Manager, mut signals: GatewaySignals) -> Result<End, CliError> {
     let mut gateway = Gateway::start(config, None).await.map_err(|error| match error {
         StartError::Open(error) => error.into(),
         other => CliError::failed(chain(&other)),
@@ -101,6 +102,7 @@ async fn serve(config: NodeConfig, manager: &Manager) -> Result<End, CliError> {
     task::spawn(manager.clone().follow(gateway.node.clone()));
     let door = gateway.door();
     let (mut leaves, mut again) = (false, false);
+    let mut terminated = std::pin::pin!(signals.terminated());
     loop {
         tokio::select! {
             outcome = gateway.run() => {
@@ -125,7 +127,9 @@ async fn serve(config: NodeConfig, manager: &Manager) -> Result<End, CliError> {
                 manager.status("begins anew");
                 gateway.leave().await;
             }
-            () = terminated() => {
+            () = signals.reload() => gateway.reload(),
+            () = &mut terminated => {
+                terminated.set(signals.terminated());
                 if leaves && !again {
                     return Err(CliError::silent(Kind::Interrupted));
                 }

@@ -1,17 +1,62 @@
-//! `sensorctl regions`: the regions with their leaders and newest checkpoints.
+//! `sensorctl regions`: the regions with their leaders and newest checkpoints, their settings, and their recovery.
 
-use clap::Args;
+use std::time::Duration;
+
+use clap::{Args, Subcommand, ValueEnum};
+use reqwest::Method;
 use serde::Serialize;
 
+use crate::client::Client;
 use crate::context::Context;
 use crate::error::CliError;
-use crate::print::output::{Column, duration_ms, number, or_dash, text, wide};
+use crate::print::output::{Column, duration_ms, number, or_dash, say, text, wide};
 use crate::print::{fields, output};
+use crate::verbs::membership::join::until;
 use crate::verbs::status;
-use sensorctl_shell::api::model::RegionStatus;
+use sensorctl_core::id::RegionId;
+use sensorctl_shell::api::fleet::RegionSettings;
+use sensorctl_shell::api::model::{RegionStatus, Status};
+
+/// How long the top may take for a change, elections included.
+const TIMEOUT: Duration = Duration::from_secs(65);
 
 #[derive(Args)]
-pub struct RegionsArgs {}
+pub struct RegionsArgs {
+    #[command(subcommand)]
+    verb: Option<RegionsVerb>,
+}
+
+#[derive(Subcommand)]
+enum RegionsVerb {
+    /// Give a region a vote on rules, silences and regions, or take it away
+    Vote {
+        /// Name of the region
+        region: RegionId,
+        /// Whether it votes
+        vote: Switch,
+    },
+    /// Close a site for a season: it keeps its keys and data, and raises no alarm
+    Close {
+        /// Name of the region
+        region: RegionId,
+    },
+    /// Open a site again that was closed
+    Open {
+        /// Name of the region
+        region: RegionId,
+    },
+    /// Give new voters to a region that has lost its majority for good
+    Recover {
+        /// Name of the region
+        region: RegionId,
+    },
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum Switch {
+    On,
+    Off,
+}
 
 #[derive(Serialize)]
 struct Regions {
@@ -19,8 +64,59 @@ struct Regions {
     regions: Vec<RegionStatus>,
 }
 
-pub async fn run(cx: &Context, _: RegionsArgs) -> Result<(), CliError> {
-    let status = status::ask(&cx.client()?).await?;
+pub async fn run(cx: &Context, args: RegionsArgs) -> Result<(), CliError> {
+    let client = cx.client()?;
+    match args.verb {
+        None => list(cx, &client).await,
+        Some(RegionsVerb::Vote { region, vote }) => set_vote(&client, &region, vote == Switch::On).await,
+        Some(RegionsVerb::Close { region }) => {
+            set(&client, &region, RegionSettings { closed: Some(true), votes: None }).await?;
+            until_vote(&client, &region, false).await?;
+            say(&format!("region {region} is closed, and raises no alarm until `sensorctl regions open {region}`"));
+            Ok(())
+        }
+        Some(RegionsVerb::Open { region }) => {
+            set(&client, &region, RegionSettings { closed: Some(false), votes: None }).await?;
+            say(&format!("region {region} is open"));
+            Ok(())
+        }
+        Some(RegionsVerb::Recover { region }) => recover(&client, &region).await,
+    }
+}
+
+async fn set(client: &Client, region: &RegionId, settings: RegionSettings) -> Result<(), CliError> {
+    client
+        .command::<serde_json::Value>(Method::PATCH, &format!("/v1/regions/{region}"), Some(&settings), TIMEOUT)
+        .await
+        .map(drop)
+}
+
+async fn set_vote(client: &Client, region: &RegionId, votes: bool) -> Result<(), CliError> {
+    set(client, region, RegionSettings { votes: Some(votes), closed: None }).await?;
+    until_vote(client, region, votes).await?;
+    say(&format!("region {region} {}", if votes { "votes" } else { "has no vote" }));
+    Ok(())
+}
+
+async fn until_vote(client: &Client, region: &RegionId, votes: bool) -> Result<(), CliError> {
+    let is_done = |status: &Status| status.regions.iter().any(|it| it.id == region.as_str() && it.non_voting != votes);
+    until(client, TIMEOUT, is_done).await.map(drop).map_err(|_| {
+        CliError::unreachable(format!("the setting is saved, but the vote of region {region} has not changed yet"))
+            .hint("that needs most voting regions, with this version; `sensorctl status` shows them")
+    })
+}
+
+async fn recover(client: &Client, region: &RegionId) -> Result<(), CliError> {
+    let path = format!("/v1/regions/{region}/recover");
+    client.command::<serde_json::Value>(Method::POST, &path, None::<&()>, TIMEOUT).await?;
+    until(client, TIMEOUT, |status| status.regions.iter().any(|it| it.id == region.as_str() && it.leader.is_some()))
+        .await?;
+    say(&format!("region {region} has a leader again; replace or remove its lost gateways"));
+    Ok(())
+}
+
+async fn list(cx: &Context, client: &Client) -> Result<(), CliError> {
+    let status = status::ask(client).await?;
     let regions = Regions { schema: "sensorctl/regions/v1", regions: status.regions };
     let rows = &regions.regions;
     output::print_rows(cx.format, &regions, (fields::REGION, rows), |wide| output::table(COLUMNS, rows, wide))
@@ -36,6 +132,14 @@ const COLUMNS: &[Column<RegionStatus>] = &[
     number("voters", |region| format!("{}/{}", region.voters_alive, region.voters)),
     number("observers", |region| region.observers_alive.to_string()),
     number("lag", |region| or_dash(region.lag_ms.map(|lag| duration_ms(lag as u64)))),
+    text("vote", |region| {
+        match (region.closed, region.non_voting) {
+            (true, _) => "closed",
+            (false, true) => "off",
+            (false, false) => "on",
+        }
+        .to_owned()
+    }),
     wide(text("label", |region| region.label.clone().unwrap_or_default())),
     wide(text("hash", |region| or_dash(region.checkpoint.as_ref().map(|checkpoint| checkpoint.hash.clone())))),
 ];

@@ -9,6 +9,7 @@ use crate::context::Context;
 use crate::error::CliError;
 use crate::print::output::say;
 use crate::print::progress::Progress;
+use crate::verbs::reload::with_exit_code;
 use crate::verbs::wait::until_ready;
 use sensorctl_shell::api::model::NodeStatus;
 
@@ -38,7 +39,7 @@ pub async fn run(cx: &Context, args: RestartArgs) -> Result<(), CliError> {
     };
     let progress = Progress::new();
     progress.show(if args.in_turn { "waiting for its turn" } else { "waiting for the gateway" });
-    client.command::<serde_json::Value>(Method::POST, path, None::<&()>, timeout).await?;
+    client.try_command::<serde_json::Value>(Method::POST, path, None::<&()>, timeout).await.map_err(with_exit_code)?;
     progress.show("waiting until it runs again");
     if let Some(missing) = until_ready(&client, READY_TIMEOUT).await {
         let why = format!("the gateway is not ready {} s after its restart: {missing}", READY_TIMEOUT.as_secs());

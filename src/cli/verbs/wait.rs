@@ -135,6 +135,8 @@ mod tests {
             schema: String::new(),
             healthy: false,
             reasons: vec!["gw-3 is dead".into(), "gw-4 is dead".into()],
+            ringing: Default::default(),
+            rejected: Vec::new(),
             notes: Vec::new(),
             cluster: ClusterRef { name: "lab".into(), id: None },
             mode: "flat".into(),

@@ -35,7 +35,7 @@ impl Archive {
         below: Option<Position>,
         from: &NodeId,
     ) {
-        let Some(index) = document.index_in(group).filter(|index| *index > Index(0)) else { return };
+        let Some(index) = document.index_in(group).filter(|index| *index > index.epoch_start()) else { return };
         let next = Index(index.get() - 1);
         let Some(parent) = document.header().parent.filter(|_| below.map(|at| at.index) < Some(next)) else { return };
         let next = Position { index: next, hash: parent };
@@ -53,7 +53,7 @@ impl Archive {
         below: Option<Position>,
         from: &NodeId,
     ) {
-        let begins = below.map_or(Index(0), |at| at.index.next());
+        let begins = below.map_or(Index(0), |at| at.index.next()).max(position.index.epoch_start());
         if position.index > begins {
             self.gaps.push(Gap { group: group.clone(), next: position, floor: below, detour: None });
             self.fetch_next(cx, from);
@@ -83,7 +83,8 @@ impl Archive {
         while let Some(gap) = self.gaps.last_mut() {
             let Some(document) = self.cache.document(&gap.next.hash) else { break };
             let header = document.header();
-            let below = gap.next.index.get().checked_sub(1).map(Index);
+            let index = gap.next.index;
+            let below = (index > index.epoch_start()).then(|| Index(index.get() - 1));
             let parent = below.zip(header.parent).map(|(index, hash)| Position { index, hash });
             let anchor = header.anchor.filter(|_| header.group == gap.group);
             let anchor = anchor.map(|Anchor { index, hash, .. }| Position { index, hash });

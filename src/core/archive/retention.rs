@@ -193,6 +193,7 @@ mod tests {
             alarms: None,
             rules: None,
             genesis: None,
+            epochs: Default::default(),
             metered: Default::default(),
         })
     }

@@ -85,6 +85,7 @@ pub(super) fn document(group: GroupId, index: u64, seconds: u64, body: Option<Ha
         alarms: None,
         rules: None,
         genesis: None,
+        epochs: Default::default(),
         metered: Default::default(),
     })
 }

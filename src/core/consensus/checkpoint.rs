@@ -68,7 +68,11 @@ impl Group {
             return;
         }
         let (change, next) = (leading.change.take(), leading.next.take());
-        let metered = leading.metered.take().unwrap_or_else(|| self.accepted.header().metered.clone());
+        // A region's ledger may begin with a global document, whose lists it does not inherit.
+        let inherited = (self.id == GroupId::Top).then(|| self.accepted.header());
+        let metered = leading.metered.take().or_else(|| Some(inherited?.metered.clone())).unwrap_or_default();
+        let mut epochs = inherited.map(|header| header.epochs.clone()).unwrap_or_default();
+        epochs.append(&mut leading.epochs);
         let (body, fused, regions, top, removed, history, alarms) = match snapshot.contents {
             Contents::Readings { body, fused, founds_top, removed, history, alarms } => {
                 (Some(body), fused, BTreeMap::new(), self.top_origin(founds_top), removed, history, alarms)
@@ -96,6 +100,7 @@ impl Group {
             alarms,
             rules: snapshot.rules,
             genesis: None,
+            epochs,
         });
         let accepted = Accepted { ballot: self.hard.term, index: document.header().index, hash: document.hash() };
         self.take_accepted(cx, documents, accepted, document);
@@ -177,7 +182,7 @@ impl Group {
         documents: &mut impl Documents,
         propose: &CheckpointPropose,
     ) {
-        if self.hard.fork.is_some() {
+        if self.hard.fork.is_some() || propose.index.epoch() != self.epoch() {
             return;
         }
         if propose.term < self.hard.term {
@@ -293,7 +298,7 @@ impl Group {
     }
 
     /// Writes down that a document is committed, and then tells the node.
-    fn commit(&mut self, cx: &mut Cx<'_>, position: Position, document: Document, mut records: Vec<Record>) {
+    pub(super) fn commit(&mut self, cx: &mut Cx<'_>, position: Position, document: Document, mut records: Vec<Record>) {
         if self.hard.committed == Some(position) {
             return;
         }
@@ -310,7 +315,7 @@ impl Group {
 
     /// Learns that a document is committed, from a leader or from an entry. `from` may have the document.
     pub fn learn(&mut self, cx: &mut Cx<'_>, documents: &mut impl Documents, position: Position, from: &NodeId) {
-        if self.hard.fork.is_some() {
+        if self.hard.fork.is_some() || position.index.epoch() != self.epoch() {
             return;
         }
         if let Some(ours) = self.contradicted_by(position) {

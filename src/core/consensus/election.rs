@@ -1,6 +1,6 @@
 //! Elections: pre-votes, votes and heartbeats (C1, C2, C3, C8).
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::consensus::{AfterWrite, Campaign, Documents, Fact, Group, LastAnswer, Leading, Part};
 use crate::cx::Cx;
@@ -122,6 +122,7 @@ impl Group {
             change: None,
             next: None,
             metered: None,
+            epochs: BTreeMap::new(),
         }));
         self.raise_to = None;
         self.bodyless = None;

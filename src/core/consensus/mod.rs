@@ -13,6 +13,7 @@
 
 mod checkpoint;
 mod election;
+mod epoch;
 mod fork;
 mod idle;
 mod membership;
@@ -186,6 +187,8 @@ struct Leading {
     next: Option<Voters>,
     /// At the top: regions that the next document lists as metered, unless they vote in it (M2).
     metered: Option<BTreeMap<RegionId, BTreeSet<Voter>>>,
+    /// At the top: epochs that the next document begins (H17).
+    epochs: BTreeMap<RegionId, String>,
 }
 
 /// The last answer of a voter to our heartbeats.
@@ -276,7 +279,8 @@ impl Group {
 
     /// True if this node leads the top and its next checkpoint changes voters or regions.
     pub(crate) fn is_changing_regions(&self) -> bool {
-        matches!(&self.part, Part::Leader(leading) if leading.next.is_some() || leading.metered.is_some())
+        let Part::Leader(leading) = &self.part else { return false };
+        leading.next.is_some() || leading.metered.is_some() || !leading.epochs.is_empty()
     }
 
     /// True while the group waits for this document.
@@ -387,7 +391,7 @@ impl Group {
 
     /// Handles a message of this group. The caller has checked that it comes from the node that it names.
     pub fn on_message(&mut self, cx: &mut Cx<'_>, documents: &mut impl Documents, message: &AgreementMessage) {
-        if self.hard.fork.is_some() {
+        if self.hard.fork.is_some() || self.is_of_another_epoch(message) {
             return;
         }
         match message {

@@ -175,21 +175,40 @@ impl Regions {
         stay.chain(self.added.iter().map(|(region, voters)| (region.clone(), voters.clone()))).collect()
     }
 
-    /// The regions that should vote after this global document, and those that are metered as long as they do not (M2).
-    pub(crate) fn planned(&self, header: &Header) -> (Listed, Listed) {
+    /// The regions that should vote after this global document, and those that are listed without a vote (M2, H18).
+    /// `may_vote` tells what the roster says.
+    pub(crate) fn planned(&self, header: &Header, may_vote: impl Fn(&RegionId) -> bool) -> (Listed, Listed) {
         let mut voting = self.wanted(&header.voters);
-        let wishes = |region: &RegionId| self.wishes.get(region).copied();
-        let is_quiet = self.is_quiet(header);
-        let mut metered: Listed = voting.extract_if(.., |region, _| is_quiet && wishes(region) == Some(true)).collect();
+        let is_quiet = self.is_quiet(header) && !self.added.keys().any(|region| self.outdated.contains(region));
+        // The top changes one voter at a time, and cannot if none of them is left. The region votes again as a new one (H17).
+        let is_replaced = |region: &RegionId, voters: &BTreeSet<Voter>| {
+            header.epochs.contains_key(region)
+                && header.voters.regions().get(region).is_some_and(|at_top| at_top.is_disjoint(voters))
+        };
+        let loses_vote = |region: &RegionId, voters: &mut BTreeSet<Voter>| {
+            is_replaced(region, voters) || (is_quiet && (self.wants_metering(region) || !may_vote(region)))
+        };
+        let mut listed: Listed = voting.extract_if(.., loses_vote).collect();
         for (region, had) in header.metered.iter().filter(|(region, _)| !self.removed.contains(*region)) {
             let voters = self.voters(region).unwrap_or(had);
-            metered.insert(region.clone(), voters.clone());
-            match wishes(region) {
-                Some(false) => voting.insert(region.clone(), voters.clone()),
-                _ => voting.remove(region),
-            };
+            listed.insert(region.clone(), voters.clone());
+            if self.wishes.get(region) == Some(&false) && (may_vote(region) || !is_quiet) {
+                voting.insert(region.clone(), voters.clone());
+            } else {
+                voting.remove(region);
+            }
         }
-        (voting, metered)
+        (voting, listed)
+    }
+
+    /// True if the region's leader has said that all its gateways are metered.
+    pub(crate) fn wants_metering(&self, region: &RegionId) -> bool {
+        self.wishes.get(region) == Some(&true)
+    }
+
+    /// A region that has no leader yet has a gateway of an older version (H12).
+    pub(crate) fn set_outdated(&mut self, region: RegionId) {
+        self.outdated.insert(region);
     }
 
     /// The regions of the global document after `parent` (H4): the newest known checkpoint of each, and never an older
@@ -198,7 +217,8 @@ impl Regions {
         let mut regions = parent.header().regions.clone();
         for (region, known) in &self.checkpoints {
             let before = regions.get(region).map(|before| before.index);
-            if parent.header().has_region(region) && before < Some(known.index) {
+            let is_fenced = known.index.epoch() < parent.epoch_of(region);
+            if parent.header().has_region(region) && before < Some(known.index) && !is_fenced {
                 let CheckpointRef { index, hash, taken_at, counts, .. } = known.clone();
                 let named = RegionCheckpoint { index, hash, taken_at, counts, stale_ms: None, observers: None };
                 regions.insert(region.clone(), named);

@@ -43,6 +43,10 @@ pub struct Header {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[doc(hidden)]
     pub metered: BTreeMap<RegionId, BTreeSet<Voter>>,
+    /// Only in a global document: the first document of the present epoch of each region that was recovered, as text (H17).
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[doc(hidden)]
+    pub epochs: BTreeMap<RegionId, String>,
     /// How much it covers.
     pub counts: Counts,
     /// The readings it names: hash of the snapshot body. None in a genesis and in global documents.
@@ -264,6 +268,7 @@ impl Document {
             proposer: first,
             voters,
             metered: BTreeMap::new(),
+            epochs: BTreeMap::new(),
             counts: Counts::default(),
             body: None,
             fused: None,

@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::id::Hash;
 use crate::roster::Change;
+use crate::time::Wall;
 
 /// Lines of the roster that have changed, or all that the sender has.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -14,4 +15,8 @@ pub struct Roster {
     /// The lines.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub lines: Vec<Change>,
+    /// The hub's wall clock, for a site (T10). It travels here because older versions ignore a field and refuse a new message.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[doc(hidden)]
+    pub hub_time: Option<Wall>,
 }

@@ -7,7 +7,7 @@ use crate::access::USES_MAX;
 use crate::cx::Cx;
 use crate::effect::Effect;
 use crate::event::{RefusedCommand, Reply};
-use crate::id::{Hash, LinkId, NodeId, RequestId};
+use crate::id::{Hash, LinkId, NodeId, RegionId, RequestId};
 use crate::message::session::Hello;
 use crate::message::{AccessMessage, GossipMessage};
 use crate::node::Node;
@@ -36,6 +36,9 @@ impl Node {
 
     pub(super) fn on_access_message(&mut self, cx: &mut Cx<'_>, link: LinkId, message: AccessMessage) {
         let AccessMessage::Roster(roster) = message;
+        if let Some(time) = roster.hub_time {
+            self.on_hub_time(cx, link, time);
+        }
         for answer in self.access.on_message(cx, link, roster) {
             cx.send(link, answer);
         }
@@ -108,6 +111,7 @@ impl Node {
         let roster = self.access.roster();
         let is_founder = self.params.initial_voters.values().flatten().min() == Some(&self.me.node);
         let naming = if is_founder { Naming::Number } else { Naming::Key };
+        let newcomer = &Newcomer { region: self.region_to_bind(newcomer), ..newcomer.clone() };
         let admitted = roster.admit_naming(newcomer, me, &self.me.node, cx.now.wall, is_known, naming);
         match admitted {
             Ok((place, changes)) => {
@@ -116,6 +120,31 @@ impl Node {
             }
             Err(why) => refuse(cx, request, RefusedCommand::NotAdmitted(why)),
         }
+    }
+
+    /// The region of a newcomer's key, unless its token names one. A replacement keeps that of the key that it replaces.
+    fn region_to_bind(&self, newcomer: &Newcomer) -> Option<RegionId> {
+        let roster = self.access.roster();
+        newcomer.region.clone().or_else(|| match &roster.line(&newcomer.token)?.grant {
+            Grant::Newcomers { node: Some(node), region: None, .. } => roster.last_region_of(node).cloned(),
+            _ => None,
+        })
+    }
+
+    /// The region of a gateway, however long it has been silent.
+    #[doc(hidden)]
+    pub fn region_of(&self, node: &NodeId) -> Option<RegionId> {
+        let roster = self.access.roster();
+        let as_voter = || {
+            let header = self.top().or(self.group())?.newest().header();
+            header
+                .all_regions()
+                .find(|(_, voters)| voters.iter().any(|voter| voter.node == *node))
+                .map(|(region, _)| region.clone())
+        };
+        let known = |node| roster.last_region_of(node).cloned().or_else(|| Some(self.sharing.info_of(node)?.region));
+        // A key that is bound to no region came into that of the gateway which let it in.
+        known(node).or_else(as_voter).or_else(|| known(&roster.last_line_of(node)?.by))
     }
 
     /// All that a newcomer needs to run.
@@ -131,7 +160,12 @@ impl Node {
         Welcome {
             cluster: self.params.cluster.clone(),
             peers,
-            region: place.region.clone().unwrap_or_else(|| self.params.region.clone()),
+            cluster_id: self.cluster(),
+            region: place
+                .region
+                .clone()
+                .or_else(|| self.region_of(newcomer))
+                .unwrap_or_else(|| self.params.region.clone()),
             node: place.node,
             voters: self.params.initial_voters.clone(),
             roster: roster.lines().map(|(about, line)| (*about, line.clone())).collect(),

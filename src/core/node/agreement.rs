@@ -293,7 +293,8 @@ impl Node {
     }
 
     pub(super) fn plan_voters(&mut self, cx: &mut Cx<'_>) {
-        self.region.name_outposts(self.access.roster().outposts().cloned().collect());
+        let roster = self.access.roster();
+        self.region.set_non_voters(roster.outposts().chain(roster.removed_names()).cloned().collect());
         self.region.plan_voters(cx, &self.sharing);
         self.say_leader(cx);
         self.plan_regions(cx);

@@ -28,10 +28,18 @@ pub(super) struct Clients {
     checkpoint: Vec<(RequestId, Stamped)>,
     /// Requests that wait until a committed document says which nodes may vote.
     voting: Vec<Voting>,
-    /// Requests that wait until a region is part of the cluster (`true`), or no longer (`false`).
-    regions: Vec<(RequestId, RegionId, bool)>,
+    /// Requests that wait until the top has committed a change of a region.
+    regions: Vec<(RequestId, RegionId, RegionChange)>,
     /// Requests that wait for a top level.
     growing: Vec<RequestId>,
+}
+
+/// What an operator wants the top to do with a region.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum RegionChange {
+    Add,
+    Remove,
+    BeginEpoch(u64),
 }
 
 /// A request that waits for the disk.
@@ -153,9 +161,9 @@ impl Clients {
         self.voting.push(Voting { request, node, may, after });
     }
 
-    /// Answers as soon as a region is part of the cluster, or no longer if `added` is false.
-    pub fn await_region(&mut self, request: RequestId, region: RegionId, added: bool) {
-        self.regions.push((request, region, added));
+    /// Answers as soon as the top has committed the change.
+    pub fn await_region(&mut self, request: RequestId, region: RegionId, change: RegionChange) {
+        self.regions.push((request, region, change));
     }
 
     /// Answers as soon as the cluster has a top level.
@@ -263,10 +271,14 @@ impl Clients {
     /// longer leads the top, it refuses the others.
     pub fn answer_regions(&mut self, cx: &mut Cx<'_>, top: &Group) {
         self.growing.drain(..).for_each(|request| reply(cx, request, Reply::Done));
-        let is_done = |region: &RegionId, added: bool| {
-            top.committed().is_some_and(|document| document.header().has_region(region) == added)
+        let is_done = |region: &RegionId, change| {
+            top.committed().is_some_and(|document| match change {
+                RegionChange::Add => document.header().has_region(region),
+                RegionChange::Remove => !document.header().has_region(region),
+                RegionChange::BeginEpoch(epoch) => document.epoch_of(region) >= epoch,
+            })
         };
-        let done = self.regions.extract_if(.., |(_, region, added)| is_done(region, *added)).collect::<Vec<_>>();
+        let done = self.regions.extract_if(.., |(_, region, change)| is_done(region, *change)).collect::<Vec<_>>();
         done.into_iter().for_each(|(request, ..)| reply(cx, request, Reply::Done));
         if !top.is_leader() {
             self.regions.drain(..).for_each(|(request, ..)| refuse(cx, request, RefusedCommand::Deposed));

@@ -1,6 +1,7 @@
 //! Carries out the commands of clients and operators, or refuses them with a reason.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use crate::consensus::Group;
 use crate::cx::Cx;
@@ -8,7 +9,7 @@ use crate::event::{Ack, Command, RefusedCommand, Reply};
 use crate::history::History;
 use crate::id::{Channel, Index, LinkId, NodeId, RegionId, RequestId, Voter};
 use crate::node::Node;
-use crate::node::clients::{put, refuse, reply};
+use crate::node::clients::{RegionChange, put, refuse, reply};
 use crate::reading::Reading;
 use crate::roster::NotAdmitted;
 use crate::state::entry::Key;
@@ -17,7 +18,10 @@ use crate::view::Liveness as Life;
 impl Node {
     pub(super) fn on_asked(&mut self, cx: &mut Cx<'_>, request: RequestId, command: Command) {
         match command {
-            Command::Put { readings, ack } => self.on_put(cx, request, readings, ack),
+            Command::Put { mut readings, ack } => {
+                self.correct_times(cx, &mut readings);
+                self.on_put(cx, request, readings, ack);
+            }
             Command::Latest { linearizable, top: false } => self.on_latest(cx, request, linearizable),
             Command::Latest { linearizable, top: true } => self.on_latest_global(cx, request, linearizable),
             Command::Correct { samples } => self.on_correct(cx, request, samples),
@@ -28,6 +32,12 @@ impl Node {
             Command::Grow => self.on_grow(cx, request),
             Command::AddRegion { region, voters } => self.on_add_region(cx, request, region, &voters),
             Command::RemoveRegion { region } => self.on_remove_region(cx, request, region),
+            Command::RecoverRegion { region } => self.on_recover_region(cx, request, region),
+            Command::SetReceivers { names } => {
+                Arc::make_mut(&mut self.params).alarms.sends = names;
+                self.mind_alarms(cx);
+                reply(cx, request, Reply::Done);
+            }
             Command::Admit { newcomer, me } => self.on_admit(cx, request, &newcomer, me),
             Command::Grant { token, grant } => self.on_grant(cx, request, token, grant),
             Command::Revoke { about } => self.on_revoke(cx, request, about),
@@ -257,7 +267,10 @@ impl Node {
         };
         hierarchy.regions_mut().add(region.clone(), voters);
         hierarchy.regions_mut().set_wish(region.clone(), is_metered);
-        self.clients.await_region(request, region, true);
+        if nodes.iter().filter_map(|node| self.sharing.info_of(node)).any(|info| info.cross_ms.is_none()) {
+            hierarchy.regions_mut().set_outdated(region.clone());
+        }
+        self.clients.await_region(request, region, RegionChange::Add);
         self.plan_regions(cx);
     }
 
@@ -281,7 +294,7 @@ impl Node {
         if let Some(hierarchy) = &mut self.hierarchy {
             hierarchy.regions_mut().remove(region.clone());
         }
-        self.clients.await_region(request, region, false);
+        self.clients.await_region(request, region, RegionChange::Remove);
         self.plan_regions(cx);
     }
 
@@ -299,7 +312,7 @@ impl Node {
         self.hierarchy.as_ref().is_some_and(|hierarchy| hierarchy.group().is_leader())
     }
 
-    fn refuse_or_redirect_top(&self, cx: &mut Cx<'_>, request: RequestId, why: RefusedCommand) {
+    pub(super) fn refuse_or_redirect_top(&self, cx: &mut Cx<'_>, request: RequestId, why: RefusedCommand) {
         match self.top_leader().filter(|leader| *leader != self.me.node) {
             Some(leader) if why == RefusedCommand::NoLeader => {
                 reply(cx, request, Reply::Redirect { leader });

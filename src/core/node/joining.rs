@@ -10,7 +10,7 @@ use crate::cx::Cx;
 use crate::event::RefusedCommand;
 use crate::hard_state::{Accepted, HardState, Position, Record};
 use crate::hierarchy::Hierarchy;
-use crate::id::{GroupId, Hash, Index, LinkId, NodeId, PersistSeq, Term};
+use crate::id::{GroupId, Hash, Index, LinkId, NodeId, PersistSeq};
 use crate::ledger::document::{Document, TopOrigin};
 use crate::message::content::Content;
 use crate::node::Node;
@@ -74,7 +74,7 @@ impl Node {
             session::Fact::Down(peer) => self.on_peer_down(cx, &peer),
             session::Fact::Shown { cluster, by, standing } => self.on_shown(cx, cluster, by, standing),
             session::Fact::Complete { voters } => {
-                if self.joining.cluster.is_none() {
+                if self.joining.cluster.is_none() && !self.replaces_founder() {
                     let genesis = Document::genesis(&self.params.cluster, voters);
                     let genesis = genesis.expect("configuration names every initial voter once");
                     self.join(cx, genesis, true);
@@ -84,6 +84,12 @@ impl Node {
             session::Fact::ClockOffset { node, offset_ms } => self.on_clock_offset(cx, node, offset_ms),
             session::Fact::SelfDialed(addr) => self.sharing.on_self_dialed(&addr),
         }
+    }
+
+    /// True if this node has the name of the cluster's only founder, and came in by a token: the cluster exists already.
+    fn replaces_founder(&self) -> bool {
+        let has_used_token = |key| self.access.roster().lines().any(|(_, line)| line.used.contains_key(&key));
+        self.params.initial_voters.values().flatten().count() == 1 && self.params.key.is_some_and(has_used_token)
     }
 
     fn on_shown(&mut self, cx: &mut Cx<'_>, cluster: Hash, by: LinkId, standing: Standing) {
@@ -239,6 +245,7 @@ impl Node {
             let (Some(peer), Some(held)) = (others.next(), held.get(&own)) else { continue };
             // What is missing below this index has been thinned.
             let whole = thinned.get(&own).copied().map_or(Index(0), Index::next);
+            let whole = whole.max(held.keys().next_back().map_or(Index(0), |newest| newest.epoch_start()));
             let mut below = held.range(..whole).next_back().map(|(_, position)| *position);
             for position in held.range(whole..).map(|(_, position)| *position) {
                 if position.index > whole {
@@ -297,7 +304,8 @@ impl Node {
             return;
         }
         let Some(document) = self.top().and_then(Group::committed) else { return };
-        if document.header().has_region(region) {
+        // A region that was recovered is joined by the first document of its epoch.
+        if document.header().has_region(region) && document.epoch_of(region) == 0 {
             let known = document.header().regions.get(region).map(|at| at.hash);
             let from = document.header().proposer.clone();
             self.joining.region_sought = Some(known.unwrap_or(document.hash()));
@@ -335,14 +343,21 @@ impl Node {
     fn take_up_at(&mut self, cx: &mut Cx<'_>, group: GroupId, document: Document) {
         let Some(index) = document.index_in(&group) else { return };
         let position = Position { index, hash: document.hash() };
-        let accepted = Accepted { ballot: Term(0), index, hash: position.hash };
+        let accepted = Accepted { ballot: index.epoch_term(), index, hash: position.hash };
         let committed = (index > Index(0)).then_some(position);
-        let hard = HardState { term: Term(0), voted_for: None, accepted, committed, fork: None };
+        let hard = HardState { term: accepted.ballot, voted_for: None, accepted, committed, fork: None };
         let mut records = self.archive.adopt(&document);
         records.extend(committed.map(|position| Record::Committed(group.clone(), position)));
         records.push(Record::Hard(group.clone(), hard.clone()));
         let write = cx.write(records);
         self.joining.group = Some(JoiningGroup { group, hard, document, write });
+    }
+
+    /// Joins the group of our region by the first document of its epoch.
+    pub(super) fn join_epoch(&mut self, cx: &mut Cx<'_>, first: Document) {
+        if self.joining.group.is_none() {
+            self.take_up_at(cx, self.region.id(), first);
+        }
     }
 
     /// Begins to take part in a group, once that is on disk.

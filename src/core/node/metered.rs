@@ -14,6 +14,7 @@ use crate::message::{GossipMessage, Message, UplinkMessage};
 use crate::node::Node;
 use crate::node::traffic::Traffic;
 use crate::notice::Notice;
+use crate::roster::Setting;
 use crate::state::entry::{Entry, Key, Value};
 use crate::system;
 use crate::system::{Chains, UplinkReport};
@@ -164,9 +165,23 @@ impl Node {
         self.replica().of_channel(system::UPLINK).filter_map(uplink).collect()
     }
 
+    /// True if a region has no vote at the top, and its gateways say that they are metered.
+    pub(super) fn is_region_metered(&self, region: &RegionId) -> bool {
+        let Some(hierarchy) = &self.hierarchy else { return false };
+        let Some(voters) = hierarchy.group().newest().header().metered.get(region) else { return false };
+        if hierarchy.regions().wants_metering(region) {
+            return true;
+        }
+        let infos = voters.iter().filter_map(|voter| self.sharing.info_of(&voter.node));
+        let reported = infos.map(|info| info.metered.is_some()).max();
+        // Their entries expire when they are silent for long.
+        let roster = self.access.roster();
+        reported.or_else(|| roster.setting(Setting::Metered(region))).unwrap_or_else(|| roster.may_vote(region, false))
+    }
+
     /// The gateway at our end of a metered region's uplink.
     pub(super) fn uplink_end(&self, site: &RegionId) -> Option<NodeId> {
-        let is_metered = self.top().is_some_and(|top| top.newest().header().metered.contains_key(site));
+        let is_metered = self.is_region_metered(site);
         let is_own = *site == self.params.region;
         let (holder, report) = (is_metered || is_own).then(|| self.uplinks(Mono::ZERO).remove(site))??;
         if is_own { Some(holder) } else { report.hub.map(|(hub, _)| hub) }
@@ -175,7 +190,12 @@ impl Node {
     /// As the top's leader, suspects the gateways of metered regions that have no uplink. Nobody else would (M7).
     fn watch_sites(&mut self, now: Mono) {
         let top = self.top().filter(|top| top.is_leader()).map(Group::newest);
-        let sites: Vec<RegionId> = top.iter().flat_map(|top| top.header().metered.keys().cloned()).collect();
+        let sites: Vec<RegionId> = top
+            .iter()
+            .flat_map(|top| top.header().metered.keys())
+            .filter(|site| self.is_region_metered(site))
+            .cloned()
+            .collect();
         let uplinks = if sites.is_empty() { BTreeMap::new() } else { self.uplinks(now) };
         let vacant = &mut self.metered.vacant;
         vacant.retain(|site, _| sites.contains(site) && !uplinks.contains_key(site));

@@ -22,6 +22,8 @@ mod region;
 mod clients;
 mod joining;
 mod agreement;
+mod epochs;
+mod hub_time;
 mod metered;
 mod news;
 mod pace;
@@ -259,7 +261,8 @@ impl Node {
             }
             Event::Computed { done } => self.on_computed(cx, *done),
             Event::Told { letter, outcome } => self.on_told(cx, &letter, &outcome),
-            Event::Sensed { readings } => {
+            Event::Sensed { mut readings } => {
+                self.correct_times(cx, &mut readings);
                 self.keep_sensed(cx, &readings);
                 self.sharing.on_sensed(cx, readings);
             }
@@ -342,6 +345,9 @@ impl Node {
             if self.region.is_leader() {
                 self.plan_voters(cx);
             }
+            self.follow_epochs(cx);
+            self.announce_candidate(cx);
+            self.share_hub_time(cx);
             self.mind_top(cx);
             self.mind_uplink(cx);
             self.pin_voters();

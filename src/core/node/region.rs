@@ -43,7 +43,7 @@ pub(super) struct Region {
     /// What operators have asked since this node leads, until a document says it.
     asked: VecMap<NodeId, Wish>,
     /// Nodes that never vote.
-    outposts: BTreeSet<NodeId>,
+    non_voters: BTreeSet<NodeId>,
     plan_due: Mono,
     making: Making,
     /// The rules with which it is made.
@@ -84,7 +84,7 @@ impl Region {
             group: None,
             claims: VecMap::new(),
             asked: VecMap::new(),
-            outposts: BTreeSet::new(),
+            non_voters: BTreeSet::new(),
             plan_due: Mono::ZERO,
             making: Making::default(),
             rules: None,
@@ -176,13 +176,13 @@ impl Region {
             |node: &NodeId| sharing.info_of(node).is_some_and(|it| it.region != self.params.region && !it.left);
         let voters = self.group.as_ref().map(Group::voters);
         unwanted.extend(voters.iter().flat_map(Voters::iter).map(|voter| voter.node.clone()).filter(has_moved));
-        unwanted.extend(self.outposts.iter().cloned());
+        unwanted.extend(self.non_voters.iter().cloned());
         (sharing.members_of_region(now), unwanted)
     }
 
     /// These nodes never vote.
-    pub fn name_outposts(&mut self, outposts: BTreeSet<NodeId>) {
-        self.outposts = outposts;
+    pub fn set_non_voters(&mut self, non_voters: BTreeSet<NodeId>) {
+        self.non_voters = non_voters;
     }
 
     /// Lets the group plan the next change of its voters, if this node leads it.

@@ -22,6 +22,7 @@ impl Node {
         if let Some(greeting) = self.access.greeting(peer.link) {
             cx.send(peer.link, greeting);
         }
+        self.send_hub_time(cx, &peer);
         self.sharing.on_peer_up(cx, peer, &self.clients.unconfirmed());
         if let Some(group) = self.region.group_mut() {
             group.on_peer_up(&node);
@@ -157,7 +158,14 @@ impl Node {
     /// A neighbour has sent its wall clock. If ours turns out to have been ahead, its entries from the future are taken
     /// back and published again.
     pub(super) fn on_clock_offset(&mut self, cx: &mut Cx<'_>, node: NodeId, offset_ms: i64) {
-        if let Some(taken) = self.sharing.on_clock_offset(cx, node, offset_ms) {
+        let counts = self.counts_clock_of(&node);
+        self.sharing.on_clock_offset(cx, node, offset_ms, counts);
+        self.take_back_future(cx);
+    }
+
+    /// Publishes own entries again whose stamps are ahead of the clock that this node believes now.
+    pub(super) fn take_back_future(&mut self, cx: &mut Cx<'_>) {
+        if let Some(taken) = self.sharing.take_back_future(cx) {
             self.region.take_back_readings();
             self.clients.on_taken_back(cx, &taken);
             self.sharing.publish_taken_back(cx, taken, self.region.part());

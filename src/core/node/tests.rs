@@ -4,6 +4,7 @@ mod beginning;
 mod beside;
 mod clock;
 mod closed;
+mod fleet;
 mod foreign;
 mod forgetting;
 mod health;

@@ -5,7 +5,7 @@ use crate::cx::Cx;
 use crate::event::{RefusedCommand, Reply};
 use crate::hard_state::Position;
 use crate::hierarchy::Hierarchy;
-use crate::id::{GroupId, Index, LinkId, NodeId, Voter};
+use crate::id::{GroupId, Index, LinkId, NodeId, RegionId, Voter};
 use crate::ledger::document::Document;
 use crate::message::relay::Carried;
 use crate::message::{AgreementMessage, RelayMessage};
@@ -135,6 +135,7 @@ impl Node {
         }
         self.mind_metering(cx);
         self.publish_top(cx);
+        self.follow_epochs(cx);
         self.answer_regions(cx);
         self.seek_region(cx);
         self.note_rules(document);
@@ -178,9 +179,13 @@ impl Node {
     /// The leader of a region, or of the top, has published something. Documents are fetched from the neighbour that
     /// sent the entry, so that not every node asks the leader (H10).
     pub(super) fn on_region_said(&mut self, cx: &mut Cx<'_>, from: &NodeId, origin: &NodeId, meaning: &Meaning) {
-        if let (Meaning::Top(TopClaim { committed: Some((_, hash)), .. }), None) = (meaning, &self.hierarchy) {
-            // The cluster has a top level that this node has not joined yet.
-            return self.seek_top(cx, *hash, from);
+        if let (Meaning::Top(TopClaim { committed: Some((index, hash)), .. }), None) = (meaning, &self.hierarchy) {
+            // The cluster has a top level that this node has not joined yet. Its first document may be a region's, and older
+            // versions do not start on a store that has such a one without its body.
+            if *index > Index(0) {
+                self.seek_top(cx, *hash, from);
+            }
+            return;
         }
         let is_quiet = self.is_quiet();
         let Some(hierarchy) = &mut self.hierarchy else { return };
@@ -219,7 +224,10 @@ impl Node {
             |node: &NodeId| sharing.life_of(node) == Some(Liveness::Alive) && sessions.link_of(node).is_none();
         hierarchy.yield_if_unreachable(cx, is_unreachable);
         if hierarchy.group().is_leader() {
-            let (voting, metered) = hierarchy.regions().planned(hierarchy.group().newest().header());
+            let may_vote = |region: &RegionId| {
+                self.access.roster().may_vote(region, self.params.initial_voters.contains_key(region))
+            };
+            let (voting, metered) = hierarchy.regions().planned(hierarchy.group().newest().header(), may_vote);
             let top = hierarchy.group_mut(cx, self.region.lead());
             top.plan_regions(cx, &voting);
             top.plan_metered(cx, metered);

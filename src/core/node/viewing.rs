@@ -49,7 +49,8 @@ impl Node {
             disk_wait: self.writes.oldest_wait(now.mono),
             refused_entries: self.sharing.refusals(),
             refusals: self.sessions.refusals(now.mono),
-            breaking: self.sessions.breaking(now.mono),
+            // A refusal ends links too, and says why.
+            breaking: if self.sessions.refused().is_some() { Vec::new() } else { self.sessions.breaking(now.mono) },
             forks: groups.filter_map(|group| Some((group.id().clone(), *group.fork()?))).collect(),
             history_refuses: self.history.as_ref().is_some_and(crate::history::History::refuses_writes),
             history_dropped: self.history.as_ref().map_or(0, |history| history.dropped(now.mono)),
@@ -82,13 +83,22 @@ impl Node {
         footprint
     }
 
+    fn is_down(&self, node: &NodeId) -> bool {
+        *node != self.me.node && matches!(self.sharing.life_of(node), Some(Liveness::Dead | Liveness::Left))
+    }
+
+    /// False if a claim to lead another region cannot be true any more.
+    fn can_lead(&self, node: &NodeId, region: &RegionId, voters: &[Voter]) -> bool {
+        !self.is_down(node) && self.has_majority(region, voters)
+    }
+
     fn top_view(&self) -> Option<GroupView> {
         let group = self.top()?;
         Some(GroupView {
             id: GroupId::Top,
             role: group.role(),
             term: self.top_claim().map_or(group.hard().term, |claim| claim.term),
-            leader: self.top_leader(),
+            leader: self.top_leader().filter(|node| !self.is_down(node)),
             voters: group.voters().iter().cloned().collect(),
             checkpoint: self.outlined().map_or_else(
                 || group.committed().map(|document| checkpoint_view(document, &GroupId::Top)),
@@ -130,10 +140,11 @@ impl Node {
         let global = hierarchy.group().committed().filter(|_| outline.is_none());
         let mut uplinks = self.uplinks(now.mono);
         let view = |(region, listed): (&RegionId, &BTreeSet<Voter>)| {
-            let (metered, uplink) = (header.metered.contains_key(region), uplinks.remove(region));
+            let metered = self.is_region_metered(region);
+            let uplink = uplinks.remove(region);
             let voters: Vec<Voter> = said.voters(region).unwrap_or(listed).iter().cloned().collect();
             let top_voters = match outline {
-                _ if metered => Vec::new(),
+                _ if header.metered.contains_key(region) => Vec::new(),
                 // The document that is held here may be old.
                 Some(_) => voters.clone(),
                 None => listed.iter().cloned().collect(),
@@ -150,7 +161,7 @@ impl Node {
             RegionView {
                 id: region.clone(),
                 label: labels.get(region).cloned(),
-                leader: claim.map(|claim| claim.node.clone()),
+                leader: claim.map(|claim| claim.node.clone()).filter(|node| self.can_lead(node, region, &voters)),
                 term: claim.map_or(Term(0), |claim| claim.term),
                 checkpoint: newest.map(|(index, hash, taken_at, counts, _)| CheckpointView {
                     position: Position { index, hash },
@@ -176,7 +187,7 @@ impl Node {
             id: own.clone(),
             role: group.map_or(Role::Observer, Group::role),
             term: group.map_or(Term(0), |group| group.hard().term),
-            leader: self.region.leader().cloned(),
+            leader: self.region.leader().filter(|node| !self.is_down(node)).cloned(),
             voters: group.map(|group| group.voters().iter().cloned().collect()).unwrap_or_default(),
             checkpoint: group.and_then(Group::committed).map(|document| checkpoint_view(document, &own)),
         }

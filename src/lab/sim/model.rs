@@ -39,6 +39,9 @@ pub struct ModelArgs {
     /// With several regions: how often a region may get another leader on one path
     #[arg(long, default_value_t = 0)]
     region_leaders: u8,
+    /// With one region: the top may give it a new voter under a new epoch
+    #[arg(long)]
+    recovery: bool,
     /// Most steps on one path
     #[arg(long, default_value_t = 1000)]
     depth: u32,
@@ -85,6 +88,7 @@ pub fn run(cx: &Context, args: &ModelArgs) -> Result<(), CliError> {
         additions: args.additions,
         removals: args.removals,
         region_leaders: args.region_leaders,
+        recovery: args.recovery,
         depth: args.depth,
         states: args.states,
     };

@@ -33,6 +33,7 @@ const BUILT_IN: &[(&str, &str)] = &[
     ("closing", include_str!("../scenarios/closing.toml")),
     ("closed", include_str!("../scenarios/closed.toml")),
     ("slow", include_str!("../scenarios/slow.toml")),
+    ("recovery", include_str!("../scenarios/recovery.toml")),
     ("regions-3x3", include_str!("../scenarios/regions-3x3.toml")),
     ("queries", include_str!("../scenarios/queries.toml")),
     ("regions-5x5", include_str!("../scenarios/regions-5x5.toml")),

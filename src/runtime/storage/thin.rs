@@ -36,6 +36,8 @@ impl Storage {
                 Some(done) => done + 1,
                 None => self.first_with_anchor(group, newest.index)?,
             };
+            // The ledger of a former epoch grows no more, and stays.
+            let from = from.max(newest.index.epoch_start().get());
             let mut end = (from + LOOKED_AT).min(newest.index.get());
             for Position { index, hash } in self.positions(group, Index(from), Index(end.saturating_sub(1)))? {
                 if let Some(document) = self.document(&hash)? {
@@ -143,6 +145,7 @@ mod tests {
                 anchor: (index >= older).then(|| last.next_anchor(&GroupId::Region(main.clone()), Index(index - 1))),
                 taken_at: Stamp { time: Hlc::new(Wall::from_millis(index * HOUR_MS), 0), node: node.clone() },
                 genesis: None,
+                epochs: Default::default(),
                 metered: Default::default(),
                 ..last.header().clone()
             }));

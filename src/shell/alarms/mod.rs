@@ -76,16 +76,18 @@ impl Notifier {
         &self,
         node: &NodeHandle,
         on_heartbeat: impl Fn(&str, Result<(), String>) + Clone + Send + Sync + 'static,
-    ) {
+    ) -> Vec<tokio::task::JoinHandle<()>> {
+        let mut tasks = Vec::new();
         self.0.rules.get_or_init(|| node.rules().clone());
         let sends = || self.0.receivers.iter().map(|receiver| &receiver.send);
         let limited: Vec<_> = sends().filter_map(|send| Some((send.name.clone(), send.active_hours()?))).collect();
         if !limited.is_empty() {
-            task::spawn(hours::follow(node.clone(), limited));
+            tasks.push(task::spawn(hours::follow(node.clone(), limited)));
         }
         for (send, every) in sends().filter_map(|send| Some((send, send.heartbeat?))) {
-            task::spawn(heartbeat::run(node.clone(), send.clone(), every.0, on_heartbeat.clone()));
+            tasks.push(task::spawn(heartbeat::run(node.clone(), send.clone(), every.0, on_heartbeat.clone())));
         }
+        tasks
     }
 
     /// Sends a notification once, after those that wait for the same receiver or together with them.

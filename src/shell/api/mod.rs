@@ -7,6 +7,8 @@ pub mod calibrations;
 pub mod corrections;
 pub mod events;
 #[doc(hidden)]
+pub mod fleet;
+#[doc(hidden)]
 pub mod history_csv;
 pub mod model;
 pub mod overview;

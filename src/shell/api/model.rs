@@ -23,6 +23,12 @@ pub struct Status {
     /// What is as it was set up and yet worth knowing, one sentence each.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<String>,
+    /// How many alarms of each rule are ringing, as the leaders of regions have said last.
+    #[serde(default, skip_serializing_if = "std::collections::BTreeMap::is_empty")]
+    pub ringing: std::collections::BTreeMap<String, u64>,
+    /// With `rejected=true`: the sensors, `NODE:CHANNEL`, that fusion leaves out of the readings which this gateway has.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub rejected: Vec<String>,
     /// Name and id of the cluster.
     pub cluster: ClusterRef,
     /// `flat` or `hierarchical`.
@@ -142,6 +148,9 @@ pub struct NodeStatus {
 /// The part of its status that only the gateway itself knows. All of it is empty if it was not asked or did not answer.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct OwnStatus {
+    /// Says so if its configuration file has changes that are not in effect.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub config_note: Option<String>,
     /// `leader`, `follower`, `candidate` or `observer`.
     pub role: Option<String>,
     /// True if it is the top-level leader.
@@ -200,6 +209,12 @@ pub struct RegionStatus {
     /// Its uplink, if that is metered.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub uplink: Option<UplinkStatus>,
+    /// True if it has no vote among the regions.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub non_voting: bool,
+    /// True if it is closed for a season.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub closed: bool,
 }
 
 /// `GET /v1/readings`.

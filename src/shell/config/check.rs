@@ -209,6 +209,7 @@ pub(super) fn node(mut raw: RawNode, at: &Locator<'_>, folders: Folders<'_>) -> 
         units,
         doubts: f.doubts,
         said: ExplicitSettings::default(),
+        origin: None,
         raw,
     })
 }

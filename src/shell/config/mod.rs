@@ -27,6 +27,7 @@ pub mod fusion;
 pub(crate) mod hours;
 mod level;
 mod overrides;
+mod origin;
 mod locator;
 mod text;
 mod token;
@@ -52,6 +53,7 @@ pub use alarms::SendConfig;
 pub use cluster::{ClusterConfig, ClusterNode};
 pub use duration::{SignedSpan, Span};
 pub use error::{ConfigError, did_you_mean};
+pub(crate) use origin::Origin;
 pub use overrides::Overrides;
 pub use raw::RawNode;
 pub use sources::SourceConfig;
@@ -99,7 +101,9 @@ pub struct NodeConfig {
     /// What is allowed and probably not meant, each with its place.
     pub doubts: Vec<String>,
     said: ExplicitSettings,
-    raw: RawNode,
+    /// The file that it was read from.
+    pub(crate) origin: Option<Origin>,
+    pub(crate) raw: RawNode,
 }
 
 /// What a file turned out to be.
@@ -132,6 +136,7 @@ impl NodeConfig {
         }
         let mut config = Self { said, ..check::node(raw, &at, folders)? };
         config.access.file_with_secrets = access::has_secrets(&text).then(|| path.to_owned());
+        config.origin = Some(Origin::new(path, overrides, text));
         Ok(config)
     }
 

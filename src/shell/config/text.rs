@@ -34,13 +34,25 @@ const HIDDEN: &[(char, &str)] = &[
     ('\u{FEFF}', "a byte order mark"),
 ];
 
+/// The parser needs many times the size of a file in memory.
+const BYTES_MAX: u64 = 2 << 20;
+
 /// The file's text.
 ///
 /// # Errors
 /// If it cannot be read, or is no UTF-8: then what it is, or the line where it stops being so.
 pub(super) fn read(path: &Path) -> Result<String, ConfigError> {
     let file = path.display();
-    let bytes = std::fs::read(path).map_err(|error| ConfigError::new(format!("{file}: {error}")))?;
+    let mut bytes = Vec::new();
+    std::fs::File::open(path)
+        .and_then(|opened| opened.take(BYTES_MAX + 1).read_to_end(&mut bytes))
+        .map_err(|error| ConfigError::new(format!("{file}: {error}")))?;
+    if bytes.len() as u64 > BYTES_MAX {
+        let limit = BYTES_MAX >> 20;
+        return Err(ConfigError::new(format!(
+            "{file}: settings and rules have at most {limit} MiB; is this the right file?"
+        )));
+    }
     decode(bytes).map_err(|(line, why)| match line {
         Some(line) => ConfigError::new(format!("{file}:{line}: {why}")),
         None => ConfigError::new(format!("{file}: {why}")),

@@ -103,9 +103,10 @@ impl From<RefusedCommand> for Failure {
             | RefusedCommand::Token(_)
             | RefusedCommand::Rules(_) => (StatusCode::BAD_REQUEST, "bad_request"),
             RefusedCommand::NotAdmitted(_) => (StatusCode::FORBIDDEN, "forbidden"),
-            RefusedCommand::UnknownNode(_) | RefusedCommand::UnknownChannel(_) | RefusedCommand::UnknownAlarm(_) => {
-                (StatusCode::NOT_FOUND, "not_found")
-            }
+            RefusedCommand::UnknownNode(_)
+            | RefusedCommand::UnknownRegion(_)
+            | RefusedCommand::UnknownChannel(_)
+            | RefusedCommand::UnknownAlarm(_) => (StatusCode::NOT_FOUND, "not_found"),
             RefusedCommand::IsVoter(_)
             | RefusedCommand::IsAlive(_)
             | RefusedCommand::LastVoter(_)
@@ -120,6 +121,8 @@ impl From<RefusedCommand> for Failure {
             | RefusedCommand::RulesChanged
             | RefusedCommand::KnownRegion(_)
             | RefusedCommand::NoVoters(_)
+            | RefusedCommand::HasMajority(_)
+            | RefusedCommand::NoCandidate(_)
             | RefusedCommand::NotOfRegion(..)
             | RefusedCommand::LastRegion(_) => (StatusCode::CONFLICT, "refused"),
             RefusedCommand::TooManyProbes | RefusedCommand::HistoryBehind => (StatusCode::SERVICE_UNAVAILABLE, BUSY),
@@ -147,6 +150,10 @@ fn remedy(why: &RefusedCommand) -> Option<String> {
         RefusedCommand::UnknownAlarm(_) => Some("`sensorctl alarms` lists all alarms".to_owned()),
         RefusedCommand::UnknownNode(_) => Some("`sensorctl status` lists all nodes".to_owned()),
         RefusedCommand::UnknownChannel(key) => Some(format!("`sensorctl get '{}:*'` lists its channels", key.origin)),
+        RefusedCommand::UnknownRegion(_) => Some("`sensorctl regions` lists them".to_owned()),
+        RefusedCommand::NoCandidate(region) => {
+            Some(format!("start one, or add one: `sensorctl token gateway --region {region}`"))
+        }
         RefusedCommand::IsFlat => Some("`sensorctl cluster grow` adds a top level".to_owned()),
         RefusedCommand::NoKey(_) => {
             Some("restart them with this version, one after the other, and say it again".to_owned())

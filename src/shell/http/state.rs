@@ -1,7 +1,7 @@
 //! What all handlers share.
 
 use std::ops::Deref;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use axum::body::Body;
@@ -9,7 +9,6 @@ use axum::http::header::EXPECT;
 use axum::http::request;
 use axum::response::Response;
 
-use crate::alarms::Notifier;
 use crate::config::AccessConfig;
 use crate::events::{Audit, Events};
 use crate::fusion::Fuser;
@@ -23,6 +22,7 @@ use crate::http::shutdown::Shutdown;
 use crate::http::tls::Tls;
 use crate::intake::Intake;
 use crate::offload::offload;
+use crate::reload::Tasks;
 use crate::status::health::{Health, SourcesStatus};
 use crate::tls::by_key;
 use crate::tls::certificate::CertificateFile;
@@ -59,8 +59,7 @@ pub struct Parts {
     pub(super) past: ChartCache,
     pub(super) events: Events,
     pub(super) door: Shutdown,
-    /// Sends test messages.
-    pub(super) notifier: OnceLock<Notifier>,
+    tasks: OnceLock<Weak<Tasks>>,
     /// Asks gateways of older versions.
     pub(super) http: reqwest::Client,
 }
@@ -117,14 +116,19 @@ impl Api {
             past: ChartCache::default(),
             events,
             door,
-            notifier: OnceLock::new(),
+            tasks: OnceLock::new(),
             http,
         }))
     }
 
-    /// Lets clients test the receivers of this notifier.
-    pub(crate) fn use_notifier(&self, notifier: Notifier) {
-        self.notifier.get_or_init(|| notifier);
+    /// Lets clients reload these tasks, and test their receivers.
+    pub(crate) fn use_tasks(&self, tasks: &Arc<Tasks>) {
+        self.tasks.get_or_init(|| Arc::downgrade(tasks));
+    }
+
+    /// The gateway's sources, receivers and outputs, while it runs.
+    pub(super) fn tasks(&self) -> Option<Arc<Tasks>> {
+        self.tasks.get()?.upgrade()
     }
 
     /// The access check that every request passes: where it comes from, then the `role` of its route, if that has one.

@@ -114,6 +114,14 @@ async fn run(config: SourceConfig, node: NodeId, feed: Arc<Feed>, places: Positi
 }
 
 impl Sources {
+    /// Stops them, and waits until their ports and devices are free.
+    pub(crate) async fn stop(mut self) {
+        for task in self.tasks.drain(..) {
+            task.abort();
+            let _ = task.await;
+        }
+    }
+
     /// How each source is doing, in the order of the configuration.
     pub fn status(&self) -> Vec<SourceStatus> {
         self.feeds.iter().map(|feed| feed.status()).collect()

@@ -82,8 +82,14 @@ impl Health {
     pub fn reasons(&self, condition: &Condition, now: Now) -> Vec<String> {
         let mut reasons = Vec::new();
         if let (true, Some(offset)) = (condition.clock_unused, condition.clock_offset_ms) {
+            let params = self.node.params();
+            let reference = if params.initial_voters.contains_key(&params.region) {
+                "the neighbours' median"
+            } else {
+                "the fleet's time"
+            };
             reasons.push(format!(
-                "the wall clock is {} {} the neighbours' median and is not used: set it right",
+                "the wall clock is {} {} {reference} and is not used: set it right",
                 duration(Duration::from_millis(offset.unsigned_abs())),
                 if offset > 0 { "behind" } else { "ahead of" }
             ));

@@ -1,17 +1,22 @@
 //! What is wrong with the cluster and its regions, as this gateway sees it: one sentence for each, with what to do.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::status::health::Health;
+use crate::status::members::is_cut_off;
+use crate::status::regions::voters_alive;
 use crate::status::rules::Reports;
 use crate::text::duration;
-use sensorctl_core::id::Voter;
+use sensorctl_core::id::{NodeId, RegionId, Voter};
 use sensorctl_core::roster::{Closed, Roster};
 use sensorctl_core::system::{Addr, is_loopback};
 use sensorctl_core::time::Now;
 use sensorctl_core::view::{CheckpointView, Liveness, MemberView, RegionView, View};
 use sensorctl_runtime::runner::NodeHandle;
 
+/// The last resort, if no top is left that could help.
+const RECOVER: &str = "stop the gateways, and run `sensorctl cluster recover` on one";
 /// A metered region hears of global checkpoints this much later.
 const METERED_DELAY: Duration = Duration::from_secs(60);
 
@@ -40,6 +45,7 @@ fn not_joined(node: &NodeHandle, view: &View) -> String {
 
 /// Everything that is wrong, as this node sees it and as the others say of themselves.
 pub(crate) fn all(node: &NodeHandle, roster: &Roster, health: &Health, view: &View, now: Now) -> Vec<String> {
+    let view = &without_closed(node, roster, view);
     let mut reasons = of_cluster(node, view, now);
     reasons.extend(health.reasons(&view.condition, now));
     reasons.extend(of_others(node, view));
@@ -51,6 +57,19 @@ pub(crate) fn all(node: &NodeHandle, roster: &Roster, health: &Health, view: &Vi
         )
     }));
     reasons
+}
+
+/// The view without the other regions that are closed for a season. One that still votes stays: the top depends on it.
+fn without_closed(node: &NodeHandle, roster: &Roster, view: &View) -> View {
+    let mut view = view.clone();
+    let is_closed = |region: &mut RegionView| {
+        region.id != node.params().region && region.top_voters.is_empty() && roster.is_region_closed(&region.id)
+    };
+    let closed: Vec<_> = view.regions.extract_if(.., is_closed).map(|region| region.id).collect();
+    for member in view.members.extract_if(.., |member| closed.contains(&member.region)) {
+        view.rules_reports.remove(&member.node);
+    }
+    view
 }
 
 /// What is wrong with the cluster as this node sees it.
@@ -65,24 +84,24 @@ fn of_cluster(node: &NodeHandle, view: &View, now: Now) -> Vec<String> {
         return vec![format!("the others refuse {}: {why}", params.node)];
     }
     let mut reasons = Vec::new();
-    if view.group.leader.is_none() {
+    let own_region = view.regions.iter().find(|region| region.id == params.region);
+    if let Some(why) = own_region.and_then(|region| lost_majority(view, region)) {
+        reasons.push(why);
+    } else if view.group.leader.is_none() {
         reasons.push(format!("region {} has no leader; a new one is being elected", params.region));
     }
-    let gone = view.group.voters.iter().filter(|voter| is_gone(view, voter)).count();
-    if 2 * gone >= view.group.voters.len() && gone > 0 {
-        reasons.push(format!(
-            "region {} has lost its majority: only {} of {} voters run, and nothing is checkpointed. Start the others, and \
-             keep their data directories. If those are lost for good: `sensorctl cluster recover`",
-            params.region,
-            view.group.voters.len() - gone,
-            view.group.voters.len()
-        ));
-    }
-    let is_cut_off = is_cut_off(node, view);
+    let is_cut_off = is_cut_off(params, view);
     let voting = |member: &MemberView| if member.voter { "voter " } else { "" };
     for member in view.members.iter().filter(|member| !is_cut_off || member.region == params.region) {
         let heard = member.last_heard.map_or_else(String::new, |heard| format!(", last heard {} ago", duration(heard)));
         match member.liveness {
+            Liveness::Dead if member.entries == 0 => {
+                let name = &member.node;
+                reasons.push(format!(
+                    "{}{name} has not been seen; if it is gone for good: `sensorctl remove {name}`",
+                    voting(member)
+                ));
+            }
             Liveness::Dead => reasons.push(format!("{}{} is dead{heard}", voting(member), member.node)),
             Liveness::Suspect => reasons.push(format!("{}{} is suspect{heard}", voting(member), member.node)),
             Liveness::Left if member.voter => reasons.push(format!("voter {} has left", member.node)),
@@ -110,6 +129,15 @@ fn of_cluster(node: &NodeHandle, view: &View, now: Now) -> Vec<String> {
             ));
         }
     }
+    if !view.in_region && view.top.is_some() && own_region.is_some() {
+        let region = &params.region;
+        reasons.push(format!(
+            "no gateway has given {} the checkpoints of region {region}: start the others there. If they are lost for good: \
+             `sensorctl regions recover {region}`",
+            params.node
+        ));
+        return reasons;
+    }
     if !view.in_region {
         reasons.push(format!(
             "region {} is not part of cluster {} (yet): `sensorctl cluster add-region {}` adds it, or correct `region` in \
@@ -135,7 +163,7 @@ fn of_cluster(node: &NodeHandle, view: &View, now: Now) -> Vec<String> {
 /// What is wrong with the top level, and which regions are silent.
 fn of_regions(node: &NodeHandle, view: &View, now: Now) -> Vec<String> {
     let Some(top) = &view.top else { return Vec::new() };
-    if is_cut_off(node, view) {
+    if is_cut_off(node.params(), view) {
         // All else that seems wrong with the other regions follows from that.
         return vec![format!(
             "region {} reaches no gateway of another region: check its uplink, and whether those gateways run. It goes on by \
@@ -144,20 +172,16 @@ fn of_regions(node: &NodeHandle, view: &View, now: Now) -> Vec<String> {
         )];
     }
     let mut reasons = Vec::new();
-    if top.leader.is_none() {
-        reasons.push("the regions have no common leader; a new one is being elected".to_owned());
-    }
-    let voting = view.regions.iter().filter(|region| !region.metered).count();
+
+    let voting = view.regions.iter().filter(|region| !region.top_voters.is_empty()).count();
     let lost: Vec<&RegionView> = view.regions.iter().filter(|region| has_lost_majority(view, region)).collect();
     if 2 * (voting - lost.len()) <= voting {
         let names: Vec<&str> = lost.iter().map(|region| region.id.as_str()).collect();
         reasons.push(format!(
             "the top level is down and stays down: {} of {} regions have lost most of their top voters ({}); start those \
-             gateways again with their data; if that is lost for good, see `sensorctl cluster recover`",
-            lost.len(),
-            voting,
-            names.join(", ")
-        ));
+             gateways again with their data; if that is lost for good: {RECOVER}", lost.len(), voting, names.join(", ") ));
+    } else if top.leader.is_none() {
+        reasons.push("the regions have no common leader; a new one is being elected".to_owned());
     }
     let stale = |checkpoint: &CheckpointView, interval: Duration| {
         let age = age_of(checkpoint, now);
@@ -176,6 +200,10 @@ fn of_regions(node: &NodeHandle, view: &View, now: Now) -> Vec<String> {
     }
     for region in view.regions.iter().filter(|region| region.id != params.region) {
         let id = &region.id;
+        if let Some(why) = lost_majority(view, region) {
+            reasons.push(why);
+            continue;
+        }
         let silent = |age| format!("region {id} has committed nothing new for {age}, as far as is known here");
         match &region.checkpoint {
             // The top's leader judges that, since it alone gets the news.
@@ -191,13 +219,67 @@ fn of_regions(node: &NodeHandle, view: &View, now: Now) -> Vec<String> {
     reasons
 }
 
+/// Says so if half of a region's voters or more are gone, with the way out.
+fn lost_majority(view: &View, region: &RegionView) -> Option<String> {
+    let id = &region.id;
+    let all = region.voters.len();
+    let members = || view.members.iter().filter(|member| member.region == *id);
+    let runs = |voter: &&Voter| members().any(|member| member.node == voter.node) && !is_gone(view, voter);
+    let running = region.voters.iter().filter(runs).count();
+    if all == 0 || 2 * running > all {
+        return None;
+    }
+
+    let other_voting = view.regions.iter().filter(|other| other.id != *id && !other.top_voters.is_empty()).count();
+    let remedy = if view.top.is_none() || (!region.top_voters.is_empty() && other_voting < 2) {
+        RECOVER.to_owned()
+    } else if members().any(|member| member.liveness == Liveness::Alive) {
+        format!("`sensorctl regions recover {id}`")
+    } else {
+        format!("replace them, or `sensorctl cluster remove-region {id}`")
+    };
+    Some(format!(
+        "region {id} has lost its majority: only {running} of {all} voters run, and nothing is checkpointed. Start the others, \
+         and keep their data directories. If those are lost for good: {remedy}"
+    ))
+}
+
+/// How the note begins that `doctor` shows as a warning.
+#[doc(hidden)]
+pub const FRAGILE_TOP: &str = "one failure would block rules, silences and changes of regions";
+
+/// Says so if the top works, and would not without one more region.
+fn fragile_top(view: &View, first: &BTreeMap<RegionId, Vec<NodeId>>) -> Option<String> {
+    let voting: Vec<&RegionView> = view.regions.iter().filter(|region| !region.top_voters.is_empty()).collect();
+    let working: Vec<&RegionView> = voting.iter().copied().filter(|region| !has_lost_majority(view, region)).collect();
+    if view.regions.len() < 2 || working.len() != voting.len() / 2 + 1 {
+        return None;
+    }
+    if let [hub] = voting[..] {
+        let id = &hub.id;
+        let has_spare = voters_alive(view, hub) > hub.voters.len() as u64 / 2 + 1;
+        return (!has_spare)
+            .then(|| format!("{FRAGILE_TOP}: only region {id} votes; keep three gateways running there"));
+    }
+    let names: Vec<&str> = working.iter().map(|region| region.id.as_str()).collect();
+    let site = voting
+        .iter()
+        .filter(|region| !first.contains_key(&region.id))
+        .max_by_key(|region| has_lost_majority(view, region));
+    let advice = site.map(|site| format!("; a site needs no vote: `sensorctl regions vote {} off`", site.id));
+    Some(format!("{FRAGILE_TOP}: they need each of {}{}", names.join(", "), advice.unwrap_or_default()))
+}
+
 fn age_of(checkpoint: &CheckpointView, now: Now) -> Duration {
     Duration::from_millis(now.wall.millis_after(checkpoint.taken_at).max(0) as u64)
 }
 
 /// Why a region costs its uplink the full traffic, although the settings of some of its gateways say that it is metered.
 fn not_metered(view: &View, region: &RegionView) -> Option<String> {
-    let members = view.members.iter().filter(|member| member.region == region.id && member.liveness != Liveness::Left);
+    let members = view
+        .members
+        .iter()
+        .filter(|member| member.region == region.id && member.liveness != Liveness::Left && member.entries > 0);
     let (with, without): (Vec<&MemberView>, Vec<&MemberView>) = members.partition(|member| member.wants_metered);
     let names: Vec<&str> = without.iter().map(|member| member.node.as_str()).collect();
     let why = match () {
@@ -228,13 +310,18 @@ fn is_gone(view: &View, voter: &Voter) -> bool {
 }
 
 /// Whether the region bears the loss of another voter, and what is odd about rules.
-pub(crate) fn notes(view: &View) -> Vec<String> {
+pub(crate) fn notes(node: &NodeHandle, view: &View) -> Vec<String> {
     let voters = &view.group.voters;
     let there: Vec<&str> =
         voters.iter().filter(|voter| !is_gone(view, voter)).map(|voter| voter.node.as_str()).collect();
     let is_last = voters.len() > 1 && there.len() == voters.len() / 2 + 1;
     let note = || format!("no more voter may fail: without one of {} nothing is checkpointed", there.join(", "));
-    is_last.then(note).into_iter().chain(Reports::of(view).findings().notes).collect()
+    is_last
+        .then(note)
+        .into_iter()
+        .chain(fragile_top(view, &node.params().initial_voters))
+        .chain(Reports::of(view).findings().notes)
+        .collect()
 }
 
 /// Whether others than this machine's own programs can change the cluster, and what to do about it.
@@ -251,25 +338,6 @@ fn of_others(node: &NodeHandle, view: &View) -> Vec<String> {
     let own = &node.params().node;
     let there = view.members.iter().filter(|member| member.node != *own && member.liveness != Liveness::Left);
     there.flat_map(|member| member.ails.iter().map(|reason| format!("{}: {reason}", member.node))).collect()
-}
-
-/// Whether this gateway knows gateways of other regions, and hears none of them.
-fn is_cut_off(node: &NodeHandle, view: &View) -> bool {
-    if view.metered {
-        return view.regions.iter().any(|region| region.id == node.params().region && region.uplink.is_none());
-    }
-    let is_abroad = |member: &&MemberView| {
-        member.region != node.params().region && view.regions.iter().any(|region| region.id == member.region)
-    };
-    let abroad = || view.members.iter().filter(is_abroad).filter(|member| member.liveness != Liveness::Left);
-    // A gateway to which nobody here has a link may go on counting as alive.
-    let is_heard = |member: &MemberView| member.liveness == Liveness::Alive && member.last_heard.is_some();
-    let lost = abroad().filter(|member| member.liveness != Liveness::Alive).count();
-    let leader = view.top.as_ref().and_then(|top| top.leader.as_ref());
-    let leads = |member: &MemberView| Some(&member.node) == leader && member.liveness == Liveness::Alive;
-    let is_top_lost = !view.members.iter().any(leads);
-    abroad().any(|member| member.liveness == Liveness::Dead)
-        && (lost == abroad().count() || (2 * lost > abroad().count() && is_top_lost && !abroad().any(is_heard)))
 }
 
 #[cfg(test)]

@@ -43,6 +43,11 @@ impl Troubles {
         self.lock().remove(trouble);
     }
 
+    /// Clears the problems that would last until their task ends them, since those tasks were stopped.
+    pub(crate) fn clear_ongoing(&self, is_stopped: impl Fn(&str) -> bool) {
+        self.lock().retain(|name, (shown, _)| shown.end != Mono::NEVER || !is_stopped(name));
+    }
+
     /// A sentence for each output that has not sent for long.
     pub fn reasons(&self, now: Mono) -> Vec<String> {
         let troubles = self.lock();

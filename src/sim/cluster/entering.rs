@@ -202,7 +202,7 @@ impl Cluster {
         let victim = self.members[rng.below(self.members.len())].key;
         let mut lines = node.roster().removing([victim], by, now);
         lines.push((thief(), Line::new(Grant::Gateway(Assignment { node: by.clone(), region: None }), by, now)));
-        let message = AccessMessage::Roster(RosterMessage { fingerprint: None, lines });
+        let message = AccessMessage::Roster(RosterMessage { hub_time: None, fingerprint: None, lines });
         for link in self.net.links_of(m) {
             self.send(m, link, message.clone().into(), false);
         }

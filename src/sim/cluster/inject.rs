@@ -142,6 +142,7 @@ impl Cluster {
                 }
                 may
             }
+            Fault::Wipe if self.plan.scenario.recovery => self.wipe_last_region(rng),
             Fault::Wipe => {
                 let may = self.may_lose(m);
                 if may {

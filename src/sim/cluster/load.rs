@@ -90,6 +90,7 @@ impl Cluster {
         }
         self.schedule_put();
         let m = self.rng.below(self.members.len());
+        self.recover_last_region();
         let first = self.rng.below(CLIENT_CHANNELS);
         let count = 1 + self.rng.below(2);
         let channels: Vec<Channel> = (first..first + count)
@@ -151,7 +152,7 @@ impl Cluster {
         self.next_request
     }
 
-    fn ask(&mut self, m: usize, id: u64, command: Command) {
+    pub(super) fn ask(&mut self, m: usize, id: u64, command: Command) {
         self.step(m, Event::Asked { request: RequestId(id), command });
     }
 

@@ -17,6 +17,7 @@ mod past;
 mod alarms;
 mod turns;
 mod queries;
+mod recovery;
 mod entering;
 mod equal;
 mod phases;

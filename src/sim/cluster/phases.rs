@@ -29,6 +29,7 @@ impl Cluster {
     pub(super) fn on_look(&mut self) {
         if matches!(self.phase, Phase::Quorum | Phase::Healed) {
             self.rekey_stranded();
+            self.recover_last_region();
         }
         match self.phase {
             Phase::Faults => {

@@ -308,6 +308,15 @@ impl ModelNode {
         })
     }
 
+    /// The gateway learns that the top has begun epoch 1 with this voter.
+    pub fn enter_epoch(&self, registry: &mut Registry, voter: u8) -> StepResult {
+        let region = registry.region_of(voter);
+        let voter = registry.voters[voter as usize].clone();
+        let taken_at = Stamp { time: Hlc::ZERO, node: voter.node.clone() };
+        let first = Document::first_of_epoch(&region, 1, voter, registry.first(), taken_at);
+        self.act(registry, None, |machine, cx, known| machine.group_mut(cx).enter_epoch(cx, known, first))
+    }
+
     /// Proposes the next checkpoint.
     pub fn propose(&self, registry: &mut Registry) -> StepResult {
         let snapshot = self.snapshot();

@@ -61,6 +61,8 @@ pub struct Bounds {
     pub removals: u8,
     /// How often a region may get another leader on one path.
     pub region_leaders: u8,
+    /// Whether the top may begin a new epoch with any gateway as its voter, at any step and even if all voters still run.
+    pub recovery: bool,
     /// Most steps on one path.
     pub depth: u32,
     /// Number of states after which the search stops, complete or not.
@@ -74,7 +76,9 @@ pub enum BoundsError {
     #[error("several regions have at most 3 voters each, and {0} were asked for")]
     Voters(usize),
     /// The voters of the top follow from those of the regions, which the model leaves out.
-    #[error("voters change only in a model of one region: with several, additions and removals must be 0")]
+    #[error(
+        "voters change only in a model of one region: with several, additions and removals must be 0, without recovery"
+    )]
     Changes,
     /// A relay forgets a question after one step, so an answer that waits for a disk would be lost.
     #[error("with several regions every write is durable at once: late writes must be 0")]
@@ -89,7 +93,7 @@ impl Bounds {
     pub fn check(&self) -> Result<(), BoundsError> {
         match self.regions > 1 {
             true if self.voters > 3 => Err(BoundsError::Voters(self.voters)),
-            true if self.additions + self.removals > 0 => Err(BoundsError::Changes),
+            true if self.additions + self.removals > 0 || self.recovery => Err(BoundsError::Changes),
             true if self.late_writes > 0 => Err(BoundsError::LateWrites),
             _ => Ok(()),
         }

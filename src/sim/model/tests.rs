@@ -13,6 +13,7 @@ fn small() -> Bounds {
         additions: 0,
         removals: 0,
         region_leaders: 0,
+        recovery: false,
         depth: 500,
         states: 200_000,
     }
@@ -47,6 +48,11 @@ fn voters_that_come_and_voters_that_go_are_walked_to_the_end() {
 #[test]
 fn five_voters_are_walked_under_all_their_renamings() {
     walked(&Bounds { voters: 5, checkpoints: 0, ..small() }, &["elections", "commits"]);
+}
+
+#[test]
+fn a_new_epoch_beside_voters_that_still_run_forks_no_ledger() {
+    walked(&Bounds { recovery: true, checkpoints: 0, ..small() }, &["epochs", "elections", "commits"]);
 }
 
 fn top() -> Bounds {

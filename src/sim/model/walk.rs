@@ -59,6 +59,8 @@ enum Step {
     LeadRegion,
     /// The gateway stops leading its region.
     LoseRegion,
+    /// The gateway enters a new epoch that has this voter.
+    EnterEpoch(u8),
 }
 
 /// Result of a step. A step that writes has two results: in one the write is durable at once, in the other one later.
@@ -173,10 +175,18 @@ impl<'a> Walk<'a> {
         let member = self.member(state, place);
         let mut steps = Vec::new();
         let (hard, leads, spent) = (member.group().hard(), member.group().is_leader(), state.spent);
-        if hard.term.get() < self.bounds.terms && member.group().is_voter() && member.leads() {
+        // Terms and checkpoints are limited in each epoch.
+        let in_epoch = |number: u64| number - Index(number).epoch_start().get();
+        if self.bounds.recovery && hard.accepted.index.epoch() == 0 {
+            match self.voter_of_epoch(state) {
+                Some(voter) => steps.push(Step::EnterEpoch(voter)),
+                None => steps.extend((0..state.members.len() as u8).map(Step::EnterEpoch)),
+            }
+        }
+        if in_epoch(hard.term.get()) < self.bounds.terms && member.group().is_voter() && member.leads() {
             steps.push(Step::TimeOut);
         }
-        if leads && member.group().is_settled() && hard.accepted.index.get() < self.bounds.checkpoints {
+        if leads && member.group().is_settled() && in_epoch(hard.accepted.index.get()) < self.bounds.checkpoints {
             steps.push(Step::Propose);
             let voters = member.group().voters();
             if spent.removals < self.bounds.removals && voters.len() > 2 {
@@ -208,6 +218,13 @@ impl<'a> Walk<'a> {
         let heard = state.sent.iter().filter(|sent| self.registry.parcels[**sent as usize].to == place);
         steps.extend(heard.map(|sent| Step::Hear(*sent)));
         steps
+    }
+
+    /// The voter that the top has chosen for the new epoch, once any gateway has learned of it.
+    fn voter_of_epoch(&self, state: &State) -> Option<u8> {
+        let (_, first) =
+            self.histories[state.history as usize].0.committed.iter().find(|(index, _)| index.epoch() > 0)?;
+        self.registry.place(&self.registry.document(first).header().proposer)
     }
 
     /// Takes a step, checks it, and gives every new state to `found`.
@@ -282,6 +299,7 @@ impl<'a> Walk<'a> {
         match step {
             Step::Remove(_) => count("removals"),
             Step::Crash => count("crashes"),
+            Step::EnterEpoch(_) => count("epochs"),
             Step::LeadRegion => count("region leaders"),
             _ => {}
         }
@@ -307,6 +325,7 @@ impl<'a> Walk<'a> {
             Step::Crash => 3,
             Step::LeadRegion => 4,
             Step::LoseRegion => 5,
+            Step::EnterEpoch(voter) => 19 + u32::from(voter),
             Step::Remove(voter) => 6 + u32::from(voter),
             Step::Add => unreachable!("the result depends on other gateways too"),
         };
@@ -320,6 +339,7 @@ impl<'a> Walk<'a> {
             Step::Propose => member.propose(registry),
             Step::Remove(voter) => member.remove(registry, voter),
             Step::Sync => member.sync(registry),
+            Step::EnterEpoch(voter) => member.enter_epoch(registry, voter),
             Step::LeadRegion => member.lead_region(registry, true),
             Step::LoseRegion => member.lead_region(registry, false),
             Step::Crash => {
@@ -464,6 +484,9 @@ impl<'a> Walk<'a> {
         };
         match is_quorum(&voters, voted) {
             _ if !member.leads() => Err(format!("n{place} leads in term {term} and does not lead its region")),
+            _ if Index(term.get()).epoch() != member.group().hard().accepted.index.epoch() => {
+                Err(format!("n{place} leads in term {term} with the voters of another epoch"))
+            }
             true => Ok(()),
             false => Err(format!("n{place} leads in term {term} without the durable votes of a quorum")),
         }
@@ -518,7 +541,8 @@ impl<'a> Walk<'a> {
                     let place = self.registry.place(&voter.node).expect("every voter takes part");
                     self.durable(state, place).accepted.pair() >= (*term, position.index)
                 };
-                if !is_quorum(&voters, holds) {
+                let is_by_top = position.index.epoch() > 0 && position.index == position.index.epoch_start();
+                if !is_by_top && !is_quorum(&voters, holds) {
                     return Err(format!("{} is committed in term {term}, and not durable on a quorum", position.index));
                 }
                 history.committed.push((position.index, position.hash));
@@ -547,6 +571,7 @@ impl<'a> Walk<'a> {
                 Step::Sync => "has its oldest write on disk".to_owned(),
                 Step::LeadRegion => "becomes leader of its region".to_owned(),
                 Step::LoseRegion => "stops leading its region".to_owned(),
+                Step::EnterEpoch(voter) => format!("enters the epoch in which n{voter} votes"),
                 Step::Crash => "crashes and starts again".to_owned(),
             };
             let late = if link.late { "; the write is not durable yet" } else { "" };

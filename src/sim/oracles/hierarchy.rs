@@ -97,6 +97,16 @@ impl Hierarchy {
         Err(format!("{} leads {group} in term {term} without a quorum of votes by {voters:?}", actor.voter.node))
     }
 
+    /// A gateway takes this document for the first of an epoch, which a committed global document must have.
+    pub(super) fn begins_epoch(&self, region: &RegionId, first: Hash, ledger: &Ledger) -> OracleResult {
+        let mut committed =
+            self.documents.values().filter(|it| ledger.is_committed(&GroupId::Top, it.header().index, it.hash()));
+        if committed.any(|global| global.epoch_document(region).is_some_and(|named| named.hash() == first)) {
+            return Ok(());
+        }
+        Err(format!("{region} begins an epoch with {first:?}, which the top has not committed"))
+    }
+
     /// A document became durable somewhere.
     ///
     /// # Errors
@@ -220,6 +230,7 @@ mod tests {
                 alarms: None,
                 rules: None,
                 genesis: None,
+                epochs: Default::default(),
                 metered: Default::default(),
             })
         };

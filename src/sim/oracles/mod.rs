@@ -242,7 +242,14 @@ impl Oracles {
         if by_oracle("C9 ledger", self.ledger.committed(group, at))? {
             return Ok(());
         }
-        by_oracle("C6 quorum", self.quorums.committed(group, at, |term| self.leaders.of(group, term)))?;
+        if let GroupId::Region(region) = group
+            && at.index.epoch() > 0
+            && at.index == at.index.epoch_start()
+        {
+            by_oracle("H17 epochs", self.hierarchy.begins_epoch(region, at.hash, &self.ledger))?;
+        } else {
+            by_oracle("C6 quorum", self.quorums.committed(group, at, |term| self.leaders.of(group, term)))?;
+        }
         self.reads.committed(group, at);
         self.quorums.known(&at.hash).map_or(Ok(()), |document| by_oracle("W3 alarms", self.alarms.committed(document)))
     }
@@ -308,6 +315,7 @@ pub(crate) mod samples {
             alarms: None,
             rules: None,
             genesis: None,
+            epochs: Default::default(),
             metered: Default::default(),
         })
     }

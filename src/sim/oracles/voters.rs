@@ -51,6 +51,11 @@ impl Configurations {
         if self.documents.insert(document.hash(), document.clone()).is_some() {
             return Ok(());
         }
+        // The top gives an epoch any voters (H17).
+        let index = document.header().index;
+        if index.epoch() > 0 && index == index.epoch_start() {
+            return Ok(());
+        }
         let group = document.header().group.clone();
         let Some(parent) = document.header().parent.and_then(|parent| self.documents.get(&parent)) else {
             return Ok(());
@@ -61,11 +66,9 @@ impl Configurations {
         let (Some(old), Some(new)) = (voters(parent, &group), voters(document, &group)) else { return Ok(()) };
         let removed = &document.header().removed;
         if let Some(voter) = new.iter().find(|voter| removed.contains(*voter) && !old.contains(voter)) {
-            let index = document.header().index;
             return Err(format!("{voter:?} was removed by an operator and votes again at {index} of {group}"));
         }
         if old != new && !always_intersect(&old, &new) {
-            let index = document.header().index;
             return Err(format!(
                 "quorums of {old:?} and of {new:?}, its successor at {index} of {group}, can have no voter in common"
             ));

@@ -188,7 +188,11 @@ async fn walk(cx: &Context, chain: &mut Chain, bodies: bool, group: &Group) -> R
     let Some(top) = newest.checkpoints.first().map(|row| row.index) else { return Ok(Ok(())) };
     let progress = Progress::new();
     let mut regions = Regions::new(&client);
-    let mut next = 0;
+    let first = Index(top).epoch_start().get();
+    if first > 0 {
+        eprintln!("this region was recovered: its ledger is verified from checkpoint {first} on");
+    }
+    let mut next = first;
     while next <= top {
         let to = (next + PAGE - 1).min(top);
         let page: Checkpoints =
@@ -197,8 +201,9 @@ async fn walk(cx: &Context, chain: &mut Chain, bodies: bool, group: &Group) -> R
             if let Err(why) = check(&client, &mut regions, chain, row, bodies).await? {
                 return Ok(Err(why));
             }
-            let done = row.index + 1;
-            progress.show(&format!("verifying {} {done} of {}", bar(done, top + 1), top + 1));
+            let done = row.index + 1 - first;
+            let all = top + 1 - first;
+            progress.show(&format!("verifying {} {done} of {all}", bar(done, all)));
         }
         next = to + 1;
     }

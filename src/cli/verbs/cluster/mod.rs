@@ -61,7 +61,7 @@ enum ClusterVerb {
 pub struct ClusterName {
     /// Name of a cluster on this machine [default: the current one]
     #[arg(long)]
-    name: Option<String>,
+    pub(super) name: Option<String>,
 }
 
 pub fn run(cx: &Context, args: ClusterArgs) -> Result<(), CliError> {

@@ -1,30 +1,37 @@
 //! `sensorctl cluster recover`: a new cluster from an old checkpoint, when a majority of disks is gone.
 
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
 use clap::Args;
 
-use crate::backup_file;
+use crate::backup_file::{self, Contents};
 use crate::context::Context;
 use crate::error::{CliError, Kind, chain};
-use crate::local::process;
+use crate::local::{keys, process};
 use crate::print::time;
 use crate::verbs::cluster::ClusterName;
+use crate::verbs::restore::history::Part;
+use sensorctl_core::access::USES_MAX;
 use sensorctl_core::hard_state::Record;
-use sensorctl_core::id::{GroupId, Index, PersistSeq, StoreId, Voter};
-use sensorctl_core::keeping::Keep;
-use sensorctl_core::ledger::body::Body;
+use sensorctl_core::id::{GroupId, Index, PersistSeq, StoreId};
+use sensorctl_core::roster::{Assignment, Grant, Line, Roster};
+use sensorctl_runtime::access::{Identity, seed};
+use sensorctl_runtime::clock::Clock;
+
 use sensorctl_core::ledger::document::Document;
-use sensorctl_runtime::history::{self, History};
-use sensorctl_runtime::storage::{Depth, Recovery, Storage, hash_prefix};
+
+use sensorctl_runtime::storage::{Recovery, Storage, hash_prefix};
 use sensorctl_shell::api::{hash_or_index, rfc3339};
 use sensorctl_shell::config::{NodeConfig, Overrides};
+
+const LATEST: &str = "latest";
+/// A recovered gateway gets a new store, so no chain of the history is its own.
+const NO_STORE: StoreId = StoreId(0);
 
 #[derive(Args)]
 pub struct RecoverArgs {
     /// Checkpoint to begin with: its index or hash in this gateway's ledger, or a file
-    #[arg(long, value_name = "INDEX|FILE")]
+    #[arg(long, value_name = "INDEX|FILE", default_value = LATEST)]
     from: String,
     /// Gateway of a cluster on this machine whose disk is used [default: the first that has one]
     #[arg(long, value_name = "ID", conflicts_with = "config")]
@@ -42,12 +49,13 @@ pub fn from_file(cx: &Context, file: &Path, config: Option<PathBuf>, named: Clus
 }
 
 pub fn run(cx: &Context, args: RecoverArgs) -> Result<(), CliError> {
-    let load = |path: &Path| {
-        NodeConfig::load(path, &Overrides::default()).map_err(|error| CliError::new(Kind::Config, error.to_string()))
-    };
+    let file = Path::new(&args.from);
+    let contents = file.is_file().then(|| backup_file::read_file(file, |_, _| Ok(())));
+    let contents = contents.transpose().map_err(|why| CliError::failed(format!("{}: {why}", args.from)))?;
     if let Some(path) = &args.config {
-        recover(&load(path)?, &args.from)?;
-        eprintln!("start this node now, then every other one on an empty data directory: they join it as observers");
+        let roster = recover(&load(path)?, &args.from, contents.as_ref())?;
+        eprintln!("start this gateway now");
+        say_how_others_return(&roster);
         return Ok(());
     }
     let cluster = cx.local_cluster(args.named.name.as_deref())?;
@@ -65,38 +73,111 @@ pub fn run(cx: &Context, args: RecoverArgs) -> Result<(), CliError> {
             .or_else(|| cluster.nodes.first().filter(|_| Path::new(&args.from).is_file()))
             .ok_or_else(|| CliError::failed("no node of this cluster has a store left"))?,
     };
-    recover(&load(&survivor.config_file())?, &args.from)?;
+    for region in contents.iter().flat_map(|contents| &contents.regions) {
+        if let Some(node) =
+            cluster.nodes.iter().find(|node| node.region == region.as_str() && node.region != survivor.region)
+        {
+            Part { file, region: Some(region) }.restore(&load(&node.config_file())?, NO_STORE)?;
+        }
+    }
+    let roster = recover(&load(&survivor.config_file())?, &args.from, contents.as_ref())?;
     for node in cluster.nodes.iter().filter(|node| node.id != survivor.id) {
         let dir = node.dir.join("data");
         if let Some(aside) = Storage::set_aside(&dir)? {
             eprintln!("{}: its store of the old cluster is kept as {}", node.id, aside.display());
         }
     }
-    eprintln!("`sensorctl cluster start --name {}` starts the new cluster", cluster.name);
+    eprintln!("`sensorctl cluster start --name {} --detach` starts the new cluster", cluster.name);
+    if cluster.is_part_of_fleet() {
+        say_how_others_return(&roster);
+    }
     Ok(())
 }
 
-fn recover(config: &NodeConfig, from: &str) -> Result<(), CliError> {
-    let dir = config.data_dir.as_ref().ok_or_else(|| CliError::usage("this node keeps nothing on disk"))?;
+pub(crate) fn load(path: &Path) -> Result<NodeConfig, CliError> {
+    NodeConfig::load(path, &Overrides::default()).map_err(|error| CliError::new(Kind::Config, error.to_string()))
+}
+
+pub(crate) fn data_dir(config: &NodeConfig) -> Result<&Path, CliError> {
+    config.data_dir.as_deref().ok_or_else(|| CliError::usage("this node keeps nothing on disk"))
+}
+
+fn say_how_others_return(roster: &Roster) {
+    if !roster.is_closed() {
+        eprintln!(
+            "then move store.redb aside in the data directory of each other gateway, and start it; its history stays"
+        );
+        return;
+    }
+    let others = roster.members().len().saturating_sub(1).min(USES_MAX as usize);
+    if others > 0 {
+        eprintln!("then `sensorctl token gateway --uses {others} --for 7d` prints a line for the other gateways");
+        eprintln!("run it with --rejoin on each that has its disk: it keeps its name, region and history");
+    }
+}
+
+/// The roster of the new cluster: all that the disk and the backup know, with this gateway's present key.
+fn roster_of(config: &NodeConfig, mut roster: Roster, contents: Option<&Contents>) -> Result<Roster, CliError> {
+    let dir = data_dir(config)?;
+    roster.merge(seed::read(dir)?.into_lines());
+    if let Some(backup) = contents.and_then(|contents| contents.roster.as_ref()) {
+        roster.merge(backup.lines.clone());
+    }
+    if !roster.is_closed() {
+        return Ok(roster);
+    }
+    let key = Identity::open(dir).map_err(|error| CliError::failed(chain(&error)))?.key();
+    let node = &config.params.node;
+    if roster.mentions(&key) && roster.gateway(&key).is_none() {
+        return Err(CliError::failed(format!("the key of {node} was removed from the cluster"))
+            .hint("restore on another gateway, or on a new data directory"));
+    }
+    let now = Clock::default().now().wall;
+    let mut changes = roster.removing(roster.keys_of(node).filter(|other| *other != key), node, now);
+    if !roster.mentions(&key) {
+        changes.push((key, Line::new(Grant::Gateway(Assignment { node: node.clone(), region: None }), node, now)));
+    }
+    roster.merge(changes);
+    keys::write(dir, &roster)?;
+    Ok(roster)
+}
+
+/// Makes the gateway the only voter of a new cluster, and returns the roster of that. `contents` are those of the file `from`.
+fn recover(config: &NodeConfig, from: &str, contents: Option<&Contents>) -> Result<Roster, CliError> {
+    let region = &config.params.region;
+    if contents.is_some_and(|contents| contents.regions.contains(region)) {
+        return Err(CliError::usage(format!(
+            "{from} was made in another region, and has only the history of {region}"
+        ))
+        .hint(format!("`sensorctl restore {from} --history-only` adds that to this gateway")));
+    }
+    let dir = data_dir(config)?;
     let opened = Storage::open(dir).map_err(|error| CliError::failed(chain(&error)))?;
     if let Some((aside, why)) = &opened.set_aside {
         let message =
             format!("the store in {} is corrupt ({why}) and was set aside as {}", dir.display(), aside.display());
         return Err(CliError::failed(message).hint("recover on another node, or from an exported file"));
     }
-    let (document, body) = find(&opened.storage, config, from)?;
+    let (document, body) = match contents {
+        Some(contents) => {
+            backup_file::read(&contents.checkpoint).map_err(|why| CliError::failed(format!("{from}: {why}")))?
+        }
+        None => (find(&opened.storage, config, from)?, None),
+    };
+    let part = Part { file: Path::new(from), region: None };
+    let blocks = if contents.is_some() { part.restore(config, NO_STORE)? } else { 0 };
     if let Some(body) = body {
         let kept = opened.storage.commit(vec![(PersistSeq(1), vec![Record::Body(body)])]);
         kept.map_err(|error| CliError::failed(chain(&error)))?;
     }
-    let blocks = restore_history(config, dir, Path::new(from))?;
+    let roster = roster_of(config, opened.recovered.roster, contents)?;
     let params = &config.params;
     let recovery = Recovery {
         cluster: &params.cluster,
         node: &params.node,
         region: &params.region,
         from: &document,
-        roster: opened.recovered.roster,
+        roster: roster.clone(),
     };
     let newest = opened.storage.newest(&GroupId::Region(params.region.clone())).ok().flatten();
     let done = opened
@@ -127,42 +208,25 @@ fn recover(config: &NodeConfig, from: &str) -> Result<(), CliError> {
     eprintln!("  POSSIBLY LOST: whatever the other nodes committed or wrote after it");
     eprintln!("  {} is its only voter; the leader adds others as they join", params.node);
     eprintln!("  the old store is kept as {}", done.set_aside.display());
-    Ok(())
-}
-
-/// Adds the history of a backup to that which the gateway holds. Returns the number of blocks that were new.
-fn restore_history(config: &NodeConfig, dir: &Path, file: &Path) -> Result<u64, CliError> {
-    let Some(bytes_max) = config.history_bytes_max.filter(|_| file.is_file()) else { return Ok(0) };
-    // The gateway gets a new store, so no chain is its own.
-    let nobody = Voter { node: config.params.node.clone(), store: StoreId(0) };
-    let (history, _) = History::open(Some(dir), &nobody, history::room(Some(dir), bytes_max), Depth::Disk);
-    let mut blocks = 0;
-    let keep = |mut item| {
-        if let Keep::Block(block) = &mut item {
-            if let Some(held) = history.block(&block.chain(), block.header.number) {
-                if held.payload.is_some() || block.payload.is_none() {
-                    return Ok(());
-                }
-                Arc::make_mut(block).covers = held.covers;
-            }
-            blocks += 1;
-        }
-        history.keep(&[item])
-    };
-    backup_file::read_file(file, keep)
-        .map_err(|why| CliError::failed(format!("the history is not restored: {why}")))?;
-    Ok(blocks)
-}
-
-fn find(storage: &Storage, config: &NodeConfig, from: &str) -> Result<(Document, Option<Body>), CliError> {
-    let path = Path::new(from);
-    if path.is_file() {
-        let read = backup_file::read_file(path, |_| Ok(())).and_then(|text| backup_file::read(&text));
-        return read.map_err(|why| CliError::failed(format!("{from}: {why}")));
+    if roster.is_closed() {
+        eprintln!("  the cluster is closed; remove again what was removed after the checkpoint");
+    } else if contents.is_some_and(|contents| contents.roster.is_none()) {
+        eprintln!(
+            "  OPEN: the file has no roster, so any machine that reaches the cluster can join it, and no token counts"
+        );
+        eprintln!("  if it was closed before, run `sensorctl secure` as soon as it runs");
     }
+    Ok(roster)
+}
+
+fn find(storage: &Storage, config: &NodeConfig, from: &str) -> Result<Document, CliError> {
     let group = GroupId::Region(config.params.region.clone());
     let failed = |error: sensorctl_runtime::storage::ReadError| CliError::failed(chain(&error));
     let hash = match hash_or_index(from) {
+        _ if from == LATEST => {
+            let newest = storage.newest(&group).map_err(failed)?;
+            newest.ok_or_else(|| CliError::failed(format!("{} holds no checkpoint", config.params.node)))?.hash
+        }
         Ok(Ok(hash)) => hash,
         Ok(Err(index)) => position(storage, &group, index)?,
         Err(_) => {
@@ -171,7 +235,7 @@ fn find(storage: &Storage, config: &NodeConfig, from: &str) -> Result<(Document,
         }
     };
     let missing = || CliError::failed(format!("checkpoint {from} is not held by {}", config.params.node));
-    Ok((storage.document(&hash).map_err(failed)?.ok_or_else(missing)?, None))
+    storage.document(&hash).map_err(failed)?.ok_or_else(missing)
 }
 
 fn position(storage: &Storage, group: &GroupId, index: Index) -> Result<sensorctl_core::id::Hash, CliError> {

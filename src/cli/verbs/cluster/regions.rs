@@ -1,5 +1,6 @@
 //! `sensorctl cluster grow`, `add-region` and `remove-region`: regions of a running cluster.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use clap::Args;
@@ -185,18 +186,36 @@ async fn take_out(client: &Client, region: &str) -> Result<(), CliError> {
     Ok(asked.map(|_| ())?)
 }
 
+/// The gateways of a region, also silent ones. The one that answers comes last, since it reaches nobody without its key.
+async fn gateways_of(client: &Client, region: &str) -> Result<Vec<String>, CliError> {
+    let status: Status = client.get("/v1/status", COMMIT_TIMEOUT).await?;
+    let is_shown_there =
+        |id: &str| status.nodes.iter().any(|node| node.id == id && node.region == region && node.voter);
+    let mut gateways = remove::roster(client).await?;
+    gateways.retain(|gateway| gateway.region.as_deref() == Some(region) || is_shown_there(&gateway.id));
+    gateways.sort_by_key(|gateway| gateway.id == status.answered_by);
+    Ok(gateways.into_iter().map(|gateway| gateway.id).collect())
+}
+
 pub async fn remove(cx: &Context, args: RemoveRegionArgs) -> Result<(), CliError> {
     let region = &args.region;
     let client = any_client(cx, &args.named)?;
+    let gateways = gateways_of(&client, region).await?;
     take_out(&client, region).await?;
     let name = args.named.name.as_deref();
     if cx.is_elsewhere(name)? || cx.local_cluster(name)?.is_part_of_fleet() {
+        for gateway in &gateways {
+            remove::keep_out(&client, gateway).await?;
+        }
         eprintln!("region {region} is removed; stop its gateways on their machines");
         return Ok(());
     }
     let mut cluster = cx.local_cluster(args.named.name.as_deref())?;
     let nodes: Vec<&LocalNode> = cluster.nodes.iter().filter(|node| node.region == *region).collect();
     process::stop(&nodes).await;
+    for gateway in gateways.iter().chain(nodes.iter().map(|node| &node.id)).collect::<BTreeSet<_>>() {
+        remove::keep_out(&client, gateway).await?;
+    }
     let data = remove::drop_nodes(cx, &mut cluster, |node| node.region == *region)?;
     eprintln!("region {region} is removed, and its {} gateways are stopped", data.len());
     if !data.is_empty() {

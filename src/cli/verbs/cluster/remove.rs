@@ -18,7 +18,7 @@ use crate::print::output::printable;
 use crate::verbs::cluster::ClusterName;
 use crate::verbs::cluster::nodes::must_run_as_processes;
 use crate::verbs::status;
-use sensorctl_shell::api::model::{NodeStatus, Status};
+use sensorctl_shell::api::model::{GatewayKey, GatewayKeys, NodeStatus, Status};
 
 /// How long a change of voters may take.
 const VOTERS_TIMEOUT: Duration = Duration::from_secs(65);
@@ -64,7 +64,8 @@ pub async fn run(cx: &Context, args: RemoveArgs) -> Result<(), CliError> {
 /// Removes a gateway whose program this machine cannot stop.
 async fn elsewhere(client: &Client, id: &str) -> Result<(), CliError> {
     let status: Status = client.get("/v1/status", GONE_TIMEOUT).await?;
-    if !status.nodes.iter().any(|node| node.id == id) {
+    let is_on_roster = roster(client).await?.iter().any(|gateway| gateway.id == id);
+    if !is_on_roster && !status.nodes.iter().any(|node| node.id == id) {
         let names: Vec<&str> = status.nodes.iter().map(|node| node.id.as_str()).collect();
         return Err(CliError::usage(format!("cluster {} has no gateway {id}", status.cluster.name))
             .hint(format!("gateways: {}", names.join(", "))));
@@ -82,10 +83,59 @@ async fn elsewhere(client: &Client, id: &str) -> Result<(), CliError> {
             CliError::failed(format!("{id} still runs, at {api}")).hint("stop its program on its machine first")
         );
     }
+    if is_on_roster {
+        return remove_member(client, &status, id).await;
+    }
     take_vote(client, id).await?;
-    keep_out(client, id).await?;
     forget(client, id).await?;
     until_led(client, id).await?;
+    eprintln!("{id} is removed, with its readings");
+    Ok(())
+}
+
+/// The gateways of a closed cluster; none of an open one.
+pub(super) async fn roster(client: &Client) -> Result<Vec<GatewayKey>, CliError> {
+    let roster = client.get_if_known::<GatewayKeys>("/v1/roster", GONE_TIMEOUT).await?;
+    Ok(roster.filter(|roster| roster.closed).map(|roster| roster.gateways).unwrap_or_default())
+}
+
+/// Removes a gateway of a closed cluster. Its key goes also if no leader can take its vote.
+async fn remove_member(client: &Client, status: &Status, id: &str) -> Result<(), CliError> {
+    let region_of = |name: &str| {
+        let node = status.nodes.iter().find(|node| node.id == name)?;
+        status.regions.iter().find(|region| region.id == node.region)
+    };
+    let region = region_of(id);
+    let is_local = region == region_of(&status.answered_by);
+    let has_majority = region.is_some_and(|region| 2 * region.voters_alive > region.voters);
+    let is_alive = status.nodes.iter().any(|node| node.id == id && node.liveness == "alive");
+    // The others may need its answer to commit that it votes no more.
+    if let Some(region) = region
+        && has_majority
+        && is_alive
+        && (region.voters > 1 || is_local)
+    {
+        let asked = if is_local { client.clone() } else { client.of_region(status, &region.id) };
+        let taken = take_vote(&asked, id).await;
+
+        // A stolen gateway of a site may refuse.
+        if is_local {
+            taken?;
+        }
+    }
+    keep_out(client, id).await?;
+    if is_local && !has_majority {
+        eprintln!("{id} is shut out; its vote and readings stay while its region has no majority");
+        return Ok(());
+    }
+    if is_local && !is_alive {
+        until_led(client, id).await?;
+        take_vote(client, id).await?;
+    }
+    forget(client, id).await?;
+    if status.leader.as_deref() == Some(id) {
+        until_led(client, id).await?;
+    }
     eprintln!("{id} is removed, with its readings");
     Ok(())
 }
@@ -102,14 +152,19 @@ async fn take_vote(client: &Client, id: &str) -> Result<(), CliError> {
 }
 
 /// Tells all gateways of a closed cluster to hang up on this one, and never to answer it again.
-async fn keep_out(client: &Client, id: &str) -> Result<(), CliError> {
+pub(super) async fn keep_out(client: &Client, id: &str) -> Result<(), CliError> {
     if !tokens::is_closed(client).await? {
         return Ok(());
     }
     let path = format!("/v1/gateways/{id}");
     // First, since the gateway that answers may be the one that is removed.
     let made = tokens::made_by(client, id).await?;
-    client.command::<serde_json::Value>(Method::DELETE, &path, None::<&()>, VOTERS_TIMEOUT).await?;
+    if let Err(error) =
+        client.try_command::<serde_json::Value>(Method::DELETE, &path, None::<&()>, VOTERS_TIMEOUT).await
+        && !error.is("not_found")
+    {
+        return Err(error.into());
+    }
     // Its tokens for gateways end with it. Programs may depend on the others.
     let kept: Vec<String> =
         made.iter().filter(|row| row.may != "join").map(|row| format!("{} ({})", row.name, row.may)).collect();
@@ -131,6 +186,8 @@ pub async fn forget(client: &Client, id: &str) -> Result<(), CliError> {
             match asked {
                 // The gateway that is asked still takes it for alive.
                 Err(error) if error.is("refused") => {}
+                // Its readings have expired.
+                Err(error) if error.is("not_found") => return Ok(()),
                 other => return other.map(|_| ()).map_err(CliError::from),
             }
         }

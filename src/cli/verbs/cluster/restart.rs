@@ -9,14 +9,16 @@ use crate::client::home::{LocalCluster, LocalNode};
 use crate::client::{Client, Target};
 use crate::complete;
 use crate::context::Context;
-use crate::error::CliError;
+use crate::error::{CliError, Kind};
 use crate::local::process::run_node;
 use crate::local::{keys, process};
 use crate::print::output::duration_ms;
 use crate::print::progress::Progress;
 use crate::verbs::cluster::ClusterName;
+use crate::verbs::node::overrides;
 use crate::verbs::status;
 use sensorctl_runtime::clock::Clock;
+use sensorctl_shell::config::NodeConfig;
 
 /// How long the cluster may take until nothing is wrong, after each gateway.
 const HEALTHY_TIMEOUT: Duration = Duration::from_secs(60);
@@ -46,11 +48,16 @@ pub async fn run(cx: &Context, args: RestartArgs) -> Result<(), CliError> {
     }
     match &args.node_id {
         Some(id) => restart(&cluster, cluster.node(id)?, &args.set).await,
+        // The rest of a fleet may be unhealthy for reasons of its own.
+        None if cluster.is_part_of_fleet() && cluster.nodes.len() == 1 => {
+            restart(&cluster, &cluster.nodes[0], &args.set).await
+        }
         None => all(&cluster, &args.set).await,
     }
 }
 
 async fn restart(cluster: &LocalCluster, node: &LocalNode, set: &[String]) -> Result<(), CliError> {
+    check_file(node, set)?;
     process::stop(&[node]).await;
     let began = Clock::default().now().mono;
     keys::let_back(cluster, node).await?;
@@ -60,9 +67,17 @@ async fn restart(cluster: &LocalCluster, node: &LocalNode, set: &[String]) -> Re
     Ok(())
 }
 
+/// Fails if the gateway would not start with its file.
+fn check_file(node: &LocalNode, set: &[String]) -> Result<(), CliError> {
+    NodeConfig::load(&node.config_file(), &overrides(set)?).map(drop).map_err(|error| {
+        CliError::new(Kind::Config, error.to_string()).hint("nothing was stopped; correct the file, and run this again")
+    })
+}
+
 /// Those that do not run come first: with them missing, no other may stop. The leader comes last, so that it hands over
 /// once.
 async fn all(cluster: &LocalCluster, set: &[String]) -> Result<(), CliError> {
+    cluster.nodes.iter().try_for_each(|node| check_file(node, set))?;
     let running: Vec<&str> = process::running(cluster).iter().map(|(node, _)| node.id.as_str()).collect();
     let (up, down): (Vec<&LocalNode>, Vec<&LocalNode>) =
         cluster.nodes.iter().partition(|node| running.contains(&node.id.as_str()));

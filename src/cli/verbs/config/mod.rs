@@ -4,6 +4,7 @@ mod example;
 
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use serde::Serialize;
@@ -12,9 +13,13 @@ use crate::context::Context;
 use crate::error::{CliError, Kind};
 use crate::print::output;
 use crate::print::output::say;
+use crate::signals::wait_for;
 use crate::verbs::node::overrides;
+use sensorctl_shell::api::fleet::RunningConfig;
 use sensorctl_shell::config;
 use sensorctl_shell::config::{ConfigKind, NodeConfig, RawNode};
+
+const TIMEOUT: Duration = Duration::from_secs(15);
 
 #[derive(Args)]
 pub struct ConfigArgs {
@@ -37,6 +42,9 @@ enum ConfigVerb {
         /// A setting that wins over environment and file
         #[arg(long = "set", value_name = "SECTION.KEY=VALUE")]
         set: Vec<String>,
+        /// Show the settings with which a gateway is running; --node chooses it
+        #[arg(long, conflicts_with_all = ["file", "set"])]
+        running: bool,
     },
     /// List the example configurations, or write one
     Example(example::ExampleArgs),
@@ -75,21 +83,29 @@ pub fn run(cx: &Context, args: ConfigArgs) -> Result<(), CliError> {
     match args.verb {
         ConfigVerb::Check { files } => check(cx, &files),
         ConfigVerb::Example(args) => example::run(args),
-        ConfigVerb::Show { file, set } => {
+        ConfigVerb::Show { running: true, .. } => wait_for(async {
+            let running: RunningConfig = cx.client()?.get("/v1/config", TIMEOUT).await?;
+            show(cx, &running.toml)
+        }),
+        ConfigVerb::Show { file, set, .. } => {
             let text = match file {
                 None => RawNode::default().to_toml(),
                 Some(path) => NodeConfig::load(&path, &overrides(&set)?)
                     .map_err(|error| CliError::new(Kind::Config, error.to_string()))?
                     .to_toml_without_secrets(),
             };
-            if cx.format.is_for_people() {
-                return Ok(std::io::stdout().write_all(text.as_bytes())?);
-            }
-            let config = toml::from_str(&text).map_err(|error| CliError::because("our own settings", &error))?;
-            let shown = EffectiveConfig { schema: "sensorctl/config-show/v1", config };
-            output::print(cx.format, &shown, std::slice::from_ref(&shown), &[])
+            show(cx, &text)
         }
     }
+}
+
+fn show(cx: &Context, text: &str) -> Result<(), CliError> {
+    if cx.format.is_for_people() {
+        return Ok(std::io::stdout().write_all(text.as_bytes())?);
+    }
+    let config = toml::from_str(text).map_err(|error| CliError::because("our own settings", &error))?;
+    let shown = EffectiveConfig { schema: "sensorctl/config-show/v1", config };
+    output::print(cx.format, &shown, std::slice::from_ref(&shown), &[])
 }
 
 fn check(cx: &Context, files: &[PathBuf]) -> Result<(), CliError> {

@@ -39,7 +39,7 @@ pub async fn join(config: &NodeConfig) -> Result<bool, CliError> {
             .hint(format!("write {told:?}, or leave {path} out, and start again: the token still counts for it")));
     }
     // With its roster it is in: all else is there by then.
-    joined::write(dir, &welcome)
+    joined::write_with(dir, &welcome, token.metered)
         .map_err(|error| CliError::because(format!("cannot write {}", dir.display()), &error))?;
     keys::write(dir, &welcome.roster.into_iter().collect())?;
     info!(id = %welcome.node, cluster = welcome.cluster, "joined");

@@ -10,7 +10,7 @@ use sysinfo::Networks;
 use crate::client::{Client, Target};
 use crate::context::Context;
 use crate::error::CliError;
-use crate::local::keys::admin_for_owner;
+use crate::local::keys::{admin_for_owner, sites_without_vote};
 use crate::print::output::say;
 use crate::values;
 use crate::verbs::membership::host::Host;
@@ -58,12 +58,17 @@ pub async fn run(cx: &Context, args: InitArgs) -> Result<(), CliError> {
     let place = Assignment { node: args.name.clone(), region: None };
     let line = Line::new(Grant::Gateway(place), &args.name, Clock::new(0).now().wall);
     let welcome = Welcome {
+        cluster_id: None,
         cluster: args.cluster.clone(),
         node: args.name.clone(),
         region: args.region.clone(),
         peers: Vec::new(),
         voters: BTreeMap::from([(args.region, vec![args.name.clone()])]),
-        roster: vec![admin_for_owner(&args.name, line.at), (identity.key(), line)],
+        roster: vec![
+            admin_for_owner(&args.name, line.at),
+            sites_without_vote(&line.by, line.at),
+            (identity.key(), line),
+        ],
     };
     let node = Gateway { welcome, host, port: args.port, data, metered: false }.start(cx).await?;
     let client = Client::new(Target { addrs: vec![node.api.clone()], cluster: Some(args.cluster.clone()) });

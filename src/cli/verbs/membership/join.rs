@@ -1,5 +1,6 @@
 //! `sensorctl join`: brings this machine into a closed cluster.
 
+use std::net::IpAddr;
 use std::time::Duration;
 
 use clap::Args;
@@ -10,10 +11,10 @@ use crate::context::Context;
 use crate::error::CliError;
 use crate::print::time;
 use crate::verbs::membership::host::Host;
-use crate::verbs::membership::{Gateway, nursery, say_where};
+use crate::verbs::membership::{Gateway, nursery, rejoin, say_where};
 use crate::verbs::status;
 use sensorctl_core::id::{NodeId, RegionId};
-use sensorctl_core::roster::NotAdmitted;
+use sensorctl_core::roster::{NotAdmitted, Welcome};
 use sensorctl_runtime::access::{Identity, Kind, Token};
 use sensorctl_runtime::transport;
 use sensorctl_runtime::transport::JoinError;
@@ -45,6 +46,9 @@ pub struct JoinArgs {
     /// Port for other gateways [default: the first free one from 7401]
     #[arg(long, value_parser = clap::value_parser!(u16).range(1024..=60000))]
     port: Option<u16>,
+    /// Bring back the gateway that this machine has, with its name and history, as after a restore of the hub
+    #[arg(long, conflicts_with_all = ["region", "address", "port"])]
+    rejoin: bool,
 }
 
 pub async fn run(cx: &Context, args: JoinArgs) -> Result<(), CliError> {
@@ -60,16 +64,22 @@ pub async fn run(cx: &Context, args: JoinArgs) -> Result<(), CliError> {
     }
     let data = nursery(cx, &token.id().short())?;
     let identity = Identity::open(&data).map_err(|error| CliError::failed(error.to_string()))?;
-    let joined = transport::join(&token, args.name, args.region, &identity).await;
-    let (welcome, _, from) = joined.map_err(|error| refused(&error))?;
+    let (welcome, ip) = if args.rejoin {
+        ask_again(cx, &token, args.name, &identity, &data).await?
+    } else {
+        let joined = transport::join(&token, args.name, args.region, &identity).await;
+        let (welcome, _, from) = joined.map_err(|error| refused(&error))?;
+        (welcome, from.ip())
+    };
     let (name, node) = (welcome.cluster.clone(), welcome.node.clone());
-    let (host, region) = (args.address.unwrap_or(Host::Ip(from.ip())), welcome.region.clone());
+    let (host, region) = (args.address.unwrap_or(Host::Ip(ip)), welcome.region.clone());
     let own = Gateway { welcome, host, port: args.port, data, metered: token.metered }.start(cx).await?;
     let target = Target { addrs: vec![own.api.clone()], cluster: Some(name.clone()) };
     let others = |status: &Status| status.nodes.iter().filter(|other| other.id != *node.as_str()).count();
     let client = Client::new(target);
-    // The leader adds a region that is new.
-    let has_region = |status: &Status| status.regions.iter().any(|known| known.id == region.as_str());
+    // The leader adds a region that is new, and recovers one whose only gateway was replaced.
+    let has_region =
+        |status: &Status| status.regions.iter().any(|known| known.id == region.as_str() && known.leader.is_some());
     let status =
         until(&client, MEETS_WITHIN, |status| others(status) > 0 && status.leader.is_some() && has_region(status))
             .await?;
@@ -77,6 +87,29 @@ pub async fn run(cx: &Context, args: JoinArgs) -> Result<(), CliError> {
     println!("{node} is in {name}, with {others} {}", if others == 1 { "other" } else { "others" });
     say_where(&own);
     Ok(())
+}
+
+/// Asks for the gateway that this machine has. The new key in `nursery` is deleted if the old one still counts.
+async fn ask_again(
+    cx: &Context,
+    token: &Token,
+    name: Option<NodeId>,
+    new: &Identity,
+    nursery: &Path,
+) -> Result<(Welcome, IpAddr), CliError> {
+    let cluster = cx.local_cluster(None)?;
+    let node = match (name, &cluster.nodes[..]) {
+        (Some(name), _) => cluster.node(name.as_str())?,
+        (None, [only]) => only,
+        (None, _) => return Err(CliError::usage("this machine has several gateways").hint("choose one with --name")),
+    };
+    let old = Identity::open(&node.dir.join("data")).map_err(|error| CliError::failed(error.to_string()))?;
+    let answer = rejoin::ask(token, &rejoin::load(node)?.params, new, &old).await.map_err(|error| refused(&error))?;
+    if answer.keeps_key {
+        std::fs::remove_dir_all(nursery)?;
+        std::fs::create_dir(nursery)?;
+    }
+    Ok((answer.welcome, answer.ip))
 }
 
 /// Waits until the gateway's view of the cluster is like this.

@@ -8,9 +8,11 @@ mod host;
 pub mod init;
 pub mod join;
 pub mod rekey;
+pub(crate) mod rejoin;
 
 use std::net::{IpAddr, Ipv4Addr, TcpListener};
-use std::path::{Path, PathBuf};
+use std::num::NonZeroU16;
+use std::path::PathBuf;
 
 use toml::{Table, Value};
 
@@ -19,9 +21,11 @@ use crate::context::Context;
 use crate::error::{CliError, Kind};
 use crate::local::{files, keys, process};
 use crate::print::output::say;
+use crate::values;
 use crate::verbs::membership::host::Host;
-use sensorctl_core::id::NodeId;
+use sensorctl_core::id::{NodeId, RegionId};
 use sensorctl_core::roster::{Roster, Welcome};
+use sensorctl_shell::api::fleet::RosterBackup;
 use sensorctl_shell::config::cluster::{BASE_PORT, ClusterConfig, ClusterNode};
 use sensorctl_shell::config::sources::{SourceConfig, SystemSource};
 
@@ -47,15 +51,25 @@ struct Gateway {
 impl Gateway {
     /// Writes its files, starts it in the background and waits until it answers.
     async fn start(self, cx: &Context) -> Result<LocalNode, CliError> {
+        let name = &self.welcome.cluster;
+        let known = cx.home.clusters().contains(name).then(|| cx.home.cluster(name)).transpose()?;
+        let node = match known {
+            Some(cluster) if cluster.node(self.welcome.node.as_str()).is_ok() => {
+                rejoin::apply(cx, cluster, &self).await?
+            }
+            _ => self.install(cx)?,
+        };
+        process::run_node(&node, &[]).await?;
+        Ok(node)
+    }
+
+    /// Writes the files of a gateway that is new on this machine.
+    fn install(self, cx: &Context) -> Result<LocalNode, CliError> {
         let Self { welcome, host, port, data, metered } = self;
         let name = &welcome.cluster;
         // A second gateway on one machine belongs to the same cluster there.
         let known = cx.home.clusters().contains(name).then(|| cx.home.cluster(name)).transpose()?;
-        let same =
-            known.as_ref().and_then(|cluster| cluster.nodes.iter().find(|node| node.id == *welcome.node.as_str()));
-        if let Some(node) = same {
-            return rekey(node, &data, &welcome).await;
-        }
+
         let (listen, api) = free_ports(host.listens_on(), port)?;
         let mut config = match &known {
             Some(cluster) => files::config_of(cluster)?,
@@ -85,29 +99,29 @@ impl Gateway {
         cluster.nodes.push(node.clone());
         cx.home.save_cluster(&cluster)?;
         cx.home.make_current(name)?;
-        process::run_node(&node, &[]).await?;
         Ok(node)
     }
+}
+
+/// Writes the files of the gateway that has made a backup, with its former name and address.
+pub(super) fn install_from(cx: &Context, backup: &RosterBackup, region: RegionId) -> Result<(), CliError> {
+    let damaged = || CliError::failed("the backup names no valid cluster, gateway and address");
+    let cluster = values::cluster_name(&backup.cluster).map_err(|_| damaged())?;
+    let node = NodeId::new(&backup.node).map_err(|_| damaged())?;
+    let (host, port) = backup.addr.rsplit_once(':').ok_or_else(damaged)?;
+    let host = host.trim_matches(['[', ']']).parse().map_err(|_| damaged())?;
+    let port = Some(port.parse::<NonZeroU16>().map_err(|_| damaged())?.get());
+    let data = nursery(cx, &cluster)?;
+    let voters = [(region.clone(), vec![node.clone()])].into();
+    let welcome =
+        Welcome { cluster, cluster_id: None, node, region, peers: Vec::new(), voters, roster: backup.lines.clone() };
+    Gateway { welcome, host, port, data, metered: false }.install(cx).map(drop)
 }
 
 /// Says where sensors are added.
 fn say_where(node: &LocalNode) {
     let file = node.config_file();
-    say(&format!("its sensors: add them to {}, then `sensorctl cluster restart {}`", file.display(), node.id));
-}
-
-/// Gives a gateway of this machine the key in `fresh`. Its data stays.
-async fn rekey(node: &LocalNode, fresh: &Path, welcome: &Welcome) -> Result<LocalNode, CliError> {
-    process::stop(&[node]).await;
-    keys::write(fresh, &welcome.roster.iter().cloned().collect())?;
-    let data = node.dir.join("data");
-    for entry in std::fs::read_dir(fresh)? {
-        let entry = entry?;
-        std::fs::rename(entry.path(), data.join(entry.file_name()))?;
-    }
-    std::fs::remove_dir(fresh)?;
-    process::run_node(node, &[]).await?;
-    Ok(node.clone())
+    say(&format!("its sensors: add them to {}, then `sensorctl reload`", file.display()));
 }
 
 /// A folder for the key of a gateway that has no name yet. The same `purpose` gets the same folder, and so the same key.

@@ -10,11 +10,13 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use crate::error::{CliError, chain};
-use crate::local::keys::admin_for_owner;
+use crate::local::keys::{admin_for_owner, sites_without_vote};
 use crate::verbs::membership::join::refused;
+use crate::verbs::membership::rejoin;
 use crate::verbs::setup::account::Account;
 use crate::verbs::setup::machine::{DATA_DIR, Machine};
 use sensorctl_core::id::{NodeId, RegionId};
+use sensorctl_core::params::Params;
 use sensorctl_core::roster::{Assignment, Grant, Line, NotAdmitted, Welcome};
 use sensorctl_runtime::access::{Identity, Token, seed};
 use sensorctl_runtime::clock::Clock;
@@ -74,12 +76,17 @@ impl DataDir {
             let grant = Grant::Gateway(Assignment { node: node.clone(), region: None });
             let line = Line::new(grant, &node, Clock::new(0).now().wall);
             let welcome = Welcome {
+                cluster_id: None,
                 cluster: CLUSTER.to_owned(),
                 node: node.clone(),
                 region: region.clone(),
                 peers: Vec::new(),
                 voters: BTreeMap::from([(region, vec![node])]),
-                roster: vec![admin_for_owner(&line.by, line.at), (identity.key(), line)],
+                roster: vec![
+                    admin_for_owner(&line.by, line.at),
+                    sites_without_vote(&line.by, line.at),
+                    (identity.key(), line),
+                ],
             };
             write_down(&self.path, welcome, false).map_err(|error| failed(&self.path, &error))
         })
@@ -98,6 +105,23 @@ impl DataDir {
         let (welcome, _, from) = joined.map_err(|error| not_let_in(&error))?;
         self.write(|| write_down(&nursery, welcome, token.metered).map_err(|error| failed(&nursery, &error)))?;
         Ok(from.ip())
+    }
+
+    /// Like [`DataDir::ask`], for a gateway that belongs or belonged to that cluster.
+    pub async fn ask_again(&self, token: &Token, params: &Params) -> Result<IpAddr, CliError> {
+        let nursery = self.path.join(JOINING);
+        let open = |dir| self.write(|| Identity::open(dir).map_err(|error| CliError::failed(chain(&error))));
+        let answer = rejoin::ask(token, params, &open(&nursery)?, &open(&self.path)?)
+            .await
+            .map_err(|error| not_let_in(&error))?;
+        let metered = token.metered || (params.uplink.metered && params.region == answer.welcome.region);
+        self.write(|| {
+            if answer.keeps_key {
+                fs::copy(self.path.join(KEY), nursery.join(KEY))?;
+            }
+            write_down(&nursery, answer.welcome, metered).map_err(|error| failed(&nursery, &error))
+        })?;
+        Ok(answer.ip)
     }
 
     /// Whether the gateway belongs to the cluster of this token.

@@ -12,6 +12,7 @@ use std::process::Command;
 use toml::Table;
 
 use crate::error::{CliError, Kind};
+use crate::local::edit::with_setting;
 use crate::verbs::membership::free_ports;
 use crate::verbs::setup::account::Account;
 use crate::verbs::setup::machine::{DATA_DIR, Machine};
@@ -172,7 +173,7 @@ listen = \"127.0.0.1:{peers}\"
 api = \"127.0.0.1:{api}\"
 data_dir = \"{DATA_DIR}\"
 
-# Its sensors. `sensorctl source try FILE` reads them once; afterwards: sudo systemctl restart sensorctl
+# Its sensors. `sensorctl source try FILE` reads them once; afterwards: sudo systemctl reload sensorctl
 [[sources]]
 kind = \"system\"
 "
@@ -181,24 +182,8 @@ kind = \"system\"
 
 /// The text with these addresses in it, and all else as it is. Nothing if they stand where they are not found.
 fn with_addresses(text: &str, listen: &str, advertise: &str) -> Option<String> {
-    let mut lines: Vec<String> = text.lines().map(str::to_owned).collect();
-    let header = lines.iter().position(|line| line.split('#').next().is_some_and(|line| line.trim() == "[node]"))?;
-    for (key, value) in [("advertise", advertise), ("listen", listen)] {
-        let section = lines[header + 1..].iter().take_while(|line| !line.trim_start().starts_with('['));
-        let is_key = |line: &String| line.split_once('=').is_some_and(|(name, _)| name.trim() == key);
-        let place = section.into_iter().position(is_key).map(|place| header + 1 + place);
-        let line = format!("{key} = {}", toml::Value::from(value));
-        match place {
-            Some(place) => lines[place] = line,
-            None => lines.insert(header + 1, line),
-        }
-    }
-    let new = lines.join("\n") + "\n";
-    let (mut wanted, made) = (text.parse::<Table>().ok()?, new.parse::<Table>().ok()?);
-    let node = wanted.get_mut("node")?.as_table_mut()?;
-    node.insert("listen".to_owned(), listen.into());
-    node.insert("advertise".to_owned(), advertise.into());
-    (wanted == made).then_some(new)
+    let text = with_setting(text, "node", "advertise", &advertise.into())?;
+    with_setting(&text, "node", "listen", &listen.into())
 }
 
 #[cfg(test)]

@@ -37,6 +37,9 @@ pub struct SetupArgs {
     /// Make it one of an existing cluster, with what `sensorctl token gateway` has printed there, or - to read that from standard input
     #[arg(long, value_name = "TOKEN")]
     join: Option<String>,
+    /// With --join: join the same cluster again, to move to another region or after a restore of the hub
+    #[arg(long, requires = "join")]
+    rejoin: bool,
     /// Write everything below this folder, and start nothing: for images
     #[arg(long, value_name = "DIR", value_parser = values::path())]
     root: Option<PathBuf>,
@@ -58,14 +61,18 @@ pub async fn run(args: SetupArgs) -> Result<(), CliError> {
 
     let mut reached = None;
     if let Some(token) = token
-        && !data.is_in(&token)?
+        && (args.rejoin || !data.is_in(&token)?)
     {
         if !is_ours {
             file.load()?;
             return Err(file.is_of_another_kind());
         }
         let name = if data.is_founded() { file.load()?.params.node } else { machine.gateway_name() };
-        reached = Some(data.ask(&token, name).await?);
+        reached = Some(if args.rejoin {
+            data.ask_again(&token, &file.load()?.params).await?
+        } else {
+            data.ask(&token, name).await?
+        });
     }
     let mut changed = data.is_let_in();
     if changed {

@@ -26,7 +26,7 @@ pub(super) fn regions(status: &Status) -> String {
         (region, state(status, region, &nodes), nodes.len().max(region.alive as usize))
     };
     let mut rows: Vec<Row<'_>> = status.regions.iter().map(row).collect();
-    rows.sort_by(|a, b| (a.1 == OK).cmp(&(b.1 == OK)).then_with(|| natural(&a.0.id, &b.0.id)));
+    rows.sort_by(|a, b| (a.0.closed, a.1 == OK).cmp(&(b.0.closed, b.1 == OK)).then_with(|| natural(&a.0.id, &b.0.id)));
     let columns: [Column<Row<'_>>; 7] = [
         text("region", |(region, ..)| region.id.clone()),
         text("state", |(_, state, _)| state.clone()),
@@ -55,6 +55,7 @@ fn state(status: &Status, region: &RegionStatus, nodes: &[&NodeStatus]) -> Strin
     let offline = nodes.iter().filter(|node| node.liveness != "alive").count();
     let is_named = |word: &str| word == region.id || nodes.iter().any(|node| node.id == word);
     match () {
+        () if region.closed => "closed".to_owned(),
         () if region.alive == 0 => "unreachable".to_owned(),
         () if 2 * region.voters_alive <= region.voters => "no majority".to_owned(),
         () if region.leader.is_none() => "no leader".to_owned(),

@@ -12,12 +12,14 @@ use clap::Args;
 use crate::client::Client;
 use crate::context::Context;
 use crate::error::{CliError, Kind};
+use crate::local::process;
 use crate::print::output::say;
 use crate::values::seconds;
 use sensorctl_shell::api::model::{NodeStatus, Status};
 
 pub use show::print;
 
+const WITH_REJECTED: &str = "/v1/status?rejected=true";
 /// How long one node may take to answer.
 const TIMEOUT: Duration = Duration::from_secs(3);
 /// How long the others may take to speak for themselves.
@@ -36,7 +38,7 @@ pub struct StatusArgs {
 pub async fn run(cx: &Context, args: StatusArgs) -> Result<(), CliError> {
     let client = cx.client()?;
     if !args.watch {
-        let status = ask(&client).await?;
+        let status = ask_at(&client, WITH_REJECTED).await.map_err(|error| or_stopped(cx, &client, error))?;
         print(cx.format, &status)?;
         return if status.healthy { Ok(()) } else { Err(CliError::silent(Kind::Unhealthy)) };
     }
@@ -46,7 +48,7 @@ pub async fn run(cx: &Context, args: StatusArgs) -> Result<(), CliError> {
     let mut ticks = tokio::time::interval(Duration::from_secs_f64(args.interval));
     loop {
         ticks.tick().await;
-        let shown = ask(&client).await;
+        let shown = ask_at(&client, WITH_REJECTED).await;
         if cx.format.is_for_people() && std::io::stdout().is_terminal() {
             // Home, then clear to the end: less flicker than clearing first.
             print!("\x1b[H\x1b[J");
@@ -59,9 +61,25 @@ pub async fn run(cx: &Context, args: StatusArgs) -> Result<(), CliError> {
     }
 }
 
+/// Says how to start a cluster of this machine of which no gateway runs. Otherwise returns `error`.
+fn or_stopped(cx: &Context, client: &Client, error: CliError) -> CliError {
+    match client.target.cluster.as_ref().and_then(|name| cx.home.cluster(name).ok()) {
+        Some(cluster) if error.kind == Kind::Unreachable && process::running(&cluster).is_empty() => {
+            let name = cluster.name;
+            CliError::unreachable(format!("cluster {name} is stopped: nobody listens on its ports"))
+                .hint(format!("`sensorctl cluster start --name {name} --detach` starts it"))
+        }
+        _ => error,
+    }
+}
+
 /// One node's view, with each node's own part filled in by itself.
 pub async fn ask(client: &Client) -> Result<Status, CliError> {
-    let mut status: Status = client.get("/v1/status", TIMEOUT).await?;
+    ask_at(client, "/v1/status").await
+}
+
+async fn ask_at(client: &Client, path: &str) -> Result<Status, CliError> {
+    let mut status: Status = client.get(path, TIMEOUT).await?;
     let others = status.nodes.iter().filter(|node| node.id != status.answered_by && node.liveness == "alive");
     // Nobody is asked over a metered link.
     let home = status.nodes.iter().find(|node| node.id == status.answered_by).map(|node| &node.region);
@@ -76,7 +94,9 @@ pub async fn ask(client: &Client) -> Result<Status, CliError> {
         // What it says now replaces what the answering gateway had heard of it.
         let own = format!("{}: ", node.id);
         status.reasons.retain(|reason| !reason.starts_with(&own));
-        status.reasons.extend(part.own.reasons.iter().map(|reason| format!("{}: {reason}", node.id)));
+        if !status.regions.iter().any(|region| region.id == node.region && region.closed) {
+            status.reasons.extend(part.own.reasons.iter().map(|reason| format!("{}: {reason}", node.id)));
+        }
         node.own = part.own;
     }
     for region in &mut status.regions {

@@ -65,7 +65,8 @@ pub fn print(format: Format, status: &Status) -> Result<(), CliError> {
     if let Some(faults) = faults(status) {
         writeln!(out, "{}", wrap::folded(&faults, width).join("\n"))?;
     }
-    for note in &status.notes {
+    let config_notes = status.nodes.iter().filter_map(|node| node.own.config_note.as_ref());
+    for note in rejected(status).iter().chain(&ringing(status)).chain(&status.notes).chain(config_notes) {
         writeln!(out, "{}", wrap::folded(&printable(note), width).join("\n"))?;
     }
     match status.healthy {
@@ -84,12 +85,34 @@ fn reasons(status: &Status, wide: bool, width: usize) -> String {
     lines.collect::<Vec<_>>().join(&format!("\n{margin}"))
 }
 
+fn ringing(status: &Status) -> Option<String> {
+    let rules: Vec<String> = status.ringing.keys().cloned().collect();
+    let count = match status.ringing.values().sum::<u64>() {
+        0 => return None,
+        1 => "1 alarm is".to_owned(),
+        count => format!("{count} alarms are"),
+    };
+    Some(format!("{count} ringing: {}; see `sensorctl alarms`", first_of(&rules)))
+}
+
+fn rejected(status: &Status) -> Option<String> {
+    let count = match status.rejected.len() {
+        0 => return None,
+        1 => "1 sensor is".to_owned(),
+        count => format!("{count} sensors are"),
+    };
+    Some(format!("{count} rejected: {}; see `sensorctl fuse --explain`", first_of(&status.rejected)))
+}
+
+fn first_of(names: &[String]) -> String {
+    let more = if names.len() > FAULTS_SHOWN { ", …" } else { "" };
+    format!("{}{more}", names[..names.len().min(FAULTS_SHOWN)].join(", "))
+}
+
 fn faults(status: &Status) -> Option<String> {
     let faults = status.nodes.iter().flat_map(|node| node.own.faults.iter().map(move |fault| (node, fault)));
     let faults: Vec<String> = faults.map(|(node, f)| format!("{}:{} ({})", node.id, f.channel, f.fault)).collect();
-    let more = if faults.len() > FAULTS_SHOWN { ", …" } else { "" };
-    let shown = faults.iter().take(FAULTS_SHOWN).cloned().collect::<Vec<_>>().join(", ");
-    (!faults.is_empty()).then(|| printable(&format!("{} faulty sensors: {shown}{more}", faults.len())))
+    (!faults.is_empty()).then(|| printable(&format!("{} faulty sensors: {}", faults.len(), first_of(&faults))))
 }
 
 /// Regions with their leaders and newest checkpoints, and under each its gateways.
@@ -100,7 +123,9 @@ fn tree(status: &Status, wide: bool) -> String {
     for region in &status.regions {
         let is_asked_at_site = is_metered && Some(&region.id) != home;
         let leader = match &region.leader {
+            _ if region.closed => "closed".to_owned(),
             Some(leader) => format!("leader \x1b[1m{leader}\x1b[0m"),
+            None if 2 * region.voters_alive <= region.voters => "\x1b[31mno majority\x1b[0m".to_owned(),
             None => "\x1b[31mno leader\x1b[0m".to_owned(),
         };
         let checkpoint = region.checkpoint.as_ref().map_or_else(
@@ -239,12 +264,16 @@ mod tests {
             observers_alive: 2,
             lag_ms: None,
             uplink: None,
+            non_voting: false,
+            closed: false,
         };
         Status {
             forwards: true,
             schema: String::new(),
             healthy: true,
             reasons: Vec::new(),
+            ringing: Default::default(),
+            rejected: Vec::new(),
             notes: Vec::new(),
             cluster: ClusterRef { name: "greenhouse".into(), id: Some("a".repeat(64)) },
             mode: mode.into(),

@@ -281,6 +281,8 @@ mod tests {
             schema: "sensorctl/status/v1".into(),
             healthy: false,
             reasons: vec!["voter gw-3 is dead".into()],
+            ringing: Default::default(),
+            rejected: Vec::new(),
             notes: Vec::new(),
             cluster: ClusterRef { name: "lab".into(), id: None },
             mode: "flat".into(),

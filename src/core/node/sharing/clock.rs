@@ -1,4 +1,4 @@
-//! The clock for stamps: our own wall clock, or the median of the neighbours' if ours is wrong (T4, T5).
+//! The clock for stamps: our own wall clock, or if ours is wrong the hub's or the median of the neighbours' (T4, T5, T10).
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -7,6 +7,7 @@ use crate::cx::Cx;
 use crate::hard_state::Record;
 use crate::hlc::{Clock, Hlc, MARK_STEP};
 use crate::id::{NodeId, PersistSeq};
+use crate::node::sharing::hub_clock::HubClock;
 use crate::notice::Notice;
 use crate::params::Params;
 use crate::time::{Mono, Now, Wall};
@@ -20,7 +21,10 @@ pub(super) struct Timekeeper {
     /// Milliseconds by which each neighbour's wall clock is ahead of our *monotonic* one. So we notice at once when our
     /// wall clock is set.
     neighbours: VecMap<NodeId, i64>,
-    /// The same numbers in order.
+    /// The same at a hub for gateways of sites, whose clocks do not count.
+    sites: VecMap<NodeId, i64>,
+    pub hub: HubClock,
+    /// The numbers of `neighbours` in order.
     ordered: Vec<i64>,
     /// The two in the middle; the same one twice if their number is odd.
     middle: Option<(i64, i64)>,
@@ -48,6 +52,8 @@ impl Timekeeper {
             clock: Clock::recover(mark),
             skew_max: params.clock_skew_max,
             neighbours: VecMap::new(),
+            sites: VecMap::new(),
+            hub: HubClock::default(),
             ordered: Vec::new(),
             middle: None,
             unused: false,
@@ -83,6 +89,9 @@ impl Timekeeper {
     }
 
     fn median_at(&self, lead: i64) -> Option<i64> {
+        if let Some(offset) = self.hub.offset(lead) {
+            return Some(offset);
+        }
         let (low, high) = self.middle?;
         let (low, high) = (low.saturating_sub(lead), high.saturating_sub(lead));
         Some(if low.unsigned_abs() < high.unsigned_abs() { low } else { high })
@@ -92,9 +101,9 @@ impl Timekeeper {
         self.median(now).is_some_and(|median| median.unsigned_abs() > self.skew_max.as_millis() as u64)
     }
 
-    /// True if our clock is wrong by the median of at least two neighbours. A single one may be wrong itself.
+    /// True if our clock is wrong by the hub, or by the median of at least two neighbours. A single one may be wrong itself.
     fn is_off(&self, now: Now) -> bool {
-        self.neighbours.len() >= 2 && self.differs(now)
+        (self.neighbours.len() >= 2 || self.hub.offset(lead(now)).is_some()) && self.differs(now)
     }
 
     fn set_offset(&mut self, now: Now, node: NodeId, offset_ms: i64) {
@@ -120,7 +129,7 @@ impl Timekeeper {
     }
 
     pub(super) fn offset_of(&self, now: Now, node: &NodeId) -> Option<i64> {
-        self.neighbours.get(node).map(|offset| offset.saturating_sub(lead(now)))
+        self.neighbours.get(node).or(self.sites.get(node)).map(|offset| offset.saturating_sub(lead(now)))
     }
 
     pub(super) fn observe(&mut self, own: Hlc) {
@@ -138,7 +147,7 @@ impl Timekeeper {
 }
 
 /// Milliseconds by which our wall clock is ahead of our monotonic one. That changes only when the wall clock is set.
-fn lead(now: Now) -> i64 {
+pub(super) fn lead(now: Now) -> i64 {
     now.wall.as_millis() as i64 - (now.mono.as_micros() / 1000) as i64
 }
 
@@ -199,12 +208,26 @@ impl Timekeeper {
         (expected.millis_after(now.wall) >= STEP_MIN.as_millis() as i64).then_some(now.wall + self.skew_max)
     }
 
-    /// A neighbour has sent its wall clock. Returns true if our own stamps turn out to be so far ahead that everybody
-    /// refuses them.
-    pub(super) fn on_offset(&mut self, cx: &mut Cx<'_>, node: NodeId, offset_ms: i64) -> bool {
-        self.set_offset(cx.raw_now(), node, offset_ms);
+    /// A neighbour has sent its wall clock.
+    pub(super) fn on_offset(&mut self, cx: &mut Cx<'_>, node: NodeId, offset_ms: i64, counts: bool) {
+        if counts {
+            self.set_offset(cx.raw_now(), node, offset_ms);
+        } else {
+            self.sites.insert(node, offset_ms.saturating_add(lead(cx.raw_now())));
+        }
         self.believe(cx);
         self.judge(cx);
+    }
+
+    /// A neighbour has sent the hub's wall clock.
+    pub(super) fn on_hub_time(&mut self, cx: &mut Cx<'_>, from: NodeId, time: Wall, is_of_hub: bool) {
+        self.hub.on_time(cx.raw_now(), from, time, is_of_hub);
+        self.believe(cx);
+        self.judge(cx);
+    }
+
+    /// True if our own stamps are so far ahead that everybody refuses them.
+    pub(super) fn has_run_ahead(&self, cx: &Cx<'_>) -> bool {
         self.is_agreed(cx) && self.last().wall() > cx.now.wall + self.skew_max
     }
 
@@ -216,6 +239,8 @@ impl Timekeeper {
     /// The link to a neighbour is gone, and its clock no longer counts.
     pub(super) fn on_peer_down(&mut self, cx: &mut Cx<'_>, node: &NodeId) {
         self.forget_offset(node);
+        self.sites.remove(node);
+        self.hub.on_peer_down(node);
         self.believe(cx);
     }
 

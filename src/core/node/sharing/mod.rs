@@ -4,6 +4,7 @@
 //! the entries that this node writes, [`clock`] the clock for their stamps, and [`fusing`] estimates across regions.
 
 mod clock;
+mod hub_clock;
 mod own;
 mod fusing;
 mod health;
@@ -39,6 +40,7 @@ use crate::view::{Footprint, Liveness as Life};
 use crate::{gossip, liveness, system};
 
 use clock::Timekeeper;
+use hub_clock::HubClock;
 use own::Own;
 
 pub(super) use own::{Stamped, TakenBack};
@@ -59,6 +61,8 @@ pub(super) struct Sharing {
     pub keeps_history: bool,
     /// True among so many regions that a gateway's own neighbours tell the others of its death (L10).
     pub has_many_regions: bool,
+    /// True while only the top can give our region voters, and so has to know this node (H17).
+    pub needs_top: bool,
     signing: Signing,
     unverified: Unverified,
     /// Number of refused entries for each reason, with the origin of the last one.
@@ -95,6 +99,7 @@ impl Sharing {
             own: Own::default(),
             keeps_history: false,
             has_many_regions: false,
+            needs_top: false,
             signing: Signing::default(),
             unverified: Unverified::default(),
             refusals: VecMap::new(),
@@ -530,6 +535,21 @@ impl Sharing {
         self.clock.offset_of(now, node)
     }
 
+    /// A neighbour has sent its wall clock. Unless it `counts`, it is only shown.
+    pub fn on_clock_offset(&mut self, cx: &mut Cx<'_>, node: NodeId, offset_ms: i64, counts: bool) {
+        self.clock.on_offset(cx, node, offset_ms, counts);
+    }
+
+    /// A neighbour has sent the hub's wall clock.
+    pub fn on_hub_time(&mut self, cx: &mut Cx<'_>, from: NodeId, time: Wall, is_of_hub: bool) {
+        self.clock.on_hub_time(cx, from, time, is_of_hub);
+    }
+
+    /// What this node knows of the hub's clock.
+    pub fn hub_clock(&mut self) -> &mut HubClock {
+        &mut self.clock.hub
+    }
+
     /// Writes the next mark of the clock to disk, if that is due.
     pub fn keep_time(&mut self, cx: &mut Cx<'_>) {
         self.clock.on_deadline(cx);
@@ -537,7 +557,7 @@ impl Sharing {
 
     /// After our clock has stepped back, drops entries of other nodes that are now in the future (T5). Nobody with a
     /// right clock accepts them, and they would win over newer ones. Returns true if there were any. For our own
-    /// entries see [`Sharing::on_clock_offset`].
+    /// entries see [`Sharing::take_back_future`].
     pub fn drop_what_lies_ahead(&mut self, cx: &mut Cx<'_>) -> bool {
         let Some(bound) = self.clock.steps_back(cx) else { return false };
         let dropped = self.replica.drop_future(&self.me.node, bound);

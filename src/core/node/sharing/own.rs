@@ -132,10 +132,10 @@ impl Sharing {
         Some(start)
     }
 
-    /// A neighbour has sent its wall clock. If ours turns out to have been so far ahead that everybody refuses our
+    /// If our clock turns out to have been so far ahead that everybody refuses our
     /// stamps, restarts the clock and takes back those entries, to be published again.
-    pub fn on_clock_offset(&mut self, cx: &mut Cx<'_>, node: NodeId, offset_ms: i64) -> Option<TakenBack> {
-        if !self.clock.on_offset(cx, node, offset_ms) {
+    pub fn take_back_future(&mut self, cx: &mut Cx<'_>) -> Option<TakenBack> {
+        if !self.clock.has_run_ahead(cx) {
             return None;
         }
         let bound = self.clock.bound(cx);
@@ -207,7 +207,7 @@ impl Sharing {
 
     /// The scope of our `@node` entry: voters and metered gateways are known in all regions, others as far as readings spread.
     fn scope_of_self(&self, part: Part) -> Scope {
-        if part.votes || self.is_metered() { Scope::Global } else { self.params.scope }
+        if part.votes || self.is_metered() || self.needs_top { Scope::Global } else { self.params.scope }
     }
 
     pub fn publish_scoped(&mut self, cx: &mut Cx<'_>, channel: Channel, value: Value, scope: Scope) {
@@ -246,6 +246,7 @@ impl Sharing {
             probes: true,
             signs: self.signing.signer.is_some(),
             shares_tree: true,
+            level: system::LEVEL,
             confirms: self.keeps_history,
             regional: self.params.scope == Scope::Region,
             cross_ms: Some((millis(self.params.uplink.keepalive_interval), millis(self.params.uplink.silence_max))),

@@ -133,7 +133,8 @@ fn an_open_cluster_takes_no_tokens_and_is_not_closed_by_whoever_reaches_it() {
     assert_eq!(world.reply(asked), Some(&Reply::Refused { why: RefusedCommand::IsOpen }));
     let line =
         Line::new(Grant::Gateway(Assignment { node: name("gw-9"), region: None }), &name("gw-9"), Wall::default());
-    let lines = crate::message::access::Roster { fingerprint: None, lines: vec![(key_of("gw-9"), line)] };
+    let lines =
+        crate::message::access::Roster { hub_time: None, fingerprint: None, lines: vec![(key_of("gw-9"), line)] };
     let link = world.nodes["gw-1"].sessions.link_of(&name("gw-2")).unwrap();
     let message = Box::new(crate::message::AccessMessage::Roster(lines).into());
     world.queue.push_back(("gw-1".to_owned(), Event::Received { link, message }));
@@ -205,7 +206,7 @@ fn an_outpost_never_votes_and_nobody_listens_to_it_about_the_roster() {
     assert_eq!(world.reply(asked), Some(&Reply::Refused { why: RefusedCommand::OutpostAsked }));
     let lines = world.nodes["gw-4"].roster().removing([key_of("gw-1")], &name("gw-4"), world.now.wall);
     let link = world.nodes["gw-2"].sessions.link_of(&name("gw-4")).unwrap();
-    let message = crate::message::access::Roster { fingerprint: None, lines };
+    let message = crate::message::access::Roster { hub_time: None, fingerprint: None, lines };
     let message = Box::new(crate::message::AccessMessage::Roster(message).into());
     world.queue.push_back(("gw-2".to_owned(), Event::Received { link, message }));
     world.drain();

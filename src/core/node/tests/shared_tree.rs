@@ -188,7 +188,7 @@ fn the_tree_is_not_used_while_an_older_release_lives_in_the_region() {
         };
         for entry in entries.iter_mut().filter(|entry| entry.origin.as_str() == "older") {
             if let Ok(info) = entry.value.read() {
-                entry.value = Value::of(&system::NodeInfo { shares_tree: false, ..info });
+                entry.value = Value::of(&system::NodeInfo { shares_tree: false, level: 0, ..info });
             }
         }
         Some(message)

@@ -663,6 +663,7 @@ fn doubted(suspect: &str, home: &str, now: Wall) -> Message {
         probes: false,
         signs: false,
         shares_tree: false,
+        level: 0,
         confirms: false,
         regional: false,
         left: false,

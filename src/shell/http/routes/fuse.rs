@@ -164,7 +164,7 @@ fn at_checkpoint(
 }
 
 /// The row of an estimate, with what people call its group today.
-fn labelled(api: &Api, shown: EstimateView, now: Wall) -> EstimateRow {
+pub(super) fn labelled(api: &Api, shown: EstimateView, now: Wall) -> EstimateRow {
     let label = shown.label(&api.node.rules().get());
     EstimateRow { label, ..row(shown, now) }
 }

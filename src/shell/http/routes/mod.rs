@@ -6,6 +6,7 @@ mod blocks;
 mod calibrations;
 mod checkpoints;
 mod commands;
+mod config;
 mod corrections;
 mod disk;
 mod events;
@@ -21,6 +22,7 @@ mod overview;
 mod probes;
 pub(super) mod readings;
 mod receivers;
+mod regions;
 mod rekey;
 mod remote_history;
 mod restart;
@@ -55,6 +57,7 @@ pub(super) fn all() -> Routes {
         .read("/v1/sensors", status::sensors)
         .read("/v1/calibrations", calibrations::list)
         .read("/v1/roster", roster::roster)
+        .read("/v1/roster/gateways", roster::backup_of_gateways)
         .read("/v1/access", access_mode::show)
         .read("/v1/disk", disk::disk)
         .read("/v1/readings", readings::list)
@@ -110,6 +113,11 @@ pub(super) fn all() -> Routes {
         .admin(Method::POST, "/v1/grow", commands::grow)
         .admin(Method::POST, "/v1/regions/{region}", commands::add_region)
         .admin(Method::DELETE, "/v1/regions/{region}", commands::remove_region)
+        .admin(Method::PATCH, "/v1/regions/{region}", regions::set)
+        .admin(Method::POST, "/v1/regions/{region}/recover", regions::recover)
+        .admin(Method::GET, "/v1/roster/backup", roster::backup)
+        .admin(Method::GET, "/v1/config", config::show)
+        .admin(Method::POST, "/v1/reload", config::reload)
 }
 
 async fn openapi() -> Json<Value> {
@@ -130,6 +138,7 @@ mod tests {
         for Route { method, path, role, .. } in routes {
             let expected = match (method.as_str(), path) {
                 (_, "/livez" | "/readyz" | "/ping" | "/health" | "/v1/sessions") => None,
+                ("GET", "/v1/config" | "/v1/roster/backup") => Some(Role::Admin),
                 ("GET", _) => Some(Role::Read),
                 (
                     "POST",

@@ -53,7 +53,7 @@ pub(super) async fn test(
 
 async fn test_here(api: &Api, name: &str) -> Option<ReceiverTest> {
     let gateway = api.node.params().node.to_string();
-    let failed = api.notifier.get()?.test(name, &gateway).await?.err();
+    let failed = api.tasks()?.notifier().test(name, &gateway).await?.err();
     if failed.is_none() {
         // A node that has stopped has no failure to forget.
         let _ = api.node.ask(Command::ReceiverWorks { name: name.to_owned() }, TIMEOUT).await;

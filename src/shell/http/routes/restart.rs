@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 
 use crate::http::error::Failure;
 use crate::http::routes::commands::run;
+use crate::http::routes::config::check_file;
 use crate::http::state::Api;
 use sensorctl_core::event::Command;
 
@@ -30,6 +31,7 @@ pub(super) struct RestartQuery {
 
 /// Answered once the gateway may end for a moment.
 pub(super) async fn turn(State(api): State<Api>) -> Result<Json<Value>, Failure> {
+    check_file(&api).await?;
     run(&api, Command::TakeTurn, TURN_TIMEOUT).await
 }
 
@@ -52,6 +54,7 @@ pub(super) async fn restart(
     if in_turn {
         let _ = turn(State(api.clone())).await?;
     }
+    check_file(&api).await?;
     api.door.ask_restart();
     Ok(Json(json!({ "ok": true })))
 }

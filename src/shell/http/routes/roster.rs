@@ -1,13 +1,15 @@
-//! `GET /v1/roster`: the gateways of a closed cluster, with their keys.
+//! `GET /v1/roster`: the gateways of a closed cluster, with their keys, and the roster for backups.
 
 use axum::Json;
 use axum::extract::State;
 use base64::prelude::{BASE64_STANDARD, Engine};
 
+use crate::api::fleet::RosterBackup;
 use crate::api::model::{GatewayKey, GatewayKeys};
 use crate::api::rfc3339;
 use crate::http::error::Failure;
 use crate::http::state::Api;
+use sensorctl_core::roster::{Grant, Line};
 
 /// Tells of gateways alone: what the roster knows tokens by stays here.
 pub(super) async fn roster(State(api): State<Api>) -> Result<Json<GatewayKeys>, Failure> {
@@ -32,4 +34,26 @@ pub(super) async fn roster(State(api): State<Api>) -> Result<Json<GatewayKeys>, 
     let mut gateways: Vec<GatewayKey> = gateways.collect();
     gateways.sort_by(|a, b| (&a.id, a.key).cmp(&(&b.id, b.key)));
     Ok(Json(GatewayKeys { schema: "sensorctl/roster/v1".into(), closed: roster.is_closed(), gateways }))
+}
+
+/// The whole roster. It has the hashes of tokens, and no token itself.
+pub(super) async fn backup(State(api): State<Api>) -> Json<RosterBackup> {
+    backup_of(&api, |_| true)
+}
+
+/// Enough of the roster to keep a restored cluster closed.
+pub(super) async fn backup_of_gateways(State(api): State<Api>) -> Json<RosterBackup> {
+    backup_of(&api, |line| line.place().is_some() || line.note().is_some() || matches!(line.grant, Grant::Closed(_)))
+}
+
+fn backup_of(api: &Api, is_wanted: fn(&Line) -> bool) -> Json<RosterBackup> {
+    let params = api.node.params();
+    let roster = api.keyring.roster();
+    let lines = roster.lines().filter(|(_, line)| is_wanted(line)).map(|(id, line)| (*id, line.clone())).collect();
+    Json(RosterBackup {
+        cluster: params.cluster.clone(),
+        node: params.node.to_string(),
+        addr: params.addr.to_string(),
+        lines,
+    })
 }

@@ -1,20 +1,28 @@
 //! `/v1/status`, `/v1/node`, `/v1/sensors`, `/livez`, `/readyz`.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use axum::Json;
-use axum::extract::State;
+use axum::extract::rejection::QueryRejection;
+use axum::extract::{Query, State};
 use axum::http::StatusCode;
+use schemars::JsonSchema;
+use serde::Deserialize;
 
 use crate::api::model::{CheckpointAge, ClusterRef, FaultRow, NodeStatus, OwnStatus, RegionStatus, Sources, Status};
 use crate::api::rfc3339;
 use crate::api::uplink::UplinkStatus;
+use crate::fusion::EstimateFilter;
 use crate::http::error::Failure;
 use crate::http::remote;
+use crate::http::routes::fuse::labelled;
 use crate::http::routes::{calibrations, disk};
 use crate::http::state::Api;
-use crate::status::reasons;
+use crate::status::{members, reasons};
 use sensorctl_core::id::NodeId;
+use sensorctl_core::ledger::rules_report::RulesReport;
+use sensorctl_core::roster::Roster;
 use sensorctl_core::state::entry::Scope;
 use sensorctl_core::system::UplinkReport;
 use sensorctl_core::time::{Now, Wall};
@@ -27,14 +35,27 @@ const COUNTED_MIN_S: u64 = 55;
 /// How long the region's leader may take to add to a status.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(1);
 
-pub(super) async fn status(State(api): State<Api>) -> Result<Json<Status>, Failure> {
+#[derive(Deserialize, JsonSchema)]
+pub(super) struct StatusQuery {
+    /// Also list the rejected sensors.
+    #[serde(default)]
+    rejected: bool,
+}
+
+pub(super) async fn status(
+    State(api): State<Api>,
+    query: Result<Query<StatusQuery>, QueryRejection>,
+) -> Result<Json<Status>, Failure> {
+    let Query(query) = query.map_err(|error| Failure::bad_request(error.body_text()))?;
     api.intake.drop_gone().await;
-    let (view, now) = api.node.inspect(|node, now| (node.view(now), now)).await?;
-    let reasons = reasons::all(&api.node, &api.keyring.roster(), &api.health, &view, now);
+    let (view, now) = api.node.inspect(|node, now| (members::view(node, now), now)).await?;
+    let roster = api.keyring.roster();
+    let reasons = reasons::all(&api.node, &roster, &api.health, &view, now);
     let checkpoint = view.group.checkpoint.as_ref().map(|checkpoint| age(checkpoint, now.wall));
     let nodes: Vec<NodeStatus> = view.members.iter().map(|member| member_status(&api, &view, member, now)).collect();
     let scope = api.node.params().scope;
-    let mut regions: Vec<_> = view.regions.iter().map(|region| region_status(&view, region, scope, now)).collect();
+    let mut regions: Vec<_> =
+        view.regions.iter().map(|region| region_status(&view, &roster, region, scope, now)).collect();
     add_checkpoints(&api, &view, &mut regions).await;
     // The flat leader, or the top-level one.
     let agreed = view.top.as_ref().unwrap_or(&view.group);
@@ -45,6 +66,8 @@ pub(super) async fn status(State(api): State<Api>) -> Result<Json<Status>, Failu
         healthy: reasons.is_empty(),
         reasons,
         notes: notes(&api, &view),
+        ringing: ringing(&view, &roster),
+        rejected: if query.rejected { rejected(&api).await? } else { Vec::new() },
         cluster: ClusterRef {
             name: api.node.params().cluster.clone(),
             id: view.cluster.map(|cluster| cluster.to_string()),
@@ -60,6 +83,27 @@ pub(super) async fn status(State(api): State<Api>) -> Result<Json<Status>, Failu
         forwards: true,
         history: disk::history(&api).await?,
     }))
+}
+
+/// The number of ringing alarms of each rule. Of a region without a leader, what was reported last counts.
+fn ringing(view: &View, roster: &Roster) -> BTreeMap<String, u64> {
+    let mut all = BTreeMap::new();
+    for region in view.regions.iter().filter(|region| !roster.is_region_closed(&region.id)) {
+        let reporters =
+            region.voters.iter().filter(|voter| region.leader.as_ref().is_none_or(|leader| *leader == voter.node));
+        let reports = reporters.filter_map(|voter| view.rules_reports.get(&voter.node)?.read::<RulesReport>().ok());
+        for (rule, count) in reports.flat_map(|report| report.ringing).collect::<BTreeMap<_, _>>() {
+            *all.entry(rule).or_default() += count;
+        }
+    }
+    all
+}
+
+async fn rejected(api: &Api) -> Result<Vec<String>, Failure> {
+    let estimates = api.fuser.estimates(&EstimateFilter::default(), false).await?;
+    let now = api.node.clock().now().wall;
+    let rows = estimates.into_iter().flat_map(|estimate| labelled(api, estimate, now).rejected);
+    Ok(rows.map(|row| format!("{}:{}", row.node, row.channel)).collect::<BTreeSet<_>>().into_iter().collect())
 }
 
 fn notes(api: &Api, view: &View) -> Vec<String> {
@@ -80,7 +124,7 @@ fn notes(api: &Api, view: &View) -> Vec<String> {
              `sensorctl upgrade finish`"
         )
     });
-    let notes = reasons::notes(view).into_iter().chain(openness.map(str::to_owned));
+    let notes = reasons::notes(&api.node, view).into_iter().chain(openness.map(str::to_owned));
     notes.chain(outdated).chain(goes_back).collect()
 }
 
@@ -128,7 +172,7 @@ pub(super) async fn readyz(State(api): State<Api>) -> Result<&'static str, Failu
     }
 }
 
-fn region_status(view: &View, region: &RegionView, scope: Scope, now: Now) -> RegionStatus {
+fn region_status(view: &View, roster: &Roster, region: &RegionView, scope: Scope, now: Now) -> RegionStatus {
     let there = || view.members.iter().filter(|member| member.region == region.id);
     let alive = |member: &&MemberView| member.liveness == Liveness::Alive;
     let votes = |member: &&MemberView| {
@@ -151,6 +195,8 @@ fn region_status(view: &View, region: &RegionView, scope: Scope, now: Now) -> Re
         voters_alive,
         observers_alive,
         lag_ms: None,
+        non_voting: view.top.is_some() && region.top_voters.is_empty(),
+        closed: roster.is_region_closed(&region.id),
         uplink: region.metered.then(|| region.uplink.as_ref().map(uplink_status).unwrap_or_default()),
     }
 }
@@ -234,6 +280,7 @@ fn own_status(api: &Api, view: &View, now: Now) -> OwnStatus {
     let checkpoint = view.group.checkpoint.as_ref().map(|checkpoint| age(checkpoint, now.wall));
     OwnStatus {
         role: Some(view.group.role.as_str().to_owned()),
+        config_note: api.tasks().and_then(|tasks| tasks.note()),
         leads_top: view.top.as_ref().is_some_and(|top| top.role == Role::Leader),
         term: Some(view.group.term.get()),
         entries: Some(view.entries as u64),

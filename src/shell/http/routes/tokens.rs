@@ -14,10 +14,12 @@ use crate::events::{token_name, token_role};
 use crate::http::auth::access::Caller;
 use crate::http::error::Failure;
 use crate::http::routes::commands::{parse, parse_region, run};
+use crate::http::routes::regions;
 use crate::http::state::Api;
-use sensorctl_core::event::Command;
+use crate::new_regions::is_removed;
+use sensorctl_core::event::{Command, RefusedCommand};
 use sensorctl_core::id::{Hash, NodeId};
-use sensorctl_core::roster::{Action, Grant, Line, Role, Roster};
+use sensorctl_core::roster::{Action, Grant, Line, Role, Roster, Setting};
 use sensorctl_core::time::Wall;
 use sensorctl_runtime::access::{Kind, Token};
 use std::collections::BTreeSet;
@@ -68,7 +70,7 @@ pub(super) async fn make(
                 outpost: wanted.outpost,
             };
             let mut token = Token::new(Kind::Gateway, &key, [params.addr.clone()]);
-            token.metered = wanted.metered;
+            token.metered = check_region(&api, &wanted).await?;
             (token, grant, Some(until))
         }
         Some(role) => {
@@ -100,6 +102,25 @@ pub(super) async fn make(
         name,
         until_ms: until.map(Wall::as_millis),
     }))
+}
+
+/// Refuses a token for a removed region. Returns true if the new gateway is metered, as a replacement at a metered site is.
+async fn check_region(api: &Api, wanted: &WantedToken) -> Result<bool, Failure> {
+    let name = wanted.name.as_deref().map(parse).transpose()?;
+    let former = name.and_then(|name| api.keyring.roster().last_region_of(&name).cloned());
+    let Some(region) = wanted.region.as_deref().map(parse_region).transpose()?.or(former.clone()) else {
+        return Ok(false);
+    };
+    let id = region.clone();
+    if api.node.inspect(move |node, _| is_removed(node, &id)).await? {
+        return Err(Failure::from(RefusedCommand::KnownRegion(region)).hint("name another one with --region"));
+    }
+    if wanted.metered {
+        regions::write(api, Setting::Metered(&region), true).await?;
+        return Ok(true);
+    }
+    let view = api.node.view().await?;
+    Ok(former.is_some() && view.regions.iter().any(|known| known.id == region && known.metered))
 }
 
 /// The tokens that still count.

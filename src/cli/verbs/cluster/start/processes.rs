@@ -17,7 +17,7 @@ use sensorctl_shell::api::model::Status;
 const KILL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Starts the gateways, and shows the cluster until Ctrl-C stops it; with `detach`, returns once it is healthy.
-/// `ready` is called when it is healthy.
+/// `ready` is called when it is healthy. Gateways of a fleet keep running whatever the rest of it does.
 pub async fn run(
     cluster: &LocalCluster,
     detach: bool,
@@ -28,13 +28,26 @@ pub async fn run(
         children.push(process::spawn(node, &[])?);
     }
     let nodes: Vec<&LocalNode> = cluster.nodes.iter().collect();
-    let start = async { ready(&wait::healthy(cluster, || first_ended(&mut children, &nodes)).await?).await };
+    let start = async {
+        let ended = || first_ended(&mut children, &nodes);
+        if !cluster.is_part_of_fleet() {
+            return ready(&wait::healthy(cluster, ended).await?).await;
+        }
+        let status = wait::running(cluster, ended).await?;
+        if status.healthy {
+            return ready(&status).await;
+        }
+        say(&format!("{} is running. The fleet is not healthy: {}", status.answered_by, status.reasons.join("; ")));
+        Ok(())
+    };
     let started = tokio::select! {
         started = start => started,
         () = terminated() => Err(CliError::silent(Kind::Interrupted)),
     };
     if let Err(error) = started {
-        process::stop(&nodes).await;
+        if !cluster.is_part_of_fleet() || !detach {
+            process::stop(&nodes).await;
+        }
         return Err(error);
     }
     if detach {

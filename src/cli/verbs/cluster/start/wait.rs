@@ -13,6 +13,8 @@ use sensorctl_shell::api::model::Status;
 /// How long a cluster may take to become healthy, and how much longer for each gateway.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 const START_TIMEOUT_PER_GATEWAY: Duration = Duration::from_millis(200);
+/// How long a gateway that runs waits for a healthy fleet before it reports what is wrong.
+const FLEET_WAIT: Duration = Duration::from_secs(10);
 /// Time between looks, and how much longer for each gateway.
 const LOOK: Duration = Duration::from_millis(50);
 const LOOK_PER_GATEWAY: Duration = Duration::from_millis(1);
@@ -61,6 +63,28 @@ pub async fn healthy(cluster: &LocalCluster, mut ended: impl FnMut() -> Option<S
         let why = format!("cluster {} is still not healthy after {} s: {wrong}", cluster.name, timeout.as_secs());
         Err(CliError::unreachable(why).hint(format!("logs are in {}", logs.display())))
     })
+}
+
+/// Waits until a gateway of this machine answers, and a moment for the rest of its fleet.
+///
+/// # Errors
+/// If a gateway has ended, or none answers in time.
+pub async fn running(cluster: &LocalCluster, mut ended: impl FnMut() -> Option<String>) -> Result<Status, CliError> {
+    let client = client(cluster);
+    let mut ticks = tokio::time::interval(LOOK);
+    ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Skip);
+    let began = ticks.tick().await;
+    loop {
+        let waited = ticks.tick().await - began;
+        if let Some(why) = ended() {
+            return Err(CliError::failed(why));
+        }
+        match status::ask(&client).await {
+            Ok(status) if status.healthy || waited >= FLEET_WAIT => return Ok(status),
+            Err(error) if waited >= START_TIMEOUT => return Err(error),
+            _ => {}
+        }
+    }
 }
 
 /// Number of live gateways. A gateway may know those of other regions only as a number that their leader tells.

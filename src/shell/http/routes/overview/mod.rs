@@ -65,7 +65,7 @@ pub(super) async fn overview(
 ) -> Result<Json<Overview>, Failure> {
     let Query(query) = query.map_err(|error| Failure::bad_request(error.body_text()))?;
     let span = span(query.span.as_deref())?;
-    let look = |node: &Node, now| (node.view(now), sensors(node), node.history().is_some(), now);
+    let look = |node: &Node, now| (status::members::view(node, now), sensors(node), node.history().is_some(), now);
     let (mut view, sensors, has_history, now) = api.node.inspect(look).await?;
     let at = match &query.at {
         Some(text) => Some(time(text, now.wall, has_history)?),

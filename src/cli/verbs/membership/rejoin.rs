@@ -1,0 +1,128 @@
+//! A gateway that this machine has already joins again: with a new key, in another region, or a cluster that was restored.
+//!
+//! Invariant: its history and its sources stay.
+
+use std::fs;
+use std::net::IpAddr;
+use std::path::Path;
+
+use toml::Value;
+
+use crate::client::home::{LocalCluster, LocalNode};
+use crate::context::Context;
+use crate::error::{CliError, Kind};
+use crate::local::{edit, files, keys, process};
+use crate::print::output::say;
+use crate::verbs::membership::Gateway;
+use sensorctl_core::params::Params;
+use sensorctl_core::roster::{NotAdmitted, Roster, Welcome};
+use sensorctl_runtime::access::{Identity, Token, seed};
+use sensorctl_runtime::file::replace;
+use sensorctl_runtime::storage::Storage;
+use sensorctl_runtime::transport::{self, JoinError};
+use sensorctl_shell::config::{NodeConfig, Overrides};
+
+/// The cluster's answer to a gateway that joins again.
+pub(crate) struct Readmission {
+    pub welcome: Welcome,
+    /// The address of this machine as the cluster sees it.
+    pub ip: IpAddr,
+    /// True if it was let in with the key that it had.
+    pub keeps_key: bool,
+}
+
+/// Asks to be let in under the same name, and in the same region unless the token names another.
+pub(crate) async fn ask(
+    token: &Token,
+    params: &Params,
+    new: &Identity,
+    old: &Identity,
+) -> Result<Readmission, JoinError> {
+    let name = || Some(params.node.clone());
+    let mut joined = transport::join(token, name(), Some(params.region.clone()), new).await;
+    // Only a token with its name replaces a key.
+    let keeps_key = matches!(joined, Err(JoinError::NotAdmitted(NotAdmitted::NameTaken(_))));
+    if keeps_key {
+        joined = transport::join(token, name(), None, old).await;
+    } else if matches!(joined, Err(JoinError::NotAdmitted(NotAdmitted::Other(_)))) {
+        joined = transport::join(token, name(), None, new).await;
+    }
+    let (mut welcome, _, from) = joined?;
+    if keeps_key {
+        welcome.region = params.region.clone();
+    }
+    Ok(Readmission { welcome, ip: from.ip(), keeps_key })
+}
+
+pub(super) fn load(node: &LocalNode) -> Result<NodeConfig, CliError> {
+    NodeConfig::load(&node.config_file(), &Overrides::default())
+        .map_err(|error| CliError::new(Kind::Config, error.to_string()))
+}
+
+/// Stops the gateway, and gives it what the cluster has answered.
+pub(super) async fn apply(cx: &Context, mut cluster: LocalCluster, gateway: &Gateway) -> Result<LocalNode, CliError> {
+    let welcome = &gateway.welcome;
+    let node = cluster.node(welcome.node.as_str())?.clone();
+    let settings = new_settings(&node, gateway)?;
+    process::stop(&[&node]).await;
+    let data = node.dir.join("data");
+    replace(&node.config_file(), settings.as_bytes())?;
+    leave_former_cluster(&data, welcome)?;
+    for entry in fs::read_dir(&gateway.data)? {
+        let entry = entry?;
+        fs::rename(entry.path(), data.join(entry.file_name()))?;
+    }
+    fs::remove_dir(&gateway.data)?;
+
+    let mut config = files::config_of(&cluster)?;
+    let in_config = config.nodes.iter_mut().filter(|other| other.id == node.id).map(|other| &mut other.region);
+    let in_list = cluster.nodes.iter_mut().filter(|other| other.id == node.id).map(|other| &mut other.region);
+    in_config.chain(in_list).for_each(|region| *region = welcome.region.to_string());
+    cluster.config = config.to_toml();
+    cx.home.save_cluster(&cluster)?;
+    Ok(node)
+}
+
+/// The text of the gateway's file with its new region and peers.
+fn new_settings(node: &LocalNode, gateway: &Gateway) -> Result<String, CliError> {
+    let params = load(node)?.params;
+    let welcome = &gateway.welcome;
+    let mut changes = Vec::new();
+    if params.region != welcome.region {
+        changes.push(("node", "region", Value::from(welcome.region.as_str())));
+    }
+    if params.uplink.metered != gateway.metered && (gateway.metered || params.region != welcome.region) {
+        changes.push(("node", "uplink", Value::from(if gateway.metered { "metered" } else { "unmetered" })));
+    }
+    let mut peers: Vec<&str> = params.bootstrap.iter().map(|addr| &**addr).collect();
+    if let Some(issuer) = welcome.peers.first()
+        && !peers.contains(&issuer.as_str())
+    {
+        peers.insert(0, issuer);
+        changes.push(("cluster", "bootstrap", Value::from(peers)));
+    }
+    let path = node.config_file();
+    changes.iter().try_fold(fs::read_to_string(&path)?, |text, (section, key, value)| {
+        edit::with_setting(&text, section, key, value).ok_or_else(|| {
+            CliError::failed(format!("{} cannot be changed automatically", path.display()))
+                .hint(format!("write {key} = {value} below [{section}], and run this again"))
+        })
+    })
+}
+
+/// Writes the new roster, and sets the store aside if it belongs to a cluster with another id.
+fn leave_former_cluster(data: &Path, welcome: &Welcome) -> Result<(), CliError> {
+    let stored = Storage::open(data)?.recovered;
+    let mut roster: Roster = welcome.roster.iter().cloned().collect();
+    let mut known = stored.roster;
+    known.merge(seed::read(data)?.into_lines());
+    // A key that was removed after the backup stays removed.
+    roster.merge(known.into_lines().filter(|(_, line)| !line.holds()));
+    keys::write(data, &roster)?;
+    if stored.cluster.zip(welcome.cluster_id).is_some_and(|(ours, theirs)| ours != theirs)
+        && let Some(aside) = Storage::set_aside(data)?
+    {
+        say(&format!("the history stays; the checkpoints of the former cluster are kept in {}", aside.display()));
+    }
+    Ok(())
+}

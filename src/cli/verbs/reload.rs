@@ -1,0 +1,59 @@
+//! `sensorctl reload`: applies changed sources, receivers and outputs without a restart.
+
+use std::time::Duration;
+
+use clap::Args;
+use reqwest::Method;
+
+use crate::client::refusal::RequestError;
+use crate::context::Context;
+use crate::error::{CliError, Kind};
+use crate::print::output::{self, say};
+use sensorctl_shell::api::fleet::Reloaded;
+
+const TIMEOUT: Duration = Duration::from_secs(60);
+
+#[derive(Args)]
+pub struct ReloadArgs {}
+
+pub async fn run(cx: &Context, _: ReloadArgs) -> Result<(), CliError> {
+    let client = cx.client()?;
+    let gateways = match &client.target.addrs[..] {
+        addrs @ [_, _, ..] if cx.node.is_none() => addrs.iter().map(|addr| client.at(addr)).collect(),
+        _ => vec![client],
+    };
+    let mut failure: Option<CliError> = None;
+    for gateway in gateways {
+        match gateway.try_command(Method::POST, "/v1/reload", None::<&()>, TIMEOUT).await {
+            Ok(reloaded) => print(cx, &reloaded)?,
+            Err(error) => {
+                if let Some(earlier) = failure.replace(with_exit_code(error)) {
+                    say(&earlier.message);
+                }
+            }
+        }
+    }
+    failure.map_or(Ok(()), Err)
+}
+
+/// A mistake in the gateway's file has the same exit code as at a start.
+pub(super) fn with_exit_code(error: RequestError) -> CliError {
+    if error.is("config") { CliError { kind: Kind::Config, ..error.into() } } else { error.into() }
+}
+
+fn print(cx: &Context, reloaded: &Reloaded) -> Result<(), CliError> {
+    if !cx.format.is_for_people() {
+        return output::print(cx.format, reloaded, std::slice::from_ref(reloaded), &[]);
+    }
+    let Reloaded { node, applied, needs_restart, warnings, .. } = reloaded;
+    warnings.iter().for_each(|warning| say(warning));
+    if !applied.is_empty() {
+        say(&format!("{node} has applied: {}", applied.join(", ")));
+    }
+    if !needs_restart.is_empty() {
+        say(&format!("{node} needs a restart for {}: `sensorctl restart --node {node}`", needs_restart.join(", ")));
+    } else if applied.is_empty() {
+        say(&format!("{node}: nothing has changed"));
+    }
+    Ok(())
+}

@@ -1,0 +1,91 @@
+//! Adds the history in a backup to that of a stopped gateway.
+//!
+//! Invariant: all of it fits, or nothing is written. A history that is full would delete its oldest readings.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use crate::backup_file::read_file;
+use crate::error::CliError;
+use crate::print::output::{say, size};
+use sensorctl_core::id::{RegionId, StoreId, Voter};
+use sensorctl_core::keeping::Keep;
+use sensorctl_runtime::history::{self, History};
+use sensorctl_runtime::storage::Depth;
+use sensorctl_shell::config::NodeConfig;
+
+/// Upper estimate of a block's line in the file of headers.
+const HEADER_BYTES: u64 = 1024;
+
+/// The history of one region in a backup.
+pub(crate) struct Part<'a> {
+    pub file: &'a Path,
+    /// `None` for the region of the backup's checkpoint.
+    pub region: Option<&'a RegionId>,
+}
+
+impl Part<'_> {
+    /// Returns the number of blocks that were new. `store` is the one with which the gateway goes on.
+    pub fn restore(&self, config: &NodeConfig, store: StoreId) -> Result<u64, CliError> {
+        let node = &config.params.node;
+        let Some(bytes_max) = config.history_bytes_max else {
+            say(&format!("{node} has history.keep = false, so the history in the backup is not restored"));
+            return Ok(0);
+        };
+        let dir = config.data_dir.as_deref();
+        let me = Voter { node: node.clone(), store };
+        let (history, _) = History::open(dir, &me, history::room(dir, bytes_max), Depth::Disk);
+        let usage = history.usage();
+        let mut added = 0;
+        self.each_new(&history, &me, |item| {
+            added += bytes_of(&item);
+            Ok(())
+        })?;
+        let needed = usage.bytes + added;
+        if added > 0 && needed > usage.size_max {
+            let why =
+                format!("the history needs {} and does not fit the {} of {node}", size(needed), size(usage.size_max));
+            let enough = (needed + needed / 4).next_multiple_of(1_000_000);
+            return Err(CliError::failed(why)
+                .hint(format!("set size_max = {enough} in [history] of its file, and run this again")));
+        }
+        let mut blocks = 0;
+        self.each_new(&history, &me, |item| {
+            blocks += u64::from(matches!(item, Keep::Block(_)));
+            history.keep(&[item])
+        })?;
+        Ok(blocks)
+    }
+
+    /// Visits what the history lacks.
+    fn each_new(
+        &self,
+        history: &History,
+        me: &Voter,
+        mut visit: impl FnMut(Keep) -> Result<(), String>,
+    ) -> Result<(), CliError> {
+        let read = read_file(self.file, |region, mut item| {
+            if region != self.region || matches!(&item, Keep::Copy { chain, .. } if chain == me) {
+                return Ok(());
+            }
+            if let Keep::Block(block) = &mut item
+                && let Some(held) = history.block(&block.chain(), block.header.number)
+            {
+                if held.payload.is_some() || block.payload.is_none() {
+                    return Ok(());
+                }
+                Arc::make_mut(block).covers = held.covers;
+            }
+            visit(item)
+        });
+        read.map(drop).map_err(|why| CliError::failed(format!("the history is not restored: {why}")))
+    }
+}
+
+fn bytes_of(item: &Keep) -> u64 {
+    match item {
+        Keep::Block(block) => HEADER_BYTES + block.payload.as_ref().map_or(0, |payload| payload.len() as u64),
+        Keep::Copy { pieces, .. } => pieces.iter().map(|piece| piece.samples.len() as u64).sum(),
+        _ => 0,
+    }
+}

@@ -1,0 +1,93 @@
+//! `sensorctl restore`: a new cluster from a backup, or a region's history for a gateway that has replaced another.
+
+pub(super) mod history;
+
+use std::path::PathBuf;
+
+use clap::Args;
+
+use crate::backup_file::{read, read_file};
+use crate::context::Context;
+use crate::error::CliError;
+use crate::local::process;
+use crate::print::output::say;
+use crate::signals::wait_for;
+use crate::values;
+use crate::verbs::cluster::{ClusterName, recover};
+use crate::verbs::membership;
+use sensorctl_core::id::{GroupId, RegionId};
+use sensorctl_runtime::storage::Storage;
+use sensorctl_shell::config::NodeConfig;
+
+use history::Part;
+
+#[derive(Args)]
+pub struct RestoreArgs {
+    /// File that `sensorctl backup` has written
+    #[arg(value_parser = values::path())]
+    file: PathBuf,
+    /// On a machine of a real cluster: configuration of the gateway to begin with
+    #[arg(long, value_name = "FILE")]
+    config: Option<PathBuf>,
+    /// Only add the history of the gateway's region; the gateway stays in its cluster
+    #[arg(long)]
+    history_only: bool,
+    #[command(flatten)]
+    named: ClusterName,
+}
+
+pub fn run(cx: &Context, args: RestoreArgs) -> Result<(), CliError> {
+    let file = args.file.display();
+    std::fs::File::open(&args.file).map_err(|error| CliError::because(format!("cannot read {file}"), &error))?;
+    let damaged = |why| CliError::failed(format!("{file} is no whole backup: {why}"));
+    let contents = read_file(&args.file, |_, _| Ok(())).map_err(damaged)?;
+    let (document, body) = read(&contents.checkpoint).map_err(damaged)?;
+    let (Some(_), GroupId::Region(region)) = (body, &document.header().group) else {
+        return Err(CliError::failed(format!("{file} has no readings"))
+            .hint(format!("`sensorctl cluster recover --from {file}` begins with a checkpoint alone")));
+    };
+    if args.history_only {
+        return wait_for(add_history(cx, &args, region, &contents.regions));
+    }
+    if let Some(roster) = &contents.roster
+        && args.config.is_none()
+        && args.named.name.is_none()
+        && cx.home.clusters().is_empty()
+    {
+        membership::install_from(cx, roster, region.clone())?;
+    }
+    recover::from_file(cx, &args.file, args.config, args.named)
+}
+
+/// Restores the history of the gateway's region, which is the backup's `first` or one of its `further` ones.
+async fn add_history(cx: &Context, args: &RestoreArgs, first: &RegionId, further: &[RegionId]) -> Result<(), CliError> {
+    let restore = |config: &NodeConfig| {
+        let region = &config.params.region;
+        if region != first && !further.contains(region) {
+            return Err(CliError::failed(format!("{} has no history of region {region}", args.file.display())));
+        }
+        // The open store keeps the gateway from starting meanwhile.
+        let opened = Storage::open(recover::data_dir(config)?)?;
+        let part = Part { file: &args.file, region: (region != first).then_some(region) };
+        let blocks = part.restore(config, opened.identity.id)?;
+        say(&format!("{} has the history of region {region}, with {blocks} new blocks", config.params.node));
+        Ok(())
+    };
+    if let Some(path) = &args.config {
+        return restore(&recover::load(path)?);
+    }
+    let cluster = cx.local_cluster(args.named.name.as_deref())?;
+    let [node] = &cluster.nodes[..] else {
+        return Err(
+            CliError::usage("this machine has several gateways").hint("stop one, and name its file with --config")
+        );
+    };
+    let config = recover::load(&node.config_file())?;
+    let was_running = !process::running(&cluster).is_empty();
+    process::stop(&[node]).await;
+    let outcome = restore(&config);
+    if was_running {
+        process::run_node(node, &[]).await?;
+    }
+    outcome
+}

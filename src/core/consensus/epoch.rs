@@ -1,0 +1,63 @@
+//! Epochs in a group: the top commits the first document of one, and the region's members enter it (H17).
+//!
+//! Invariant: a member handles messages of its own epoch only, and enters a later one only by its first document.
+
+use crate::consensus::{Documents, Group, Part};
+use crate::cx::Cx;
+use crate::hard_state::{Accepted, Position};
+use crate::id::RegionId;
+use crate::ledger::document::Document;
+use crate::message::AgreementMessage;
+use crate::notice::StepDown;
+
+impl Group {
+    pub(crate) fn epoch(&self) -> u64 {
+        self.hard.accepted.index.epoch()
+    }
+
+    /// At the top: puts the first document of a region's next epoch into the next global document.
+    pub(crate) fn plan_epoch(&mut self, cx: &Cx<'_>, region: RegionId, first: &Document) {
+        if let Part::Leader(leading) = &mut self.part {
+            leading.epochs.insert(region, first.bytes().to_owned());
+            leading.checkpoint_due = cx.now.mono;
+        }
+    }
+
+    /// Continues from the first document of a later epoch, which the top has committed.
+    #[doc(hidden)]
+    pub fn enter_epoch(&mut self, cx: &mut Cx<'_>, documents: &mut impl Documents, first: Document) {
+        let position = Position { index: first.header().index, hash: first.hash() };
+        if position.index.epoch() <= self.epoch() {
+            return;
+        }
+        self.become_follower(cx, StepDown::HigherTerm);
+        self.leader = None;
+        self.raise_to = None;
+        self.bodyless = None;
+        self.learning = None;
+        self.hard.term = position.index.epoch_term();
+        self.hard.voted_for = None;
+        self.hard.fork = None;
+        self.hard.committed = None;
+        self.hard.accepted = Accepted { ballot: self.hard.term, index: position.index, hash: position.hash };
+        self.accepted = first.clone();
+        let records = documents.adopt(&first);
+        self.commit(cx, position, first, records);
+        self.term_write = self.write_hard(cx, Vec::new());
+        self.accepted_write = self.term_write;
+        self.rearm_election(cx);
+    }
+
+    /// Indexes are checked too, since a version without epochs takes any term that it hears.
+    pub(super) fn is_of_another_epoch(&self, message: &AgreementMessage) -> bool {
+        let (term, index) = match message {
+            AgreementMessage::Heartbeat(m) => (m.term, m.committed.map(|at| at.index)),
+            AgreementMessage::HeartbeatAck(m) => (m.term, None),
+            AgreementMessage::ElectionRequest(m) => (m.term, Some(m.accepted.index)),
+            AgreementMessage::ElectionVote(m) => (m.term, Some(m.accepted.index)),
+            AgreementMessage::CheckpointPropose(m) => (m.term, Some(m.index)),
+            AgreementMessage::CheckpointAck(m) => (m.term, Some(m.index)),
+        };
+        term.epoch() != self.epoch() || index.is_some_and(|index| index.epoch() != self.epoch())
+    }
+}

@@ -1,0 +1,132 @@
+//! Recovery of a region that has lost its majority: the top's leader begins an epoch, and the region follows (H17).
+
+use crate::consensus::Group;
+use crate::cx::Cx;
+use crate::event::RefusedCommand;
+use crate::hlc::{Hlc, Stamp};
+use crate::id::{RegionId, RequestId, Voter};
+use crate::ledger::document::Document;
+use crate::node::Node;
+use crate::node::clients::RegionChange;
+use crate::state::entry::Scope;
+use crate::system::RegionVoters;
+use crate::view::Liveness;
+
+impl Node {
+    pub(super) fn on_recover_region(&mut self, cx: &mut Cx<'_>, request: RequestId, region: RegionId) {
+        let first = match self.next_epoch(cx, &region) {
+            Ok(first) => first,
+            Err(why) => return self.refuse_or_redirect_top(cx, request, why),
+        };
+        if let Some(hierarchy) = &mut self.hierarchy {
+            hierarchy.group_mut(cx, self.region.lead()).plan_epoch(cx, region.clone(), &first);
+        }
+        self.clients.await_region(request, region, RegionChange::BeginEpoch(first.header().index.epoch()));
+    }
+
+    /// The first document of the region's next epoch.
+    fn next_epoch(&self, cx: &Cx<'_>, region: &RegionId) -> Result<Document, RefusedCommand> {
+        let hierarchy = self.hierarchy.as_ref().ok_or(RefusedCommand::IsFlat)?;
+        let top = hierarchy.group();
+        if !top.is_leader() {
+            return Err(RefusedCommand::NoLeader);
+        }
+        let global = top.accepted();
+        let listed = global.header().voters_of(region).ok_or_else(|| RefusedCommand::UnknownRegion(region.clone()))?;
+        if let Some(proposed) = global.epoch_document(region)
+            && top.committed().is_none_or(|committed| committed.epoch_of(region) < global.epoch_of(region))
+        {
+            return Ok(proposed);
+        }
+        let voters: Vec<Voter> = hierarchy.regions().voters(region).unwrap_or(listed).iter().cloned().collect();
+        if self.has_majority(region, &voters) {
+            return Err(RefusedCommand::HasMajority(region.clone()));
+        }
+
+        let mut outdated = Vec::new();
+        let mut candidates = Vec::new();
+        for (node, info) in self.sharing.members() {
+            let gateway = Voter { node: node.clone(), store: info.store };
+            let runs_there = self.runs_in(region, &gateway);
+            // As the top's leader, a version without epochs would leave them out of its documents.
+            let may_lead_top = info.region != *region && global.header().voters.contains(&gateway);
+            if info.level == 0 && (runs_there || may_lead_top) {
+                outdated.push(node.as_str());
+            }
+            if runs_there && !self.is_outpost(node) {
+                candidates.push(gateway);
+            }
+        }
+        if !outdated.is_empty() {
+            return Err(RefusedCommand::NotUpgraded(outdated.join(", ")));
+        }
+        // A voter that is left holds the most.
+        let voter = candidates.into_iter().min_by_key(|candidate| !voters.contains(candidate));
+        let voter = voter.ok_or_else(|| RefusedCommand::NoCandidate(region.clone()))?;
+
+        let last = global.header().regions.get(region);
+        let epoch = global.epoch_of(region).max(last.map_or(0, |last| last.index.epoch())) + 1;
+        let (parent, parent_time) =
+            last.map_or((global.hash(), global.header().taken_at.time), |last| (last.hash, last.taken_at));
+        let taken_at = Stamp { time: Hlc::new(cx.now.wall, 0).max(parent_time.next()), node: self.me.node.clone() };
+        Ok(Document::first_of_epoch(region, epoch, voter, parent, taken_at))
+    }
+
+    /// True if more than half of these voters are running in the region.
+    pub(super) fn has_majority(&self, region: &RegionId, voters: &[Voter]) -> bool {
+        2 * voters.iter().filter(|voter| self.runs_in(region, voter)).count() > voters.len()
+    }
+
+    fn runs_in(&self, region: &RegionId, gateway: &Voter) -> bool {
+        let is_running = gateway.node == self.me.node
+            || matches!(self.sharing.life_of(&gateway.node), Some(Liveness::Alive | Liveness::Suspect));
+        is_running
+            && self
+                .sharing
+                .info_of(&gateway.node)
+                .is_some_and(|info| info.store == gateway.store && info.region == *region)
+    }
+
+    /// An observer whose entries stay in its region makes itself known to the top while the region has no majority.
+    pub(super) fn announce_candidate(&mut self, cx: &mut Cx<'_>) {
+        if self.params.scope == Scope::Global
+            || !self.is_site(&self.params.region)
+            || self.sharing.converged().is_none()
+        {
+            return;
+        }
+        let voters: Vec<Voter> = self.group().map(|group| group.voters().iter().cloned().collect()).unwrap_or_default();
+        let needs_top = !self.has_majority(&self.params.region, &voters);
+        if needs_top != self.sharing.needs_top {
+            self.sharing.needs_top = needs_top;
+            self.sharing.republish_self(cx, self.region.part());
+        }
+    }
+
+    /// Takes over the epochs of the newest committed global document.
+    pub(super) fn follow_epochs(&mut self, cx: &mut Cx<'_>) {
+        let Some(global) = self.top().and_then(Group::committed).cloned() else { return };
+        for region in global.header().epochs.keys().filter(|region| global.header().has_region(region)) {
+            let Some(first) = global.epoch_document(region) else { continue };
+            if let Some(hierarchy) = &mut self.hierarchy {
+                let voters = first.header().voters.iter().cloned().collect();
+                hierarchy.regions_mut().voting(RegionVoters {
+                    region: region.clone(),
+                    index: first.header().index,
+                    voters,
+                });
+            }
+            if *region != self.params.region {
+                continue;
+            }
+            if self.group().is_none_or(|group| group.epoch() < first.header().index.epoch()) {
+                // What is missing of the former epoch may be on no disk any more.
+                self.archive.drop_gaps(&self.region.id());
+            }
+            match self.region.group_mut() {
+                Some(group) => group.enter_epoch(cx, &mut self.archive, first),
+                None => self.join_epoch(cx, first),
+            }
+        }
+    }
+}

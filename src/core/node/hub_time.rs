@@ -1,0 +1,78 @@
+//! A site follows the clock of its hub, and never the other way round (T10).
+//!
+//! A site is a region that was added to a closed cluster. The first regions are the hub.
+
+use crate::cx::Cx;
+use crate::id::{Channel, LinkId, NodeId, RegionId};
+use crate::message::AccessMessage;
+use crate::message::access::Roster;
+use crate::node::Node;
+use crate::reading::Reading;
+use crate::session::Peer;
+use crate::time::Wall;
+
+impl Node {
+    pub(super) fn is_site(&self, region: &RegionId) -> bool {
+        self.access.roster().is_closed() && !self.params.initial_voters.contains_key(region)
+    }
+
+    /// False at a hub for a gateway of a site.
+    pub(super) fn counts_clock_of(&self, node: &NodeId) -> bool {
+        !self.access.roster().is_closed()
+            || self.is_site(&self.params.region)
+            || !self.sessions.region_of(node).is_some_and(|region| self.is_site(region))
+    }
+
+    /// Sends the time to all neighbours that follow it, if that is due.
+    pub(super) fn share_hub_time(&mut self, cx: &mut Cx<'_>) {
+        if !self.has_hub_time() || !self.sharing.hub_clock().take_due(cx.now) {
+            return;
+        }
+        for node in self.sessions.peers() {
+            if let Some(peer) = self.sessions.link_of(&node).and_then(|link| self.sessions.peer_on(link)) {
+                self.send_hub_time(cx, &peer);
+            }
+        }
+    }
+
+    fn has_hub_time(&mut self) -> bool {
+        !self.is_site(&self.params.region) || self.sharing.hub_clock().is_linked()
+    }
+
+    /// A hub sends its time to sites. A gateway there passes it on within its site.
+    pub(super) fn send_hub_time(&mut self, cx: &mut Cx<'_>, peer: &Peer) {
+        let follows =
+            self.is_site(&peer.region) && (peer.region == self.params.region || !self.is_site(&self.params.region));
+        if follows && self.has_hub_time() {
+            let message = Roster { fingerprint: None, lines: Vec::new(), hub_time: Some(cx.now.wall) };
+            cx.send(peer.link, AccessMessage::Roster(message));
+        }
+    }
+
+    pub(super) fn on_hub_time(&mut self, cx: &mut Cx<'_>, link: LinkId, time: Wall) {
+        let Some(peer) = self.sessions.peer_on(link) else { return };
+        if !self.is_site(&self.params.region) || self.access.is_outpost_on(link) {
+            return;
+        }
+        let is_of_hub = !self.is_site(&peer.region);
+        self.sharing.on_hub_time(cx, peer.node, time, is_of_hub);
+        self.take_back_future(cx);
+        self.share_hub_time(cx);
+    }
+
+    /// Gives readings the hub's time if a wrong clock of this machine has timed them just now. They would be stale at once.
+    #[inline]
+    pub(super) fn correct_times(&mut self, cx: &Cx<'_>, readings: &mut [(Channel, Reading)]) {
+        if cx.now.wall == cx.raw_wall || !self.sharing.hub_clock().is_known() {
+            return;
+        }
+        let age_max = self.params.clock_skew_max.as_millis() as u64 / 2;
+        // Readings of a recording may have such a time by chance.
+        if readings.iter().all(|(_, reading)| reading.time.millis_after(cx.raw_wall).unsigned_abs() <= age_max) {
+            let correction = cx.now.wall.millis_after(cx.raw_wall);
+            for (_, reading) in readings {
+                reading.time = Wall::from_millis(reading.time.as_millis().saturating_add_signed(correction));
+            }
+        }
+    }
+}

@@ -1,0 +1,140 @@
+//! A closed fleet: votes of sites, their recovery, and their clocks (H17, H18, T10).
+
+use super::top::{names, region};
+use super::*;
+use crate::roster::Setting;
+
+const HOURS_3: Duration = Duration::from_secs(3 * 3600);
+
+#[test]
+fn a_site_votes_only_while_the_roster_says_so_and_a_dead_one_blocks_nothing() {
+    let mut world = fleet(&[("a", 1)]);
+    assert_eq!(voting(&world), ["hub"]);
+    assert!(world.nodes["hub1"].view(world.now).regions.iter().all(|region| !region.metered));
+    set(&mut world, Setting::Votes(&region("a")), true);
+    world.run_until(SECONDS(30), |w| voting(w) == ["a", "hub"]);
+    set(&mut world, Setting::Closed(&region("a")), true);
+    world.run_until(SECONDS(30), |w| voting(w) == ["hub"]);
+    world.kill("a1");
+    world.insist("hub1", &Command::RemoveRegion { region: region("a") });
+    assert!(!world.global_document("hub1").header().has_region(&region("a")));
+}
+
+#[test]
+fn the_only_gateway_of_a_voting_site_is_replaced_twice() {
+    let mut world = fleet(&[("a", 1), ("b", 1)]);
+    set(&mut world, Setting::SitesVote, true);
+    world.run_until(SECONDS(30), |w| voting(w).len() == 3);
+    let recover = Command::RecoverRegion { region: region("a") };
+    let request = world.ask("hub1", recover.clone());
+    assert_eq!(world.reply(request), Some(&Reply::Refused { why: RefusedCommand::HasMajority(region("a")) }));
+    for epoch in 1..=2 {
+        world.kill("a1");
+        world.disks.remove("a1");
+        world.pass(SECONDS(5));
+        start(&mut world, "a1", 100 + u128::from(epoch));
+        world.pass(SECONDS(5));
+        world.insist("hub1", &recover);
+        world.run_until(SECONDS(60), |w| {
+            named(w, "a").epoch() == epoch
+                && w.global_document("hub1").header().voters.contains(w.nodes["a1"].identity())
+        });
+    }
+}
+
+#[test]
+fn voters_that_were_only_cut_off_commit_at_other_indexes_and_then_follow() {
+    let mut world = fleet(&[("a", 3)]);
+    world.run_until(SECONDS(30), |w| w.nodes["a1"].group().is_some_and(|group| group.voters().len() == 3));
+    world.pass(SECONDS(5));
+    let is_apart = |node: &str| ["a1", "a2"].contains(&node);
+    world.tamper = Box::new(move |from, to, message| (is_apart(from) == is_apart(to)).then_some(message));
+    world.pass(SECONDS(40));
+    world.insist("hub1", &Command::RecoverRegion { region: region("a") });
+    let before = world.committed("a1");
+    world.run_until(SECONDS(30), |w| named(w, "a").epoch() == 1 && w.committed("a1") > before);
+
+    world.tamper = Box::new(|_, _, message| Some(message));
+    world.run_until(SECONDS(90), |w| {
+        ["a1", "a2"]
+            .iter()
+            .all(|node| w.nodes[*node].group().is_some_and(|group| group.epoch() == 1 && group.is_voter()))
+    });
+    let mut ledger = BTreeMap::new();
+    for record in world.disks.values().flatten() {
+        if let Record::Committed(group, at) = record {
+            assert_eq!(*ledger.entry((group, at.index)).or_insert(at.hash), at.hash);
+        }
+    }
+}
+
+#[test]
+fn sites_with_wrong_clocks_follow_the_hub_and_do_not_move_it() {
+    for ahead in [&["hub1"][..], &["a1", "a2", "a3", "b1"]] {
+        let mut world = World::empty();
+        world.ahead = ahead.iter().map(|node| ((*node).to_owned(), HOURS_3)).collect();
+        world.metered = ["a1", "a2", "a3"].map(str::to_owned).into();
+        let mut world = fleet_in(world, &[("a", 3), ("b", 1)]);
+        let raw =
+            |w: &World, node: &str| Now { wall: w.now.wall + w.ahead.get(node).copied().unwrap_or_default(), ..w.now };
+        let time = raw(&world, "hub1").wall;
+        for (id, node) in &world.nodes {
+            assert_eq!(node.believed(raw(&world, id)).wall, time, "{id}");
+        }
+
+        let key = Key::new(name("a3"), Channel::new("temp").unwrap());
+        let readings = vec![(key.channel.clone(), Reading::new(1.0, raw(&world, "a3").wall))];
+        world.ask("a3", Command::Put { readings, ack: Ack::Memory });
+        world.run_until(SECONDS(60), |w| w.nodes["hub1"].replica().get(&key).is_some());
+        assert_eq!(world.nodes["hub1"].replica().get(&key).unwrap().value.reading().unwrap().time, time);
+
+        world.kill("hub1");
+        world.pass(SECONDS(5));
+        assert_eq!(world.nodes["b1"].believed(raw(&world, "b1")).wall, raw(&world, "hub1").wall);
+    }
+}
+
+fn fleet(sites: &[(&str, usize)]) -> World {
+    fleet_in(World::empty(), sites)
+}
+
+/// A hub of one gateway, and sites of these sizes without a vote.
+fn fleet_in(mut world: World, sites: &[(&str, usize)]) -> World {
+    let nodes: Vec<NodeId> = sites.iter().flat_map(|(site, size)| names(site, *size)).collect();
+    for node in nodes.iter().chain([&name("hub1")]) {
+        let grant = Grant::Gateway(Assignment { node: node.clone(), region: None });
+        world.roster.merge([(key_of(node.as_str()), Line::new(grant, node, Wall::default()))]);
+    }
+    start(&mut world, "hub1", 1);
+    world.run_until(SECONDS(30), |w| w.committed("hub1") >= Some(Index(1)));
+    set(&mut world, Setting::SitesVote, false);
+    world.insist("hub1", &Command::Grow);
+    for (store, node) in (2..).zip(&nodes) {
+        start(&mut world, node.as_str(), store);
+    }
+    world.pass(SECONDS(15));
+    for (site, _) in sites {
+        world.insist("hub1", &Command::AddRegion { region: region(site), voters: names(site, 1) });
+    }
+    world.pass(SECONDS(30));
+    world
+}
+
+fn start(world: &mut World, node: &str, store: u128) {
+    let first = BTreeMap::from([(region("hub"), vec![name("hub1")])]);
+    world.start_at(node, &node[..node.len() - 1], &first, store, &["hub1".to_owned()]);
+}
+
+fn set(world: &mut World, setting: Setting<'_>, is_on: bool) {
+    let (token, grant) = world.nodes["hub1"].roster().setting_note(setting, is_on);
+    world.insist("hub1", &Command::Grant { token, grant });
+}
+
+fn voting(world: &World) -> Vec<String> {
+    world.global_document("hub1").header().voters.regions().keys().map(ToString::to_string).collect()
+}
+
+/// The site's checkpoint in the newest global document.
+fn named(world: &World, site: &str) -> Index {
+    world.global_document("hub1").header().regions[&region(site)].index
+}

@@ -1,0 +1,52 @@
+//! The JSON of maintenance: settings of regions, backups of the roster, and reloads.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use sensorctl_core::roster::Change;
+
+/// `PATCH /v1/regions/{region}`. What is left out stays as it is.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct RegionSettings {
+    /// Whether it votes among the regions.
+    pub votes: Option<bool>,
+    /// Whether it is closed for a season.
+    pub closed: Option<bool>,
+}
+
+/// `GET /v1/roster/backup`: who belongs to a cluster, and the gateway that answers.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct RosterBackup {
+    /// The cluster's name.
+    pub cluster: String,
+    /// The gateway's name.
+    pub node: String,
+    /// Where other gateways reach it.
+    pub addr: String,
+    /// Hashes of keys and tokens, each with its line of the roster.
+    #[schemars(with = "Vec<serde_json::Value>")]
+    pub lines: Vec<Change>,
+}
+
+/// `POST /v1/reload`.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct Reloaded {
+    /// `sensorctl/reload/v1`.
+    pub schema: String,
+    /// The gateway that answers.
+    pub node: String,
+    /// The changed settings that are in effect now.
+    pub applied: Vec<String>,
+    /// The changed settings that take effect at the next restart.
+    pub needs_restart: Vec<String>,
+    /// Settings that are probably not meant.
+    pub warnings: Vec<String>,
+}
+
+/// `GET /v1/config`.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct RunningConfig {
+    /// The settings in effect, without the secrets of receivers.
+    pub toml: String,
+}

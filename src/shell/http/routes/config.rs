@@ -1,0 +1,47 @@
+//! `GET /v1/config` and `POST /v1/reload`: the settings of the gateway that is asked.
+
+use axum::Json;
+use axum::extract::State;
+use axum::http::StatusCode;
+
+use crate::api::fleet::{Reloaded, RunningConfig};
+use crate::http::error::Failure;
+use crate::http::state::Api;
+use crate::reload::ReloadError;
+use sensorctl_runtime::runner::AskError;
+use sensorctl_runtime::task;
+
+pub(super) async fn show(State(api): State<Api>) -> Result<Json<RunningConfig>, Failure> {
+    Ok(Json(RunningConfig { toml: api.tasks().ok_or(ReloadError::NoFile)?.settings() }))
+}
+
+pub(super) async fn reload(State(api): State<Api>) -> Result<Json<Reloaded>, Failure> {
+    // In a task of its own, since a client that hangs up cancels this one.
+    let reload = task::spawn(api.tasks().ok_or(ReloadError::NoFile)?.reload());
+    Ok(Json(reload.await.map_err(|_| ReloadError::Stopped)??))
+}
+
+/// Refuses if the gateway would not start again with its file.
+pub(super) async fn check_file(api: &Api) -> Result<(), Failure> {
+    let Some(origin) = api.tasks().and_then(|tasks| tasks.origin()) else { return Ok(()) };
+    let Err(error) = origin.load() else { return Ok(()) };
+    // A newer program may know more settings.
+    if let Some(program) = &api.door.program
+        && program.is_replaced()
+        && program.accepts(&origin.path).await
+    {
+        return Ok(());
+    }
+    Err(ReloadError::Config(error).into())
+}
+
+impl From<ReloadError> for Failure {
+    fn from(error: ReloadError) -> Self {
+        match error {
+            ReloadError::Stopped => AskError::Stopped.into(),
+            ReloadError::NoFile => Self::new(StatusCode::CONFLICT, "refused", error.to_string()),
+            ReloadError::Config(_) => Self::new(StatusCode::CONFLICT, "config", error.to_string())
+                .hint("the gateway keeps running with its settings; correct the file, and run this again"),
+        }
+    }
+}

@@ -1,0 +1,65 @@
+//! Settings of a region, and its recovery.
+
+use std::time::Duration;
+
+use axum::Json;
+use axum::extract::rejection::JsonRejection;
+use axum::extract::{Path, State};
+use axum::http::StatusCode;
+use serde_json::{Value, json};
+
+use crate::api::fleet::RegionSettings;
+use crate::http::error::Failure;
+use crate::http::routes::commands::{parse_region, run};
+use crate::http::state::Api;
+use sensorctl_core::event::{Command, RefusedCommand};
+use sensorctl_core::roster::Setting;
+
+const TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Answers once the settings are on the roster. The top's leader changes votes a moment later.
+pub(super) async fn set(
+    State(api): State<Api>,
+    Path(region): Path<String>,
+    body: Result<Json<RegionSettings>, JsonRejection>,
+) -> Result<Json<Value>, Failure> {
+    let Json(RegionSettings { votes, closed }) = body.map_err(|error| Failure::bad_request(error.body_text()))?;
+    let id = parse_region(&region)?;
+    let view = api.node.view().await?;
+    let roster = api.keyring.roster();
+    let region =
+        view.regions.iter().find(|region| region.id == id).ok_or_else(|| RefusedCommand::UnknownRegion(id.clone()))?;
+    let first = &api.node.params().initial_voters;
+    let mut others = view.regions.iter().filter(|other| other.id != id && !other.top_voters.is_empty());
+    let has_other_voter = others.any(|other| roster.may_vote(&other.id, first.contains_key(&other.id)));
+    let refused = |why: &str| Err(Failure::new(StatusCode::CONFLICT, "refused", format!("region {id} {why}")));
+    if (votes == Some(false) || closed == Some(true)) && !has_other_voter {
+        return refused("is the only one that votes, and a cluster needs one");
+    }
+    if votes == Some(true) && region.metered {
+        return refused("is metered, and such a region has no vote");
+    }
+    if votes == Some(true) && closed.unwrap_or_else(|| roster.is_region_closed(&id)) {
+        return refused(&format!("is closed, and has no vote before `sensorctl regions open {id}`"));
+    }
+    for (setting, value) in [(Setting::Votes(&id), votes), (Setting::Closed(&id), closed)] {
+        if let Some(is_on) = value {
+            write(&api, setting, is_on).await?;
+        }
+    }
+    Ok(Json(json!({ "ok": true })))
+}
+
+/// Puts a setting on the roster.
+pub(super) async fn write(api: &Api, setting: Setting<'_>, is_on: bool) -> Result<(), Failure> {
+    let roster = api.keyring.roster();
+    if roster.setting(setting) == Some(is_on) {
+        return Ok(());
+    }
+    let (token, grant) = roster.setting_note(setting, is_on);
+    run(api, Command::Grant { token, grant }, TIMEOUT).await.map(drop)
+}
+
+pub(super) async fn recover(State(api): State<Api>, Path(region): Path<String>) -> Result<Json<Value>, Failure> {
+    run(&api, Command::RecoverRegion { region: parse_region(&region)? }, TIMEOUT).await
+}

@@ -1,0 +1,223 @@
+//! Runs the sources, receivers and outputs of a gateway, and restarts those whose settings have changed.
+//!
+//! Invariant: a file with a mistake changes nothing.
+
+mod changes;
+mod receivers;
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex, MutexGuard};
+
+use tokio::sync::mpsc;
+use tokio::task::JoinHandle;
+use tracing::info;
+
+use crate::alarms::{Names, Notifier};
+use crate::api::fleet::Reloaded;
+use crate::api::model::SourceStatus;
+use crate::config::{ConfigError, NodeConfig, Origin, SourceConfig};
+use crate::fusion::Fuser;
+use crate::intake::Sensed;
+use crate::outputs::{self, Outputs};
+use crate::sensors::listener::PendingAdmission;
+use crate::sensors::{self, Positions, Sources};
+use crate::status::troubles::Troubles;
+use sensorctl_core::event::Command;
+use sensorctl_runtime::runner::NodeHandle;
+
+pub(crate) use receivers::Receivers;
+
+/// The problems of heartbeat watchers have names that begin with this.
+const WATCHER: &str = "the heartbeat watcher";
+
+/// What the tasks need of their gateway.
+pub(crate) struct Wiring {
+    pub node: NodeHandle,
+    pub fuser: Fuser,
+    pub troubles: Troubles,
+    pub receivers: Receivers,
+    /// The address of the gateway's page, for notifications.
+    pub page: Option<String>,
+    pub admission: PendingAdmission,
+    pub positions: Positions,
+    pub sensed: mpsc::Sender<Sensed>,
+}
+
+/// The tasks that the configuration asks for.
+pub(crate) struct Tasks {
+    wiring: Wiring,
+    running: Mutex<Running>,
+    /// Held during a reload. True once the gateway has stopped.
+    is_stopped: tokio::sync::Mutex<bool>,
+}
+
+struct Running {
+    /// Its `raw` has the settings in effect.
+    config: NodeConfig,
+    needs_restart: Vec<String>,
+    sources: Vec<(SourceConfig, Sources)>,
+    outputs: Option<Outputs>,
+    receiver_tasks: Vec<JoinHandle<()>>,
+}
+
+/// Why nothing was reloaded.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ReloadError {
+    #[error("this gateway was not started from a file of its own")]
+    NoFile,
+    #[error("this gateway is stopping")]
+    Stopped,
+    #[error(transparent)]
+    Config(#[from] ConfigError),
+}
+
+impl Tasks {
+    pub fn start(wiring: Wiring, config: NodeConfig) -> Arc<Self> {
+        let running = Running {
+            sources: config.sources.iter().map(|source| wiring.start_source(source)).collect(),
+            outputs: Some(wiring.start_outputs(&config)),
+            receiver_tasks: wiring.start_receivers(),
+            needs_restart: Vec::new(),
+            config,
+        };
+        Arc::new(Self { wiring, running: Mutex::new(running), is_stopped: false.into() })
+    }
+
+    /// Stops all tasks for good.
+    pub async fn stop(&self) {
+        *self.is_stopped.lock().await = true;
+        let mut running = self.running();
+        running.sources.clear();
+        running.outputs = None;
+        running.receiver_tasks.drain(..).for_each(|task| task.abort());
+    }
+
+    pub fn sources(&self) -> Vec<SourceStatus> {
+        self.running().sources.iter().flat_map(|(_, source)| source.status()).collect()
+    }
+
+    pub fn notifier(&self) -> Notifier {
+        self.wiring.receivers.current()
+    }
+
+    pub fn origin(&self) -> Option<Origin> {
+        self.running().config.origin.clone()
+    }
+
+    /// The settings in effect, as a file.
+    pub fn settings(&self) -> String {
+        self.running().config.to_toml_without_secrets()
+    }
+
+    /// A sentence for `status`, if the file has changes that are not in effect.
+    pub fn note(&self) -> Option<String> {
+        let node = &self.wiring.node.params().node;
+        if self.origin()?.is_edited() {
+            return Some(format!("the file of {node} was edited and is not loaded: `sensorctl reload --node {node}`"));
+        }
+        let settings = self.running().needs_restart.join(", ");
+        (!settings.is_empty())
+            .then(|| format!("{node} needs a restart for {settings}: `sensorctl restart --node {node}`"))
+    }
+
+    /// Reads the file again, and applies what needs no restart. It must not be cancelled.
+    pub async fn reload(self: Arc<Self>) -> Result<Reloaded, ReloadError> {
+        let is_stopped = self.is_stopped.lock().await;
+        if *is_stopped || self.wiring.node.is_leaving() {
+            return Err(ReloadError::Stopped);
+        }
+        let new = self.origin().ok_or(ReloadError::NoFile)?.load()?;
+        let old = self.running().config.raw.clone();
+        let mut raw = old.clone();
+        raw.sources.clone_from(&new.raw.sources);
+        raw.send.clone_from(&new.raw.send);
+        raw.outputs.clone_from(&new.raw.outputs);
+        raw.mqtt.clone_from(&new.raw.mqtt);
+
+        self.replace_sources(&new.sources).await;
+        if raw.send != old.send {
+            self.replace_receivers(&new).await;
+        }
+        if raw.outputs != old.outputs || raw.mqtt != old.mqtt {
+            self.replace_outputs(&new).await;
+        }
+
+        let applied = changes::between(&old, &raw);
+        let needs_restart = changes::between(&raw, &new.raw);
+        info!(applied = applied.join(", "), needs_restart = needs_restart.join(", "), "reloaded");
+        let mut running = self.running();
+        running.config.raw = raw;
+        running.config.origin = new.origin;
+        running.needs_restart.clone_from(&needs_restart);
+        let node = self.wiring.node.params().node.to_string();
+        Ok(Reloaded { schema: "sensorctl/reload/v1".into(), node, applied, needs_restart, warnings: new.doubts })
+    }
+
+    /// Sources whose settings are the same keep running.
+    async fn replace_sources(&self, wanted: &[SourceConfig]) {
+        let outdated: Vec<_> = self.running().sources.extract_if(.., |(config, _)| !wanted.contains(config)).collect();
+        for (_, source) in outdated {
+            source.stop().await;
+        }
+        let mut running = self.running();
+        let mut unchanged = std::mem::take(&mut running.sources);
+        for config in wanted {
+            running.sources.push(match unchanged.iter().position(|(other, _)| other == config) {
+                Some(index) => unchanged.swap_remove(index),
+                None => self.wiring.start_source(config),
+            });
+        }
+    }
+
+    async fn replace_receivers(&self, config: &NodeConfig) {
+        let Wiring { node, receivers, troubles, page, .. } = &self.wiring;
+        self.running().receiver_tasks.drain(..).for_each(|task| task.abort());
+        troubles.clear_ongoing(|name| name.starts_with(WATCHER));
+        receivers.replace(Notifier::new(config.sends.clone(), Names::of(node.params()), page.clone()));
+        // The task that follows the hours of receivers runs only if one has any. A node that has stopped needs no update.
+        if config.sends.iter().all(|send| send.active_hours().is_none()) {
+            let _ = node.order(Command::OffHours { receivers: BTreeSet::new() }).await;
+        }
+        self.running().receiver_tasks = self.wiring.start_receivers();
+        let _ = node.order(Command::SetReceivers { names: config.params.alarms.sends.clone() }).await;
+    }
+
+    async fn replace_outputs(&self, config: &NodeConfig) {
+        self.running().outputs = None;
+        // Lets the aborted tasks close their connections.
+        tokio::task::yield_now().await;
+        self.wiring.troubles.clear_ongoing(|name| !name.starts_with(WATCHER));
+        self.running().outputs = Some(self.wiring.start_outputs(config));
+    }
+
+    fn running(&self) -> MutexGuard<'_, Running> {
+        self.running.lock().expect("no holder panics")
+    }
+}
+
+impl Wiring {
+    fn start_source(&self, config: &SourceConfig) -> (SourceConfig, Sources) {
+        let Self { admission, positions, node, sensed, .. } = self;
+        let configs = std::slice::from_ref(config);
+        (
+            config.clone(),
+            sensors::start_guarded(admission, positions, configs, &node.params().node, node.clock(), sensed),
+        )
+    }
+
+    fn start_outputs(&self, config: &NodeConfig) -> Outputs {
+        outputs::start(config.mqtt.clone(), config.outputs.clone(), &self.node, &self.fuser, &self.troubles)
+    }
+
+    fn start_receivers(&self) -> Vec<JoinHandle<()>> {
+        let troubles = self.troubles.clone();
+        let clock = self.node.clock();
+        self.receivers.current().follow(&self.node, move |watcher, outcome| {
+            let watcher = format!("{WATCHER} {watcher:?}");
+            match outcome {
+                Ok(()) => troubles.end(&watcher),
+                Err(why) => troubles.begin(&watcher, &why, clock.now().mono),
+            }
+        })
+    }
+}

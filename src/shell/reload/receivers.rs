@@ -1,0 +1,33 @@
+//! The receivers of a gateway, which a reload replaces.
+
+use std::sync::{Arc, Mutex};
+
+use futures_util::future::BoxFuture;
+
+use crate::alarms::Notifier;
+use sensorctl_core::alarm::post::Notification;
+use sensorctl_runtime::runner::Notify;
+
+/// The notifier in use. Messages that are under way stay with the one before. Cheap to clone.
+#[derive(Clone)]
+pub(crate) struct Receivers(Arc<Mutex<Notifier>>);
+
+impl Receivers {
+    pub fn new(notifier: Notifier) -> Self {
+        Self(Arc::new(Mutex::new(notifier)))
+    }
+
+    pub fn current(&self) -> Notifier {
+        self.0.lock().expect("no holder panics").clone()
+    }
+
+    pub(super) fn replace(&self, notifier: Notifier) {
+        *self.0.lock().expect("no holder panics") = notifier;
+    }
+}
+
+impl Notify for Receivers {
+    fn notify<'a>(&'a self, notification: &'a Notification) -> BoxFuture<'a, Result<(), String>> {
+        Box::pin(async move { self.current().notify(notification).await })
+    }
+}

@@ -1,0 +1,95 @@
+//! The gateways that `status` shows: those of the roster, however long they have been silent.
+
+use sensorctl_core::id::{NodeId, RegionId, StoreId};
+use sensorctl_core::node::Node;
+use sensorctl_core::params::Params;
+use sensorctl_core::system;
+use sensorctl_core::time::Now;
+use sensorctl_core::view::{Liveness, MemberView, View};
+
+/// The node's view, with the silent gateways of the roster and without the removed ones.
+pub(crate) fn view(node: &Node, now: Now) -> View {
+    let mut view = node.view(now);
+    let params = node.params();
+    let removed = node.roster().removed_names();
+    view.members.retain(|member| member.node == params.node || !removed.contains(&member.node));
+
+    let mut unheard = node.roster().members();
+    unheard.remove(&params.node);
+    for member in &view.members {
+        unheard.remove(&member.node);
+    }
+    let silent: Vec<_> = unheard.into_keys().filter_map(|name| silent_member(node, &view, name)).collect();
+    view.members.extend(silent);
+    view.members.sort_by(|a, b| a.node.cmp(&b.node));
+
+    if is_cut_off(params, &view) {
+        // What was heard last of other regions says nothing about the present.
+        for member in view.members.iter_mut().filter(|it| it.region != params.region && it.liveness == Liveness::Alive)
+        {
+            member.liveness = Liveness::Suspect;
+        }
+        for region in view.regions.iter_mut().filter(|region| region.id != params.region) {
+            region.leader = None;
+        }
+    }
+    view
+}
+
+/// A gateway of the roster of which no entry is held. `None` if none is to be expected.
+fn silent_member(node: &Node, view: &View, name: &NodeId) -> Option<MemberView> {
+    let home = &node.params().region;
+    let region = node.region_of(name);
+    let voter = view.regions.iter().flat_map(|region| &region.voters).find(|voter| voter.node == *name);
+    // Observers of a region that keeps its entries to itself are known only there.
+    let bound = node.roster().last_region_of(name);
+    let hides_it = |other: &MemberView| {
+        other.regional
+            && other.region != *home
+            && other.liveness == Liveness::Alive
+            && bound.is_none_or(|it| *it == other.region)
+    };
+    let is_forgotten = node.replica().of_channel(system::forget_channel(name).as_str()).next().is_some();
+    if voter.is_none() && (is_forgotten || view.members.iter().any(hides_it)) {
+        return None;
+    }
+    Some(MemberView {
+        node: name.clone(),
+        store: voter.map_or(StoreId(0), |voter| voter.store),
+        region: region.unwrap_or_else(|| home.clone()),
+        addr: "".into(),
+        api: None,
+        version: String::new(),
+        queries: false,
+        regional: false,
+        wants_metered: false,
+        key: node.roster().keys_of(name).next(),
+        liveness: Liveness::Dead,
+        voter: voter.is_some(),
+        entries: 0,
+        last_heard: None,
+        clock_offset_ms: None,
+        holds: None,
+        ails: Vec::new(),
+    })
+}
+
+/// True if the cluster has other regions, and this one reaches none of them.
+pub(super) fn is_cut_off(params: &Params, view: &View) -> bool {
+    if view.metered {
+        return view.regions.iter().any(|region| region.id == params.region && region.uplink.is_none());
+    }
+    let Some(top) = &view.top else { return false };
+    let is_remote =
+        |region: &RegionId| *region != params.region && view.regions.iter().any(|known| known.id == *region);
+    let remote = || view.members.iter().filter(|member| is_remote(&member.region) && member.liveness != Liveness::Left);
+    let is_alive = |member: &MemberView| member.liveness == Liveness::Alive;
+    let has_top = view.members.iter().any(|member| Some(&member.node) == top.leader.as_ref() && is_alive(member));
+    if has_top || remote().any(|member| is_alive(member) && member.last_heard.is_some()) {
+        return false;
+    }
+    // A gateway to which nobody here has a link may go on counting as alive. A site has links to its hub only.
+    let is_site = !params.initial_voters.contains_key(&params.region);
+    let lost = remote().filter(|member| !is_alive(member)).count();
+    remote().any(|member| member.liveness == Liveness::Dead) && (is_site || 2 * lost > remote().count())
+}

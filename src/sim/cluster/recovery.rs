@@ -1,0 +1,50 @@
+//! A region loses the disks of most of its voters, and an operator has the top recover it (H17).
+
+use crate::cluster::state::Cluster;
+use crate::oracles::is_quorum;
+use sensorctl_core::consensus::Group;
+use sensorctl_core::event::Command;
+use sensorctl_core::id::{GroupId, Index};
+use sensorctl_core::rng::Rng;
+
+impl Cluster {
+    /// Most gateways of the last region lose their disks at once, or all.
+    pub(super) fn wipe_last_region(&mut self, rng: &mut Rng) -> bool {
+        if self.members.iter().any(|member| member.disk.store().cluster.is_none()) {
+            return false;
+        }
+        let group = self.group_of(self.plan.scenario.nodes() - 1);
+        let mut members: Vec<usize> = (0..self.members.len()).filter(|m| self.group_of(*m) == group).collect();
+        rng.shuffle(&mut members);
+        members.truncate(members.len() - rng.below(2));
+        for m in members {
+            self.crash_for_a_while(m, true);
+            self.lose_disk(m);
+        }
+        true
+    }
+
+    /// Asks the top's leader for a new epoch, if the last region has voters of which no quorum has its disks.
+    pub(super) fn recover_last_region(&mut self) {
+        if !self.plan.scenario.recovery {
+            return;
+        }
+        let region = self.members[self.plan.scenario.nodes() - 1].params.region.clone();
+        let group = GroupId::Region(region.clone());
+        let newest = self.newest_index(&group).unwrap_or(Index(0));
+        let is_lost = self
+            .oracles
+            .quorums
+            .documents_from(&group, newest)
+            .filter_map(|document| document.voters_in(&group))
+            .any(|voters| !is_quorum(&voters, |voter| !self.lost.contains(voter)));
+        let leader = self
+            .members
+            .iter()
+            .position(|member| member.node.as_ref().and_then(|node| node.top()).is_some_and(Group::is_leader));
+        if is_lost && let Some(leader) = leader {
+            let id = self.request();
+            self.ask(leader, id, Command::RecoverRegion { region });
+        }
+    }
+}
