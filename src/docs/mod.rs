@@ -23,6 +23,7 @@ macro_rules! pages {
             "[install]: crate::docs::install\n",
             "[measuring]: crate::docs::measuring\n",
             "[protocol]: crate::docs::protocol\n",
+            "[recovery]: crate::docs::recovery\n",
             "[regions]: crate::docs::regions\n",
             "[rules]: crate::docs::rules\n",
             "[scale]: crate::docs::scale\n",
@@ -45,6 +46,6 @@ macro_rules! pages {
 }
 
 pages! {
-    tutorial guide install sensors history import regions sites alarms rules backup troubleshooting connect devices http access
+    tutorial guide install sensors history import regions sites alarms rules backup recovery troubleshooting connect devices http access
     glossary architecture protocol wire decisions fusion calibration scale measuring verification
 }
