@@ -222,7 +222,13 @@ impl Storage {
             let (_, held) = item.map_err(|error| trouble(dir, error))?;
             recovered.bodies_held.push(unseal::<HeldBody>("held body", held.value())?);
         }
-        let named: Vec<Hash> = recovered.documents.iter().filter_map(|document| document.header().body).collect();
+        // The top may stand on the document of a region that founded it, and needs no body of that.
+        let regions = || recovered.hard.iter().filter(|(group, _)| *group != GroupId::Top);
+        let is_of_region = |hash| {
+            regions().any(|(_, hard)| hard.accepted.hash == hash || hard.committed.is_some_and(|at| at.hash == hash))
+        };
+        let of_regions = recovered.documents.iter().filter(|document| is_of_region(document.hash()));
+        let named: Vec<Hash> = of_regions.filter_map(|document| document.header().body).collect();
         let mut bodies: Vec<Body> = Vec::new();
         for hash in named {
             // The body of an accepted document was promised by an ACK (C4): without it the promise is broken.

@@ -13,7 +13,7 @@ use crate::storage::change::{Change, In, ledger_key};
 use crate::storage::read::ReadError;
 use crate::storage::tables::{seal, unseal};
 use crate::storage::{Storage, tables};
-use sensorctl_core::hard_state::Position;
+use sensorctl_core::hard_state::{HardState, Position};
 use sensorctl_core::id::{GroupId, Hash, Index};
 use sensorctl_core::ledger::document::Document;
 
@@ -28,6 +28,7 @@ impl Storage {
     pub(super) fn thinning(&self, kept: Duration) -> Result<Vec<Change<'static>>, ReadError> {
         let mut thinned = self.thinned()?;
         let (firsts, mut changes, mut is_new) = (self.firsts()?, Vec::new(), false);
+        let accepted = self.accepted()?;
         for group in firsts.keys() {
             let Some(newest) = self.newest(group)? else { continue };
             let Some(newest_taken) = self.document(&newest.hash)?.map(|newest| taken_ms(&newest)) else { continue };
@@ -51,7 +52,7 @@ impl Storage {
                     }
                     let has_readings = document.header().body.map(|body| self.holds_body(&body)).transpose()?;
                     let is_first = firsts.values().any(|first| *first == hash);
-                    if !document.is_anchor() && !is_first && has_readings != Some(true) {
+                    if !document.is_anchor() && !is_first && !accepted.contains(&hash) && has_readings != Some(true) {
                         changes.push(Change::remove(In::Documents, hash.as_bytes().to_vec()));
                         changes.push(Change::remove(In::Ledger, ledger_key(&name, index.get())));
                     }
@@ -90,6 +91,18 @@ impl Storage {
         let thinned = meta.get(tables::THINNED).map_err(store)?;
         // If it cannot be read, thinning begins anew.
         Ok(thinned.and_then(|v| unseal("thinned", v.value()).ok()).unwrap_or_default())
+    }
+
+    /// The documents that the hard states have accepted, without which the store does not open. An observer's may be very old.
+    fn accepted(&self) -> Result<Vec<Hash>, ReadError> {
+        let read = self.db().begin_read().map_err(store)?;
+        let table = read.open_table(tables::HARD).map_err(store)?;
+        let mut accepted = Vec::new();
+        for item in table.iter().map_err(store)? {
+            let (_, hard) = item.map_err(store)?;
+            accepted.extend(unseal::<HardState>("hard state", hard.value()).map(|hard| hard.accepted.hash));
+        }
+        Ok(accepted)
     }
 
     /// The first document held of each ledger. A ledger may begin with a document of another one.
@@ -185,6 +198,26 @@ mod tests {
             assert_eq!(left(&ledger(hours, older), 48), expected);
         }
         assert_eq!(left(&ledger(30, 1), 48).len(), 30);
+    }
+
+    #[test]
+    fn an_observer_of_the_top_starts_again_on_an_old_document_without_its_body() {
+        let dir = tempfile::tempdir().unwrap();
+        let storage = Storage::open(dir.path()).unwrap().storage;
+        let mut ledger = ledger(100, 1);
+        ledger[5] = Document::seal(Header { body: Some(Hash::of(b"of another region")), ..ledger[5].header().clone() });
+        let mut records =
+            vec![Record::Cluster(ledger[0].hash()), Record::Hard(GroupId::Top, HardState::new(ledger[5].hash()))];
+        for (index, document) in (0..).map(Index).zip(ledger) {
+            records.push(Record::Committed(GroupId::Top, Position { index, hash: document.hash() }));
+            records.push(Record::Document(document));
+        }
+        storage.commit(vec![(PersistSeq(1), records)]).unwrap();
+        let changes = storage.thinning(Duration::from_millis(48 * HOUR_MS)).unwrap();
+        storage.apply_and_restart(storage.writing.lock().unwrap().journal.as_mut().unwrap(), changes).unwrap();
+        assert_eq!(storage.position(&GroupId::Top, Index(6)).unwrap(), None);
+        drop(storage);
+        assert_eq!(Storage::open(dir.path()).unwrap().set_aside, None);
     }
 
     #[test]
