@@ -74,6 +74,9 @@ pub enum Command {
     Put { readings: Vec<(Channel, Reading)>, ack: Ack },
     /// Write samples of this node's channels into the history alone, and answer when they are [mirrored](Ack::Mirrored).
     Correct { samples: Vec<(Channel, Vec<Sample>)> },
+    /// The same for the channels of a gateway that is gone. Answered when they are on this node's disk.
+    #[doc(hidden)]
+    CorrectGone { node: NodeId, samples: Vec<(Channel, Vec<Sample>)> },
     /// The newest committed checkpoint of the node's region, or with `top` the newest global one.
     Latest { linearizable: bool, top: bool },
     /// Drop the entries of a dead node on all nodes.
@@ -173,6 +176,10 @@ pub enum RefusedCommand {
     /// The readings are the latest ones, and are not safe in the history.
     #[error("the readings are not safely stored in the history, so write them again: {0}")]
     NotStored(String),
+    /// A gateway corrects its own past unless it is gone.
+    #[doc(hidden)]
+    #[error("{0} may come back: start it, or wait until it has been offline for ten minutes")]
+    NotGone(NodeId),
     /// Too many readings wait to be sealed.
     #[doc(hidden)]
     #[error("the history is behind with storing readings; nothing was written, so try again")]

@@ -167,7 +167,7 @@ impl MemoryHistory {
                 append(&mut samples, series::unpack(payload, |_, _| true).unwrap_or_default());
             }
             for (source, mut samples) in samples {
-                series::arrange(&mut samples);
+                series::resolve(&mut samples);
                 table.insert(source, series::rows(due.part(&samples), Span::Minute));
             }
         } else {

@@ -18,7 +18,7 @@ use crate::ledger::body::{Body, BodyError, text_len};
 use crate::ledger::difference;
 use crate::ledger::document::Counts;
 use crate::series;
-use crate::series::{Kind, Sealed, Series};
+use crate::series::Sealed;
 use crate::state::entry::{Entry, Key};
 use crate::time::Wall;
 
@@ -35,6 +35,9 @@ pub enum Work {
     Find { body: Body, origin: NodeId },
     /// Make the payloads of new blocks from these pieces of a tail.
     Seal { pieces: Vec<Arc<Piece>> },
+    /// The same, with separate blocks for the channels that these rules retain in this region.
+    #[doc(hidden)]
+    SealRetained { pieces: Vec<Arc<Piece>>, rules: Arc<Rules>, region: RegionId },
     /// See what alarms are about.
     Look(Box<Sights>),
 }
@@ -121,33 +124,9 @@ pub enum Done {
     Looked(Looked),
 }
 
-/// Sorts the samples of pieces by day, and packs each day. Late readings so stand with others of their time.
-fn seal(pieces: &[Arc<Piece>]) -> Vec<Sealed> {
-    let mut days: BTreeMap<u64, Series> = BTreeMap::new();
-    for piece in pieces {
-        // A piece that cannot be read was never ours, or is damaged: the others do not suffer.
-        for (source, samples) in series::unpack(&piece.samples, |_, _| true).unwrap_or_default() {
-            for sample in samples {
-                let day = days.entry(sample.time.as_millis() / DAY_MS).or_default();
-                match day.get_mut(&source) {
-                    Some(held) => held.push(sample),
-                    None => drop(day.insert(source.clone(), vec![sample])),
-                }
-            }
-        }
-    }
-    let sealed = |mut day: Series| {
-        day.values_mut().for_each(series::arrange);
-        let ends = day.values().flat_map(|samples| samples.first().into_iter().chain(samples.last()));
-        let times: Vec<Wall> = ends.map(|sample| sample.time).collect();
-        let count = day.values().map(|samples| samples.len() as u64).sum();
-        let (from, to) = (times.iter().min().copied()?, times.iter().max().copied()?);
-        Some(Sealed { kind: Kind::Raw, payload: series::pack(&day), from, to, count })
-    };
-    days.into_values().filter_map(sealed).collect()
+fn seal(pieces: &[Arc<Piece>], retention: impl Fn(&series::Source) -> Option<u64>) -> Done {
+    Done::Sealed { sealed: series::seal(pieces.iter().map(|piece| piece.samples.as_slice()), retention) }
 }
-
-const DAY_MS: u64 = 24 * 3600 * 1000;
 
 /// A checkpoint's body and estimates.
 #[derive(Clone, Debug, PartialEq)]
@@ -184,7 +163,10 @@ impl Work {
                 });
                 Done::Found { held }
             }
-            Self::Seal { pieces } => Done::Sealed { sealed: seal(&pieces) },
+            Self::Seal { pieces } => seal(&pieces, |_| None),
+            Self::SealRetained { pieces, rules, region } => {
+                seal(&pieces, |(node, channel)| rules.keep_ms(&region, node, channel))
+            }
             Self::Look(sights) => Done::Looked(sights.look()),
         }
     }
@@ -200,7 +182,9 @@ impl Work {
             Self::Compare { base, body } => base.text_len() + body.text_len(),
             Self::Find { body, .. } => body.text_len() * 3,
             // By `cargo bench --bench series`: a sample is read and written in 100 ns, and has a byte or more.
-            Self::Seal { pieces } => pieces.iter().map(|piece| piece.samples.len()).sum::<usize>() * 100,
+            Self::Seal { pieces } | Self::SealRetained { pieces, .. } => {
+                pieces.iter().map(|piece| piece.samples.len()).sum::<usize>() * 100
+            }
             // Each is put into its group, and estimated there.
             Self::Look(sights) => (sights.entries.len() + sights.before.len() + sights.changes.len()) * 3000,
         };

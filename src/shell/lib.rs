@@ -24,6 +24,8 @@ pub mod intake;
 pub mod alarms;
 #[doc(hidden)]
 pub mod spans;
+#[doc(hidden)]
+pub mod history;
 pub mod status;
 // Tasks of a gateway.
 pub mod events;

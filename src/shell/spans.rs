@@ -57,6 +57,11 @@ impl Spans {
         Ok(Self { length, zone: zone.filter(|_| !matches!(length, Length::Millis(millis) if !is_civil(millis))) })
     }
 
+    /// The zone in which the spans are counted.
+    pub(crate) fn zone(&self) -> TimeZone {
+        self.zone.clone().unwrap_or(TimeZone::UTC)
+    }
+
     /// The usual length of a span, in milliseconds.
     pub fn millis(&self) -> u64 {
         match self.length {

@@ -118,7 +118,7 @@ impl Trace {
                 self.numbers(&[8, sights.at.as_millis(), sights.rules.len() as u64]);
                 sights.entries.iter().for_each(|(key, entry)| self.entry(&KeyedEntry::new(key, entry)));
             }
-            Work::Seal { pieces } => {
+            Work::Seal { pieces } | Work::SealRetained { pieces, .. } => {
                 self.number(6);
                 pieces.iter().for_each(|piece| self.bytes(&piece.samples));
             }

@@ -85,6 +85,11 @@ impl Since {
         Ok(Self { time: moment(text)?, is_utc: text.ends_with(['Z', 'z']) || text.ends_with("+00:00") })
     }
 
+    /// The zone of that calendar.
+    pub fn zone(&self) -> TimeZone {
+        if self.is_utc { TimeZone::UTC } else { zone().clone() }
+    }
+
     /// The parameters of a request for spans of this length: those of the user's zone, unless the time was given in UTC.
     pub fn spans(&self, every: &str) -> String {
         let name = zone().iana_name().map_or_else(|| zone().to_offset(self.time).to_string(), str::to_owned);

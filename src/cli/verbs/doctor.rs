@@ -174,10 +174,21 @@ fn disk(found: &DiskUse) -> Finding {
 
 /// How far the history reaches, and how full it is.
 fn history(found: &HistoryUse) -> Finding {
-    let HistoryUse { bytes, size_max, written_bytes, since, minutes_since, hours_since, full_in_days } = found;
+    let HistoryUse { bytes, size_max, written_bytes, since, minutes_since, hours_since, full_in_days, retention_bytes } =
+        found;
+    // A tenth is left for all other readings.
+    if let Some(needed) = retention_bytes.filter(|needed| *needed > size_max / 10 * 9) {
+        let what = format!(
+            "the readings that rules keep will take about {}, and the history has {} for all: raise history.size_max, \
+             or shorten `keep`",
+            size(needed),
+            size(*size_max)
+        );
+        return Finding { warning: true, check: "history", ok: true, what };
+    }
     let reach = since.as_ref().map_or_else(
         || "the first readings are sealed after a full hour".to_owned(),
-        |since| format!("readings since {}", time::date_time(since)),
+        |since| format!("all readings since {}", time::date_time(since)),
     );
     // Sums say something of their own only once they reach back further.
     let sums = [("minutes", minutes_since), ("hours", hours_since)].into_iter().filter_map(|(what, from)| {

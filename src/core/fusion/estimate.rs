@@ -223,7 +223,7 @@ fn exact<'a>(subject: Subject, sorted: &Sorted<'a>, terms: &Terms, at: Wall) -> 
             let weight = |part: &Part<'_>| f64::from(estimate.from.as_ref() == Some(&part.member.sensor));
             sorted.fresh.iter().map(plain).map(|part| Part { weight: weight(&part), ..part }).collect()
         }
-        Kind::Counter => {
+        Kind::Counter | Kind::Sum => {
             // One counter is what it says; several have no mean.
             if let [(member, value)] = sorted.fresh[..] {
                 estimate.take(value, member.sigma, &member.sensor, voters);
@@ -358,12 +358,12 @@ pub fn of_sketch(subject: Subject, sketch: &Sketch, terms: &Terms) -> Estimate {
                 estimate.take(highest.value, None, &highest.sensor, voters);
             }
         }
-        Kind::Counter => {}
+        Kind::Counter | Kind::Sum => {}
     }
     let told = estimate.rejected.len() as u64;
     estimate.unnamed = match estimate.kind {
         Kind::Amount | Kind::Direction => (estimate.n - estimate.used).saturating_sub(told),
-        Kind::State | Kind::Alarm | Kind::Counter => sketch.faulty.saturating_sub(told),
+        Kind::State | Kind::Alarm | Kind::Counter | Kind::Sum => sketch.faulty.saturating_sub(told),
     };
     estimate
 }

@@ -19,6 +19,8 @@ pub enum Kind {
     Counter,
     /// Nothing for years and then everything, as smoke or a leak: the highest value, since a single alarm counts.
     Alarm,
+    /// The amount of each interval, as the energy of a quarter of an hour: summaries add them up. Only a rule says so.
+    Sum,
 }
 
 impl Kind {
@@ -35,7 +37,13 @@ impl Kind {
             Self::State => "state",
             Self::Counter => "counter",
             Self::Alarm => "alarm",
+            Self::Sum => "sum",
         }
+    }
+
+    /// The kind in estimates and checkpoints. Sums are fused as counters are, and released gateways know only those.
+    pub(super) fn fused(self) -> Self {
+        if self == Self::Sum { Self::Counter } else { self }
     }
 
     /// The kind of a channel whose values are in `unit`, as far as unit and name tell; if they do not, its values do, see
@@ -90,7 +98,7 @@ impl Measure {
         let unit = unit.and_then(units::find);
         let least_sigma = unit.and_then(|unit| unit.kelvin()).map_or(0.0, |kelvin| LEAST_KELVIN * kelvin);
         let turn = unit.and_then(|unit| unit.turn()).or_else(|| (kind == Some(Kind::Direction)).then_some(360.0));
-        Self { kind, least_sigma, turn }
+        Self { kind: kind.map(Kind::fused), least_sigma, turn }
     }
 
     pub(super) fn is_alarm(&self) -> bool {

@@ -2,6 +2,7 @@
 //!
 //! Documents carry [`FusionParams`] whole: whoever checks an estimate needs nothing else but the readings.
 
+mod retention;
 mod stored;
 mod ttl;
 
@@ -25,7 +26,7 @@ use crate::reading::Reading;
 use crate::spelling::{check_label, written};
 
 #[doc(hidden)]
-pub use crate::fusion::params::ttl::Ttl;
+pub use crate::fusion::params::{retention::Retention, ttl::Ttl};
 
 /// Which way of computing: every ledger says it, so that its estimates can be computed again for ever.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -149,6 +150,10 @@ pub struct SensorRule {
     /// How long their readings count, if not as long as their groups say.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ttl: Option<Ttl>,
+    /// For how long a full history retains their readings, at the cost of others.
+    #[doc(hidden)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub keep: Option<Retention>,
     /// Whether they are reference instruments: while one has a value, the other sensors of its group take no part.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reference: Option<bool>,
@@ -184,7 +189,7 @@ impl SensorRule {
 
     /// Whether it has settings that are looked up one by one: a record, `ttl` or `reference`.
     fn has_additions(&self) -> bool {
-        self.has_record() || self.ttl.is_some() || self.reference.is_some()
+        self.has_record() || self.ttl.is_some() || self.keep.is_some() || self.reference.is_some()
     }
 
     /// Whether it has no others, and so hides no later rule.

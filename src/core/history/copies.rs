@@ -196,6 +196,11 @@ impl History {
         places.retain(|place| copy.has(*place));
         let gap = copy.gap(last.life, before);
         (copy.is_whole, copy.is_recovered) = (gap.is_none(), false);
+        if copy.is_whole {
+            self.synced.insert(from.clone(), cx.now.wall);
+        } else {
+            self.synced.remove(from);
+        }
         if let Some(after) = gap.filter(|_| copy.ask_due <= cx.now.mono) {
             copy.ask_due = cx.now.mono + ASK_AGAIN;
             let fetch = HistoryFetch { chain: chain.clone(), part: Part::After(after) };

@@ -46,6 +46,12 @@ impl Ring {
     }
 }
 
+/// For each of `origins`, its keepers while all of `members` are alive.
+pub fn keepers_among(members: impl IntoIterator<Item = NodeId>, origins: &[NodeId]) -> Vec<Vec<NodeId>> {
+    let ring = Ring::new(members);
+    origins.iter().map(|origin| ring.keepers_of(origin).cloned().collect()).collect()
+}
+
 fn place(node: &NodeId) -> u64 {
     xxh3_64(node.as_str().as_bytes())
 }

@@ -13,6 +13,7 @@
 mod backlog;
 mod copies;
 mod fetch;
+mod gone;
 mod hosting;
 mod keepers;
 mod returns;
@@ -25,8 +26,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::cx::Cx;
+use crate::fusion::params::Rules;
 use crate::hlc::Hlc;
-use crate::id::{Channel, NodeId, RequestId, Voter};
+use crate::id::{Channel, NodeId, RegionId, RequestId, Voter};
 use crate::keeping::{Block, Head, Inventory, Piece, RecoveredHistory, TailPosition};
 use crate::message::HistoryMessage;
 use crate::message::history::{HistoryFetch, HistoryTail, Part};
@@ -35,7 +37,7 @@ use crate::reading::Reading;
 use crate::series;
 use crate::series::{Sample, Series, Source};
 use crate::system::{Chain, Chains};
-use crate::time::Mono;
+use crate::time::{Mono, Wall};
 use crate::vec_map::VecMap;
 
 use copies::Copy;
@@ -44,9 +46,9 @@ use keepers::{COPIES, Ring};
 use returns::Returns;
 use seal::until_next_hour;
 use storing::Storing;
-#[doc(hidden)]
-pub use writers::Safety;
 use writers::Writers;
+#[doc(hidden)]
+pub use {gone::is_correction_chain, keepers::keepers_among, writers::Safety};
 
 /// Readings gather for this long before they go to the keepers.
 const PIECE_INTERVAL: Duration = Duration::from_secs(1);
@@ -120,6 +122,12 @@ pub struct History {
     heads: BTreeMap<Voter, Head>,
     /// Tails of other gateways.
     copies: VecMap<Voter, Copy>,
+    /// When each gateway has last sent its tail, if nothing of it was missing here then.
+    synced: BTreeMap<NodeId, Wall>,
+    /// The rules and our region, if some rule retains channels.
+    retention: Option<(Arc<Rules>, RegionId)>,
+    /// The write with a correction for a gateway that is gone, and who waits for it.
+    correcting: Option<(u64, RequestId)>,
     /// Those that are alive: they get our tail.
     ring: Ring,
     /// The same, with those that have been dead for a short time only: they keep our blocks.
@@ -180,6 +188,9 @@ impl History {
             seq: 0,
             heads: found.heads,
             copies,
+            synced: BTreeMap::new(),
+            retention: None,
+            correcting: None,
             ring: Ring::default(),
             steady: Ring::default(),
             host: None,
@@ -449,6 +460,12 @@ impl History {
         let has_part = held.any(|chain| chain.node == *node) && self.keepers_of(node).any(|it| *it == self.me.node);
         let is_whole = || self.fetching.chains_of(node).all(|(chain, newest)| self.has(chain, newest));
         *node == self.me.node || has_part && is_whole() && self.has_whole_copies(node)
+    }
+
+    /// For other gateways, the time until which their tails are known to be complete here.
+    #[doc(hidden)]
+    pub fn synced(&self) -> &BTreeMap<NodeId, Wall> {
+        &self.synced
     }
 
     /// The gateways of this region that are to hold everything that another one of it has measured.

@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use crate::cx::Cx;
 use crate::effect::Effect;
+use crate::fusion::params::Rules;
 use crate::history::History;
-use crate::id::{Hash, Voter};
+use crate::id::{Hash, RegionId, Voter};
 use crate::keeping::{Block, Inventory, TailPosition};
 use crate::series::{self, Header, Sealed, Span};
 use crate::time::{Mono, Wall};
@@ -21,6 +22,11 @@ impl History {
     /// True if the tail is sealed before its hour is over.
     pub(super) fn is_tail_long(&self) -> bool {
         self.tail_bytes >= self.params.tail_bytes_max || self.tail_samples >= SEAL_SAMPLES
+    }
+
+    /// From now on, the channels that these rules retain are sealed apart from the others.
+    pub(crate) fn follow(&mut self, rules: Arc<Rules>, region: &RegionId) {
+        self.retention = rules.longest_keep_ms().map(|_| (rules, region.clone()));
     }
 
     /// Makes a block of the tail.
@@ -46,7 +52,11 @@ impl History {
         }
         if let Some(last) = pieces.last() {
             self.sealing = Some(last.place);
-            cx.fx.push(Effect::Compute { work: Work::Seal { pieces } });
+            let work = match self.retention.clone() {
+                Some((rules, region)) => Work::SealRetained { pieces, rules, region },
+                None => Work::Seal { pieces },
+            };
+            cx.fx.push(Effect::Compute { work });
         }
     }
 

@@ -142,6 +142,9 @@ impl History {
     /// The driver has kept something, or could not.
     pub fn on_kept(&mut self, cx: &mut Cx<'_>, seq: u64, outcome: Result<(), String>) {
         let block = self.keeping.remove(&seq);
+        if let Some((_, request)) = self.correcting.take_if(|(write, _)| *write == seq) {
+            self.facts.push(Fact::Secured { request, outcome: outcome.clone() });
+        }
         if let Err(why) = outcome {
             return self.on_failed(cx, block, why);
         }

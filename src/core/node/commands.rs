@@ -24,6 +24,7 @@ impl Node {
             }
             Command::Latest { linearizable, top: false } => self.on_latest(cx, request, linearizable),
             Command::Latest { linearizable, top: true } => self.on_latest_global(cx, request, linearizable),
+            Command::CorrectGone { node, samples } => self.on_correct_gone(cx, request, node, samples),
             Command::Correct { samples } => self.on_correct(cx, request, samples),
             Command::Forget { node } => self.on_forget(cx, request, &node),
             Command::ForgetChannel { key } => self.on_forget_channel(cx, request, key),

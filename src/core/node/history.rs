@@ -78,6 +78,26 @@ impl Node {
         }
         self.secure_readings(cx, request, before, Ack::Mirrored);
         self.clients.acknowledge(cx, request, Reply::Done);
+        // The new stamp tells all gateways that what they have computed from the past is outdated.
+        self.say_chains(cx);
+    }
+
+    pub(super) fn on_correct_gone(
+        &mut self,
+        cx: &mut Cx<'_>,
+        request: RequestId,
+        node: NodeId,
+        samples: Vec<(Channel, Vec<Sample>)>,
+    ) {
+        let Some(history) = &mut self.history else {
+            return refuse(cx, request, RefusedCommand::NotStored("this gateway keeps no history".to_owned()));
+        };
+        let samples = samples.into_iter().map(|(channel, samples)| ((node.clone(), channel), samples)).collect();
+        if let Err(why) = history.correct_gone(cx, request, node, &samples) {
+            return refuse(cx, request, why);
+        }
+        self.clients.await_history(request);
+        self.clients.acknowledge(cx, request, Reply::Done);
     }
 
     /// Handles the facts of the history. Returns true if there were any.
@@ -115,7 +135,9 @@ impl Node {
 
     /// Works out anew who keeps whose history.
     pub(super) fn choose_keepers(&mut self, cx: &mut Cx<'_>) {
+        let rules = self.fusion_rules().clone();
         let Some(history) = &mut self.history else { return };
+        history.follow(rules, &self.params.region);
         let sharing = &self.sharing;
         let keeping: BTreeSet<&NodeId> = sharing.replica().of_channel(system::HISTORY).map(|(node, _)| node).collect();
         let (mut alive, mut steady) = (BTreeSet::new(), BTreeSet::new());

@@ -12,9 +12,9 @@
 use smol_str::SmolStr;
 
 use super::bits::{Reader, Writer};
-use super::directory::Label;
+use super::directory::{Contents, Label};
 use super::payload::{self, Record};
-use super::{Dated, Row, SeriesError, Summary, Table, column, numbers};
+use super::{Dated, Row, SeriesError, Summary, Table, Tally, column, numbers};
 use crate::reading::Quality;
 use crate::time::Wall;
 
@@ -40,6 +40,8 @@ pub struct Detail {
     pub resets: f64,
     /// Of directions, the length of their mean vector: 1 if all agree.
     pub resultant: f64,
+    /// `None` in rows of released versions, which do not read that far.
+    pub tally: Option<Tally>,
 }
 
 impl Default for Detail {
@@ -54,6 +56,7 @@ impl Default for Detail {
             first: 0.0,
             resets: 0.0,
             resultant: 1.0,
+            tally: None,
         }
     }
 }
@@ -81,6 +84,12 @@ pub fn has_details(payload: &[u8]) -> bool {
     split(payload).is_some()
 }
 
+/// True if these details have tallies. Rows without them leave out the values with a statistical mark.
+pub fn has_tallies(payload: &[u8]) -> bool {
+    let contents = split(payload).and_then(|(_, details)| Contents::take(&mut details.get(2..)?).ok());
+    contents.is_some_and(|contents| contents.labels.iter().all(|label| label.note.is_some()))
+}
+
 /// The payloads of rows and of details, if there are both.
 pub(super) fn split(payload: &[u8]) -> Option<(&[u8], &[u8])> {
     let (both, length) = payload.strip_suffix(MARK)?.split_last_chunk()?;
@@ -101,14 +110,14 @@ impl Dated for (Wall, Detail) {
     }
 }
 
-/// The fields of a label hold the three flags.
+/// The fields of a label hold the four flags.
 impl Record for (Wall, Detail) {
     const KIND: u8 = 2;
 
     fn label(&self) -> Label<&str> {
         Label {
             unit: None,
-            note: None,
+            note: self.1.tally.map(|_| "tally"),
             quality: if self.1.counts { Quality::Uncertain } else { Quality::Good },
             has_value: self.1.holds,
             has_sigma: self.1.is_approximate,
@@ -122,6 +131,7 @@ impl Record for (Wall, Detail) {
                 counts: label.quality != Quality::Good,
                 holds: label.has_value,
                 is_approximate: label.has_sigma,
+                tally: label.note.as_ref().map(|_| Tally::default()),
                 ..Detail::default()
             },
         )
@@ -141,6 +151,9 @@ impl Record for (Wall, Detail) {
         for value in values {
             numbers::put(&[all.iter().map(|(_, it)| value(it)).collect()], bits);
         }
+        if all.iter().any(|(_, it)| it.tally.is_some()) {
+            Tally::put(all.iter().filter_map(|(_, it)| it.tally).collect(), bits);
+        }
     }
 
     fn take_numbers(all: &mut [Self], bits: &mut Reader) -> Result<(), SeriesError> {
@@ -153,6 +166,7 @@ impl Record for (Wall, Detail) {
             it.held_ms = length[at].wrapping_sub(unheld[at]) as u64;
             (it.first, it.resets, it.resultant) = (first[at], resets[at], resultant[at]);
         }
-        Ok(())
+        let tallies: Vec<_> = all.iter_mut().filter_map(|(_, it)| it.tally.as_mut()).collect();
+        if tallies.is_empty() { Ok(()) } else { Tally::take(tallies, bits) }
     }
 }

@@ -9,7 +9,10 @@ mod detail;
 mod due;
 pub mod rows;
 mod sample;
+mod versions;
+mod seal;
 mod summarizer;
+mod tally;
 mod payload;
 mod picker;
 mod directory;
@@ -28,12 +31,15 @@ pub(crate) use payload::count;
 pub use picker::Picker;
 pub use rows::{Row, Span, Summary, coarser, fuller, rows};
 pub use sample::Sample;
+pub(crate) use seal::seal;
 #[doc(hidden)]
 pub use {
-    detail::{Detail, has_details},
+    detail::{Detail, has_details, has_tallies},
     due::all_due,
     rows::{coarser_by, rows_by},
     summarizer::{Profile, Summarizer},
+    tally::Tally,
+    versions::resolve,
 };
 
 use crate::id::{Channel, NodeId};

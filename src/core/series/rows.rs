@@ -123,7 +123,9 @@ impl Row {
         Some(values.last - first + resets)
     }
 
-    fn samples(&self) -> u64 {
+    /// The number of samples that it sums up or leaves out.
+    #[doc(hidden)]
+    pub fn samples(&self) -> u64 {
         self.missing.saturating_add(self.values.as_ref().map_or(0, |values| values.count))
     }
 }
@@ -146,6 +148,14 @@ fn rounded(mut row: Row, span: Span, profile: Profile) -> Row {
     };
     if profile.kind != Kind::Counter {
         (detail.counts, detail.first, detail.resets) = (false, 0.0, 0.0);
+    }
+    if let Some(tally) = &mut detail.tally {
+        // Sums and differences of decimal fractions end in noise.
+        let clean =
+            |number: f64| if number.abs() < 1e-3 { number } else { numbers::rounded(number, 8).unwrap_or(number) };
+        let needs_sum = matches!(profile.kind, Kind::Counter | Kind::Sum) && values.min != values.max;
+        tally.sum = if needs_sum { tally.sum.map(clean) } else { None };
+        tally.rise_max = clean(tally.rise_max);
     }
     detail.resultant = numbers::rounded(detail.resultant, 4).unwrap_or(detail.resultant);
     row

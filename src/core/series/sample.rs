@@ -37,6 +37,16 @@ impl Sample {
         Self { time, value: None, sigma: None, unit: None, quality: Quality::Bad, note: Some(STRUCK.into()) }
     }
 
+    /// A strike in the past of a gateway that is gone. It is in another chain than the reading, so it wins in any order.
+    #[doc(hidden)]
+    pub fn struck_for_good(time: Wall) -> Self {
+        Self { sigma: Some(0.0), ..Self::struck(time) }
+    }
+
+    pub(super) fn is_struck_for_good(&self) -> bool {
+        self.sigma.is_some() && self.is_struck()
+    }
+
     /// True if it is no reading, and stands for one that was struck out.
     #[doc(hidden)]
     pub fn is_struck(&self) -> bool {

@@ -1,6 +1,7 @@
 //! Sums up samples and rows over a span of time.
 //!
-//! A good value holds until the next sample, and for its `ttl` at most. Means are weighted by that time, so it does not
+//! A good value holds until the next sample, and for its `ttl` at most, unless it is that of a switch. One with a
+//! statistical mark counts as good, and the row says how many there are. Means are weighted by that time, so it does not
 //! matter how often a sensor repeats itself. Rows say when their first and last sample came, so the time between two rows
 //! is counted when they are put together.
 //!
@@ -9,15 +10,18 @@
 use smol_str::SmolStr;
 
 use super::detail::Detail;
-use super::{Row, Sample, Summary};
+use super::{Row, Sample, Summary, Tally};
 use crate::fusion::kind::Kind;
 use crate::fusion::params::FusionParams;
 use crate::fusion::units::{self, Conversion};
-use crate::reading::Quality;
 use crate::time::Wall;
 
 /// A counter that falls below this share of its value was reset. Less is noise, as Home Assistant takes it.
 const RESET_BELOW: f64 = 0.9;
+/// A value below this share of the one before has fallen.
+const FALL_BELOW: f64 = 0.99;
+/// A reset to more than this share of the value before is implausible.
+const PLAUSIBLE_BELOW: f64 = 0.5;
 /// Weights are multiplied by this, which is exact, so that sums of the largest numbers stay finite.
 const WEIGHT: f64 = 1.0 / (1u64 << 44) as f64;
 
@@ -27,11 +31,13 @@ pub struct Profile {
     pub ttl_ms: u64,
     /// What a rule or the channel's name says. An angle is a direction in any case.
     pub kind: Kind,
+    /// True if it is a switch as long as its values are 0 and 1.
+    pub may_be_switch: bool,
 }
 
 impl Default for Profile {
     fn default() -> Self {
-        Self { ttl_ms: FusionParams::default().ttl_ms, kind: Kind::Amount }
+        Self { ttl_ms: FusionParams::default().ttl_ms, kind: Kind::Amount, may_be_switch: false }
     }
 }
 
@@ -77,6 +83,8 @@ pub struct Summarizer {
     last: Option<f64>,
     /// When the last sample came, and whether it was good.
     newest: Option<(Wall, bool)>,
+    /// The value from which a counter was last reset.
+    reset_from: Option<f64>,
     span: Totals,
 }
 
@@ -94,12 +102,29 @@ struct Totals {
     first: Option<f64>,
     resets: f64,
     is_approximate: bool,
+    /// For how long 0 and 1 have held after their `ttl`, which counts if the channel is a switch.
+    overdue_ms: [u64; 2],
+    /// True if a value is neither 0 nor 1.
+    has_amounts: bool,
+    sum: f64,
+    /// True if a row has not stored its sum.
+    lacks_sum: bool,
+    tally: Tally,
 }
 
 impl Summarizer {
     /// Begins a span.
     pub fn new(profile: Profile, from: Wall) -> Self {
-        Self { profile, from, unit: None, turn: profile.turn(None), last: None, newest: None, span: Totals::default() }
+        Self {
+            profile,
+            from,
+            unit: None,
+            turn: profile.turn(None),
+            last: None,
+            newest: None,
+            reset_from: None,
+            span: Totals::default(),
+        }
     }
 
     /// When the span begins.
@@ -140,9 +165,16 @@ impl Summarizer {
         self.span.first_at = Some(self.span.first_at.map_or(first_at, |known| known.min(first_at)));
         self.span.missing = self.span.missing.saturating_add(row.missing);
         self.span.is_approximate |= detail.is_approximate;
+        let tally = detail.tally.unwrap_or_default();
         if let Some(values) = &row.values {
             self.convert(&values.unit);
+            if self.profile.kind == Kind::Counter && !is_late {
+                self.check_counter(values, &detail);
+            }
             let span = &mut self.span;
+            span.has_amounts |= Kind::by_values([values.min, values.max, values.last]) != Kind::State;
+            span.lacks_sum |= tally.sum.is_none() && values.min != values.max;
+            span.sum = (span.sum + tally.sum.unwrap_or(values.mean * values.count as f64)).clamp(f64::MIN, f64::MAX);
             span.count = span.count.saturating_add(values.count);
             span.widen(values.min, values.max);
             span.sigma = span.sigma.into_iter().chain(values.sigma).reduce(f64::max);
@@ -156,9 +188,30 @@ impl Summarizer {
                 self.last = Some(values.last);
             }
         }
+        self.span.tally.add(tally);
         if !is_late {
             self.newest = Some((last_at, detail.holds));
         }
+    }
+
+    /// Counts the fall before the next row, and a jump back to where the counter was before its reset.
+    fn check_counter(&mut self, values: &Summary, detail: &Detail) {
+        let (first, resets) = detail.counted(values);
+        let last = self.last.unwrap_or(first);
+        let rise = (first - last).max(detail.tally.unwrap_or_default().rise_max).min(f64::MAX);
+        let mut found = Tally { rise_max: rise, ..Tally::default() };
+        if last > 0.0 && first < last * FALL_BELOW {
+            found.falls = 1;
+            found.implausible = (!(0.0..last * PLAUSIBLE_BELOW).contains(&first)).into();
+            self.reset_from = Some(last);
+        }
+        if self.reset_from.take_if(|from| rise >= *from * RESET_BELOW).is_some() {
+            found.implausible = 1;
+        }
+        if resets > 0.0 && values.last < values.max {
+            self.reset_from = Some(values.max);
+        }
+        self.span.tally.add(found);
     }
 
     /// Counts the time for which the last value has held in this span, up to then.
@@ -167,7 +220,13 @@ impl Summarizer {
         let held = until.min(end).as_millis().saturating_sub(since.max(self.from).as_millis());
         if held > 0 {
             self.span.by_time.add(value, 1.0, held, self.turn);
-            self.span.widen(value, value);
+            if self.profile.kind != Kind::Sum {
+                self.span.widen(value, value);
+            }
+        }
+        if self.profile.may_be_switch && (value == 0.0 || value == 1.0) {
+            let overdue = &mut self.span.overdue_ms[value as usize];
+            *overdue = overdue.saturating_add(until.as_millis().saturating_sub(end.max(self.from).as_millis()));
         }
     }
 
@@ -194,13 +253,22 @@ impl Summarizer {
         (span.first, self.last) = (span.first.map(value), self.last.map(value));
         let scaled = |size: f64| by.sigma(size).min(f64::MAX);
         (span.sigma, span.resets) = (span.sigma.map(scaled), scaled(span.resets));
+        span.sum = scaled(span.sum.abs()).copysign(span.sum);
+        span.tally.rise_max = scaled(span.tally.rise_max);
+        self.reset_from = self.reset_from.map(value);
     }
 
     /// The row of the span. With its `end`, the last value holds until then; without, the row can be part of a longer span.
     pub fn row(&self, end: Option<Wall>) -> Row {
         let mut whole = self.clone();
         end.into_iter().for_each(|end| whole.hold(end));
-        let Self { from, unit, turn, last, newest, span, .. } = whole;
+        let Self { from, unit, turn, last, newest, mut span, .. } = whole;
+        for (value, overdue) in [0.0, 1.0].into_iter().zip(span.overdue_ms) {
+            if overdue > 0 && !span.has_amounts {
+                span.by_time.add(value, 1.0, overdue, turn);
+                span.widen(value, value);
+            }
+        }
         let (mean, resultant) = if span.by_time.weight > 0 { span.by_time } else { span.by_count }.mean(turn);
         let values = span.range.zip(last).map(|((min, max), last)| {
             let mean = if turn.is_some() { mean } else { mean.max(min).min(max) };
@@ -217,6 +285,7 @@ impl Summarizer {
             first: span.first.unwrap_or(0.0),
             resets: span.resets,
             resultant: if values.is_some() { resultant } else { 1.0 },
+            tally: Some(Tally { sum: (values.is_some() && !span.lacks_sum).then_some(span.sum), ..span.tally }),
         };
         Row { from, missing: span.missing, values, detail: Some(detail) }
     }
@@ -230,7 +299,7 @@ impl Totals {
 
 impl From<&Sample> for Row {
     fn from(sample: &Sample) -> Self {
-        let good = sample.value.filter(|_| sample.quality == Quality::Good);
+        let good = sample.usable_value();
         let values = good.map(|value| Summary {
             count: 1,
             min: value,
@@ -240,7 +309,7 @@ impl From<&Sample> for Row {
             sigma: sample.sigma,
             unit: sample.unit.clone(),
         });
-        let detail = Detail { holds: good.is_some(), ..Detail::default() };
+        let detail = Detail { holds: good.is_some(), tally: Some(Tally::of(sample)), ..Detail::default() };
         Self { from: sample.time, missing: good.is_none().into(), values, detail: Some(detail) }
     }
 }

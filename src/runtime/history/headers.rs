@@ -27,6 +27,12 @@ pub(super) struct Line {
     /// True if it has rows with their details.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_details: bool,
+    /// True if those have tallies.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_tallies: bool,
+    /// True if its payload is in a file for blocks that a rule retains.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_retained: bool,
 }
 
 impl Line {

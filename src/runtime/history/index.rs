@@ -31,18 +31,30 @@ pub(super) struct Entry {
 }
 
 impl Entry {
+    fn is_gone(&self, kind: Kind) -> bool {
+        self.kind == kind && self.payload.is_none()
+    }
+
     pub fn new(line: &Line, spot: Spot) -> Self {
         let header @ &Header { number, kind, from, to, count, .. } = &line.block.header;
-        let (is_current, payload, line) = (kind == Kind::Raw || line.has_details, line.spot(), spot);
+        let (is_current, payload, line) = (kind == Kind::Raw || line.has_tallies, line.spot(), spot);
         Self { key: (0, number), id: header.id(), line, payload, sum: None, from, to, kind, is_current, count }
     }
 }
 
-/// A file of payloads of one kind. Until it has any, nobody asks which.
+/// What the payloads of one file have in common.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Class {
+    Of(Kind),
+    /// Samples that a rule retains.
+    Retained,
+}
+
+/// A file of payloads of one class. Until it has any, nobody asks which.
 #[derive(Clone, Copy, Debug, Default)]
 struct Segment {
     bytes: u64,
-    kind: Option<Kind>,
+    class: Option<Class>,
     /// The latest time in it.
     to: Wall,
 }
@@ -72,10 +84,10 @@ pub(super) struct Index {
 
 impl Index {
     /// Adds a file of payloads, or says how long it is by now.
-    pub fn set_segment(&mut self, number: u32, bytes: u64, kind: Option<Kind>) {
+    pub fn set_segment(&mut self, number: u32, bytes: u64, class: Option<Class>) {
         let segment = self.segments.entry(number).or_default();
         segment.bytes = bytes;
-        segment.kind = kind;
+        segment.class = class;
     }
 
     /// Adds a block. Its payload counts only if the file is there that it should stand in.
@@ -85,7 +97,7 @@ impl Index {
             let segment = self.segments.get_mut(number);
             segment.filter(|segment| spot.at + u64::from(spot.length) <= segment.bytes).is_some_and(|segment| {
                 segment.to = segment.to.max(entry.to);
-                segment.kind = Some(entry.kind);
+                segment.class = Some(if line.is_retained { Class::Retained } else { Class::Of(entry.kind) });
                 true
             })
         });
@@ -142,16 +154,27 @@ impl Index {
         &self.chains[chain as usize].node
     }
 
-    /// The blocks of a chain that need not be made again: rows of a released version are, while their samples are held.
+    /// The blocks of a chain that count for what is due. Rows of a released version are made again while their samples are
+    /// held; rows that were deleted are not.
     pub fn current_marks(&self, of: &Voter) -> Vec<Mark> {
-        let all = self.overlapping(Wall::default(), Wall::from_millis(u64::MAX), Some(of)).map(|(_, entry)| entry);
-        let thinned: Vec<Entry> = all.filter(|entry| entry.kind == Kind::Raw && entry.payload.is_none()).collect();
-        let stays = |mark: &Mark| {
-            let is_current =
-                mark.kind != Kind::Minute || self.get(of, mark.number).is_some_and(|entry| entry.is_current);
-            is_current || thinned.iter().any(|gone| gone.from <= mark.to && gone.to >= mark.from)
+        let lacks_samples =
+            |rows: &Entry| self.overlapping(rows.from, rows.to, Some(of)).any(|(_, it)| it.is_gone(Kind::Raw));
+        let counts = |entry: &Entry| match entry.kind {
+            Kind::Raw => entry.payload.is_some(),
+            Kind::Minute => entry.is_current && entry.payload.is_some() || lacks_samples(entry),
+            Kind::Hour => true,
         };
-        self.marks(of).into_iter().filter(stays).collect()
+        let all = self.overlapping(Wall::default(), Wall::from_millis(u64::MAX), Some(of));
+        let counting = all.filter(|(_, entry)| counts(entry));
+        counting
+            .map(|((_, number), Entry { kind, from, to, count, .. })| Mark { number, kind, from, to, count })
+            .collect()
+    }
+
+    /// The earliest block of a kind within this time whose payload is gone.
+    pub fn first_gone(&self, kind: Kind, from: Wall, to: Wall) -> Option<Entry> {
+        let first = |length| self.in_order(length, from, to).find(|entry| entry.is_gone(kind));
+        [0, 1].into_iter().filter_map(first).min_by_key(|entry| entry.from).copied()
     }
 
     pub fn has_segment(&self, number: u32) -> bool {
@@ -195,9 +218,9 @@ impl Index {
         all.filter(move |entry| is_meant(entry.key.0)).map(|entry| (entry.key, *entry))
     }
 
-    fn in_order(&self, class: usize, from: Wall, to: Wall) -> impl Iterator<Item = &Entry> {
-        let first = Wall::from_millis(from.as_millis().saturating_sub(self.longest[class]));
-        let keys = self.by_time[class].range((first, (0, 0))..).take_while(move |(begin, _)| *begin < to);
+    fn in_order(&self, length: usize, from: Wall, to: Wall) -> impl Iterator<Item = &Entry> {
+        let first = Wall::from_millis(from.as_millis().saturating_sub(self.longest[length]));
+        let keys = self.by_time[length].range((first, (0, 0))..).take_while(move |(begin, _)| *begin < to);
         keys.map(|(_, key)| &self.blocks[key]).filter(move |entry| entry.to >= from)
     }
 
@@ -236,10 +259,14 @@ impl Index {
         to
     }
 
-    /// The earliest time of which samples are held, or rows of this length.
+    /// The time from which on no samples were deleted, or no rows of this length.
     pub fn earliest(&self, kind: Kind) -> Option<Wall> {
+        let deleted = self.blocks.values().filter(|entry| entry.is_gone(kind) && !self.damage.contains_key(&entry.key));
+        let after =
+            deleted.map(|entry| Wall::from_millis(entry.to.as_millis().saturating_add(1))).max().unwrap_or_default();
         let held = self.blocks.values().filter(|entry| entry.kind == kind && entry.payload.is_some());
-        held.map(|entry| entry.from).min()
+        let later = held.clone().filter(|entry| entry.to >= after).map(|entry| entry.from.max(after)).min();
+        later.or((held.count() > 0).then_some(after))
     }
 
     /// Bytes of all payloads and headers.
@@ -247,37 +274,56 @@ impl Index {
         self.headers + self.segments.values().map(|segment| segment.bytes).sum::<u64>()
     }
 
-    /// Where the next payload of this kind goes, if files are to have so many bytes.
-    pub fn room(&self, kind: Kind, bytes_max: u64) -> (u32, u64) {
-        let newest = self.of_kind(kind).next_back().filter(|(_, segment)| segment.bytes < bytes_max);
+    /// Where the next payload of this class goes, if files are to have so many bytes.
+    pub fn room(&self, class: Class, bytes_max: u64) -> (u32, u64) {
+        let newest = self.of_class(class).next_back().filter(|(_, segment)| segment.bytes < bytes_max);
         let fresh = self.segments.last_key_value().map_or(1, |(number, _)| number + 1);
         newest.map_or((fresh, 0), |(number, segment)| (number, segment.bytes))
     }
 
-    fn of_kind(&self, kind: Kind) -> impl DoubleEndedIterator<Item = (u32, &Segment)> {
-        let these = self.segments.iter().filter(move |(_, segment)| segment.kind.unwrap_or(Kind::Raw) == kind);
+    fn of_class(&self, class: Class) -> impl DoubleEndedIterator<Item = (u32, &Segment)> {
+        let these =
+            self.segments.iter().filter(move |(_, segment)| segment.class.unwrap_or(Class::Of(Kind::Raw)) == class);
         these.map(|(number, segment)| (*number, segment))
     }
 
-    /// Forgets the payloads of one file, and returns its number: of the kind that exceeds its share most, the file whose
-    /// newest time is the oldest. The file that is written to stays.
-    pub fn thin(&mut self) -> Option<u32> {
-        let mut kinds: Vec<(f64, Kind)> = SHARES
-            .iter()
-            .map(|(kind, share)| {
-                (self.of_kind(*kind).map(|(_, segment)| segment.bytes).sum::<u64>() as f64 / share, *kind)
-            })
-            .collect();
+    /// The files of a class but for the one that is written to, that whose newest time is the oldest first.
+    pub fn closed_files(&self, class: Class) -> Vec<u32> {
+        let mut files: Vec<_> = self.of_class(class).rev().skip(1).map(|(number, file)| (file.to, number)).collect();
+        files.sort_unstable();
+        files.into_iter().map(|(_, number)| number).collect()
+    }
+
+    /// The oldest closed file of the kind that exceeds its share most.
+    pub fn most_expendable(&self) -> Option<u32> {
+        let bytes = |kind| self.of_class(Class::Of(kind)).map(|(_, segment)| segment.bytes).sum::<u64>();
+        let mut kinds = SHARES.map(|(kind, share)| (bytes(kind) as f64 / share, kind));
         kinds.sort_by(|a, b| b.0.total_cmp(&a.0));
-        let oldest = kinds.iter().find_map(|(_, kind)| {
-            let newest = self.of_kind(*kind).next_back()?.0;
-            let others = self.of_kind(*kind).filter(|(number, _)| *number != newest);
-            others.min_by_key(|(_, segment)| segment.to).map(|(number, _)| number)
-        })?;
-        self.segments.remove(&oldest);
-        for entry in self.blocks.values_mut() {
-            entry.payload = entry.payload.filter(|(number, _)| *number != oldest);
+        kinds.iter().find_map(|(_, kind)| self.closed_files(Class::Of(*kind)).first().copied())
+    }
+
+    /// The blocks of samples in each file.
+    pub fn raw_by_file(&self) -> BTreeMap<u32, Vec<Entry>> {
+        let mut files = BTreeMap::<_, Vec<_>>::new();
+        for entry in self.blocks.values().filter(|entry| entry.kind == Kind::Raw) {
+            if let Some((file, _)) = entry.payload {
+                files.entry(file).or_default().push(*entry);
+            }
         }
-        Some(oldest)
+        files
+    }
+
+    /// The blocks in the files for retained samples.
+    pub fn retained(&self) -> impl Iterator<Item = &Entry> {
+        let is_retained = |file| self.segments.get(&file).is_some_and(|it| it.class == Some(Class::Retained));
+        self.blocks.values().filter(move |entry| entry.payload.is_some_and(|(file, _)| is_retained(file)))
+    }
+
+    /// Forgets the payloads of a file.
+    pub fn remove_file(&mut self, file: u32) {
+        self.segments.remove(&file);
+        for entry in self.blocks.values_mut() {
+            entry.payload = entry.payload.filter(|(number, _)| *number != file);
+        }
     }
 }

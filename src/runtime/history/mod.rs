@@ -10,7 +10,7 @@
 //! ```
 //!
 //! When the history is longer than it may be, the file of payloads that is oldest by what it holds goes as a whole.
-//! Samples have 60% of the room, rows of minutes 30, those of hours 10.
+//! Samples have 60% of the room, rows of minutes 30, those of hours 10. What a rule retains goes last: see `retention`.
 //!
 //! Unlike the store, it never stops a gateway: what is damaged is set aside, and what cannot be written is said.
 //!
@@ -22,6 +22,7 @@ mod headers;
 mod index;
 mod open;
 mod read;
+mod retention;
 mod sealed;
 mod sums;
 mod tail;
@@ -89,7 +90,7 @@ pub struct Usage {
     pub bytes: u64,
     /// The size limit, in bytes.
     pub size_max: u64,
-    /// The earliest time of which readings are held, if a block holds any.
+    /// The time from which on all readings are held, if a block holds any.
     pub earliest: Option<Wall>,
     /// The same for rows of minutes and of hours.
     pub summed_up: [Option<Wall>; 2],
@@ -111,6 +112,12 @@ impl History {
         let (mut own, mut copies, mut has_released) = (Vec::new(), Vec::new(), false);
         let blocks = items.iter().filter_map(|item| if let Keep::Block(block) = item { Some(&**block) } else { None });
         self.write_blocks(&blocks.collect::<Vec<&Block>>())?;
+        // The blocks are durable whatever comes of this, and the next write tries again.
+        if items.iter().any(|item| matches!(item, Keep::Block(_)))
+            && let Err(error) = self.make_room()
+        {
+            tracing::warn!(err = %error, "the history cannot move retained readings to make room");
+        }
         for item in items {
             match item {
                 Keep::Tail(new) => own.extend(new.iter().map(|piece| ((), Arc::clone(piece)))),

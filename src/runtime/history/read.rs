@@ -72,10 +72,7 @@ impl Found {
             let held = all.entry(source).or_default();
             if held.is_empty() { *held = samples } else { held.append(&mut samples) }
         }
-        // What was added last counts.
-        for samples in all.values_mut().filter(|all| !all.is_sorted_by(|a, b| a.time < b.time)) {
-            series::arrange(samples);
-        }
+        all.values_mut().for_each(series::resolve);
         (all, self.to)
     }
 }
@@ -154,10 +151,14 @@ impl History {
     #[doc(hidden)]
     pub fn first_thinned(&self, from: Wall, to: Wall) -> Option<(Wall, Wall)> {
         let after = |time: Wall| Wall::from_millis(Span::Hour.start(time).as_millis() + 3_600_000);
-        let index = self.index();
-        let all = index.overlapping(Span::Hour.start(from), after(to), None).map(|(_, entry)| entry);
-        let gone = all.filter(|entry| entry.kind == Kind::Raw && entry.payload.is_none());
-        gone.map(|entry| (Span::Hour.start(entry.from), after(entry.to))).min().filter(|(begin, _)| *begin < to)
+        let gone = self.index().first_gone(Kind::Raw, Span::Hour.start(from), after(to));
+        gone.map(|entry| (Span::Hour.start(entry.from), after(entry.to))).filter(|(begin, _)| *begin < to)
+    }
+
+    /// True if rows of minutes within this time are gone.
+    #[doc(hidden)]
+    pub fn lacks_minutes(&self, from: Wall, to: Wall) -> bool {
+        self.index().first_gone(Kind::Minute, from, to).is_some()
     }
 
     pub(super) fn collect(

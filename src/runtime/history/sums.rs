@@ -9,6 +9,7 @@ use crate::history::index::{Entry, Index};
 use crate::history::read::SeriesFilter;
 use crate::history::unsealed::Unsealed;
 use crate::live_rules::LiveRules;
+use sensorctl_core::fusion::kind::Kind as Quantity;
 use sensorctl_core::id::{RegionId, Voter};
 use sensorctl_core::keeping::Block;
 use sensorctl_core::series;
@@ -65,7 +66,14 @@ impl History {
         let profiles = self.0.profiles.read().expect("no holder panics");
         let of = |(rules, region): &(LiveRules, RegionId)| {
             let rules = rules.get();
-            Profile { ttl_ms: rules.ttl_ms(region, node, channel), kind: rules.kind(region, node, channel, unit) }
+            let kind = rules.kind(region, node, channel, unit);
+            let may_be_switch = match kind {
+                Quantity::State => true,
+                Quantity::Alarm => unit.is_none(),
+                Quantity::Amount => Quantity::told(channel.as_str(), unit).is_none(),
+                Quantity::Direction | Quantity::Counter | Quantity::Sum => false,
+            };
+            Profile { ttl_ms: rules.ttl_ms(region, node, channel), kind, may_be_switch }
         };
         profiles.as_ref().map(of).unwrap_or_default()
     }
@@ -80,7 +88,12 @@ impl History {
         }
         let due = pending.pop()?;
         let all = SummaryQuery { wanted: &|_, _| true, recent: &Series::new() };
-        Some(due.seal(&self.rows_of(due, due.kind, Some(me), &all)))
+        let mut rows = self.rows_of(due, due.kind, Some(me), &all);
+        // Rows of a released version whose samples are gone cannot be made again.
+        for detail in rows.values_mut().flatten().filter_map(|row| row.detail.as_mut()) {
+            detail.tally.get_or_insert_default();
+        }
+        Some(due.seal(&rows))
     }
 
     /// Rows of a time: of minutes or of hours, whichever it says.
@@ -113,7 +126,8 @@ impl History {
                         let minutes = Due { kind: Kind::Minute, ..stretch.time };
                         series::fuller(&mut rows, self.rows_of(minutes, length, chain, question));
                     }
-                    _ => self.add(&mut rows, self.of_samples(&stretch, length, chain, question), length),
+                    _ if stretch.is_thinned => self.add_late(&mut rows, &stretch, length, chain, question),
+                    _ => rows = self.of_samples(stretch.time, length, chain, question, &|_| true),
                 }
             }
             for (source, mut rows) in rows {
@@ -123,14 +137,44 @@ impl History {
         all
     }
 
-    /// Rows from samples: from all of them, or, if some are gone, from those that are newer than the stored rows.
-    fn of_samples(&self, stretch: &Stretch, length: Kind, chain: Option<&Voter>, question: &SummaryQuery<'_>) -> Table {
+    /// Brings the stored rows of a time up to date of which some samples are gone. A channel whose samples are all held is
+    /// summed up again; to the others, the newer samples are added.
+    fn add_late(
+        &self,
+        rows: &mut Table,
+        stretch: &Stretch,
+        length: Kind,
+        chain: Option<&Voter>,
+        question: &SummaryQuery<'_>,
+    ) {
+        let is_newer = |entry: &Entry| stretch.newer.iter().any(|newer| newer.key == entry.key);
+        let sealed = SummaryQuery { wanted: question.wanted, recent: &Series::new() };
+        let older = self.of_samples(stretch.time, length, chain, &sealed, &|entry| !is_newer(entry));
+        let count = |rows: &Vec<Row>| rows.iter().map(Row::samples).fold(0, u64::saturating_add);
+        rows.retain(|source, stored| count(stored) > older.get(source).map_or(0, count));
+        let mut late = self.of_samples(stretch.time, length, chain, question, &is_newer);
+        late.retain(|source, _| rows.contains_key(source));
+        self.add(rows, late, length);
+        for (source, complete) in self.of_samples(stretch.time, length, chain, question, &|_| true) {
+            rows.entry(source).or_insert(complete);
+        }
+    }
+
+    /// Rows from the recent samples, and those of the blocks that `counts` chooses.
+    fn of_samples(
+        &self,
+        time: Due,
+        length: Kind,
+        chain: Option<&Voter>,
+        question: &SummaryQuery<'_>,
+        counts: &dyn Fn(&Entry) -> bool,
+    ) -> Table {
         let (mut table, mut minutes) = (Table::new(), Table::new());
-        let (mut from, end, nothing) = (stretch.time.from, stretch.time.to, Unsealed::default());
+        let (mut from, end, nothing) = (time.from, time.to, Unsealed::default());
         while from < end {
             let read = |to: Wall, count| {
-                let blocks =
-                    if stretch.is_thinned { stretch.newer.clone() } else { self.index().between(from, to, chain) };
+                let mut blocks = self.index().between(from, to, chain);
+                blocks.retain(counts);
                 self.collect(blocks, &nothing, (from, to), question.wanted, count)
             };
             let (mut samples, mut to) = read(end, PART_SAMPLES);
@@ -140,9 +184,12 @@ impl History {
                 (samples, to) = read(Wall::from_millis(from.as_millis() + 60_000).min(end), usize::MAX);
             }
             let part = Due { kind: Kind::Raw, from, to };
-            let mut newest = recent(question, part);
-            series::merge(&mut newest, samples);
-            for (source, samples) in newest {
+            for (source, newer) in recent(question, part) {
+                let all = samples.entry(source).or_default();
+                all.extend(newer);
+                series::resolve(all);
+            }
+            for (source, samples) in samples {
                 let profile = self.profile(&source, samples.iter().rev().find_map(|sample| sample.unit.as_deref()));
                 minutes.entry(source).or_default().extend(series::rows_by(part.part(&samples), Span::Minute, profile));
             }
@@ -236,7 +283,11 @@ fn stretches(index: &Index, time: Due, chain: Option<&Voter>, question: &Summary
                 // Rows of hours lack newer samples and newer rows of minutes, those of minutes newer samples.
                 true if entry.kind < time.kind => known.newer.push(entry),
                 true => {}
-                false => known.is_thinned |= entry.kind < time.kind,
+                // Minutes are made of samples, and hours of minutes.
+                false => {
+                    known.is_thinned |=
+                        matches!((entry.kind, time.kind), (Kind::Raw, Kind::Minute) | (Kind::Minute, Kind::Hour))
+                }
             }
         }
     }

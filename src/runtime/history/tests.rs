@@ -359,3 +359,30 @@ fn every_kind_of_damage_is_found_and_ends_when_the_block_is_written_again() {
         assert_eq!(history.damage(), []);
     }
 }
+
+#[test]
+fn a_busy_sensor_does_not_push_out_retained_readings() {
+    use sensorctl_core::fusion::params::{FusionParams, Rules, SensorRule};
+    let dir = tempfile::tempdir().unwrap();
+    let own = store("gw-1");
+    let size_max = 300_000;
+    let keep = Some("100y".to_owned().try_into().unwrap());
+    let sensors = vec![SensorRule { sensors: "fridge:**".into(), keep, ..SensorRule::default() }];
+    let rules = LiveRules::new(Rules::new(FusionParams { sensors, ..FusionParams::default() }).unwrap().into());
+    // The rule comes after the first readings, and the gateway restarts.
+    for (hours, rules) in [(0..10, LiveRules::default()), (10..70, rules.clone()), (70..140, rules)] {
+        let (history, _) = open(&dir, size_max);
+        history.follow(rules, RegionId::new("main").unwrap());
+        for at in hours {
+            let noise = |n: u64| ((n * n + at) * 7919 % 1009) as f64 / 8.0;
+            keep_block(&history, &block(&own, 2 * at + 1, at, &hour("gw-1", at, 10, noise)));
+            keep_block(&history, &block(&own, 2 * at + 2, at, &hour("fridge", at, 1, noise)));
+        }
+        assert!(history.usage().bytes <= size_max && history.damage().is_empty());
+        assert_eq!(history.retention_bytes() > Some(size_max), history.block(&own, 21).is_some());
+    }
+    let (history, _) = open(&dir, size_max);
+    let fridge = history.read(Wall::default(), Wall::from_millis(u64::MAX), &|node, _| node.as_str() == "fridge");
+    assert_eq!(fridge.values().flatten().count(), 140 * 360);
+    assert!(history.usage().earliest > Some(Wall::from_millis(100 * HOUR)), "only from then on is nothing missing");
+}

@@ -2,12 +2,11 @@
 
 use std::io;
 
-use tracing::{info, warn};
-
 use crate::history::headers::{Line, Spot};
-use crate::history::{History, damage, headers, payloads};
+use crate::history::index::Class;
+use crate::history::{History, headers, payloads};
 use sensorctl_core::keeping::Block;
-use sensorctl_core::series::{Kind, has_details};
+use sensorctl_core::series::{Kind, has_details, has_tallies};
 
 /// So many files of payloads make a full history: it loses that part of itself at a time.
 const SEGMENTS: u64 = 64;
@@ -19,10 +18,15 @@ impl History {
         if blocks.is_empty() {
             return Ok(());
         }
+        let class =
+            |block: &Block| if self.is_retained(block) { Class::Retained } else { Class::Of(block.header.kind) };
+        let mut blocks: Vec<(Class, &Block)> = blocks.iter().map(|block| (class(block), *block)).collect();
+        blocks.sort_by_key(|(class, _)| *class == Class::Retained);
         let mut lines = Vec::new();
         while lines.len() < blocks.len() {
             lines.extend(self.write_payloads(&blocks[lines.len()..])?);
         }
+        lines.sort_by_key(|line| line.block.header.number);
         let texts: Vec<Vec<u8>> = lines.iter().map(Line::write).collect();
         let at = self.index().headers;
         let bytes = texts.concat();
@@ -35,32 +39,25 @@ impl History {
             index.insert(line, spot);
             index.find_hole_before(&line.block.header);
         }
-        while index.bytes() > self.0.size_max {
-            let Some(oldest) = index.thin() else { break };
-            info!(file = payloads(oldest), "the history is full: its oldest readings are deleted");
-            // A file that stays is found by the next start.
-            if let Err(error) =
-                damage::note_thinned(&self.0.folder, [oldest]).and(self.0.folder.remove(&payloads(oldest)))
-            {
-                warn!(file = payloads(oldest), err = %error, "cannot be deleted");
-            }
-        }
         Ok(())
     }
 
     /// Writes the payloads of the first blocks, as many as go into one file and at least one. Returns their lines.
-    fn write_payloads(&self, blocks: &[&Block]) -> io::Result<Vec<Line>> {
-        let kind = blocks[0].header.kind;
+    fn write_payloads(&self, blocks: &[(Class, &Block)]) -> io::Result<Vec<Line>> {
+        let class = blocks[0].0;
+        let has_rows = blocks[0].1.header.kind != Kind::Raw;
         let bytes_max = (self.0.size_max / SEGMENTS).min(SEGMENT_BYTES_MAX);
-        let (segment, start) = self.index().room(kind, bytes_max);
+        let (segment, start) = self.index().room(class, bytes_max);
         let mut bytes = Vec::new();
         let mut lines = Vec::new();
-        for block in blocks.iter().take_while(|block| block.header.kind == kind) {
+        for (_, block) in blocks.iter().take_while(|(of, _)| *of == class) {
             let payload = block.payload.as_deref();
             lines.push(Line {
                 block: Block { header: block.header.clone(), covers: block.covers, payload: None },
                 payload: payload.map(|_| (segment, start + bytes.len() as u64)),
-                has_details: kind != Kind::Raw && payload.is_some_and(has_details),
+                has_details: has_rows && payload.is_some_and(has_details),
+                has_tallies: has_rows && payload.is_some_and(has_tallies),
+                is_retained: class == Class::Retained,
             });
             bytes.extend_from_slice(payload.unwrap_or_default());
             if start + bytes.len() as u64 >= bytes_max {
@@ -70,7 +67,7 @@ impl History {
         if lines.iter().any(|line| line.payload.is_some()) {
             self.0.folder.write_at(&payloads(segment), start, &bytes)?;
             let mut index = self.index();
-            index.set_segment(segment, start + bytes.len() as u64, Some(kind));
+            index.set_segment(segment, start + bytes.len() as u64, Some(class));
             index.written.add(bytes.len() as u64);
         }
         Ok(lines)

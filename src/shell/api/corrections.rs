@@ -20,6 +20,9 @@ pub struct Correction {
     /// Readings to write at their own times. The latest values stay as they are.
     #[serde(default)]
     pub write: Vec<PushReading>,
+    /// The gateway whose readings are struck out, if it is one of this region that is gone.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub gone: Option<String>,
 }
 
 /// Its answer.

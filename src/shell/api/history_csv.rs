@@ -2,13 +2,29 @@
 
 use std::borrow::Cow;
 
+use jiff::Timestamp;
+use jiff::tz::TimeZone;
+
 use crate::api::model::HistoryRow;
 
 /// The first line.
 pub const HEADER: &str = "time,node,region,channel,value,unit,sigma,quality,note,min,max,last,count\n";
 
+/// The first line, with further columns if the rows are summaries.
+#[doc(hidden)]
+pub fn header(has_summaries: bool) -> Vec<u8> {
+    let more = if has_summaries { ",summary,excluded,marked,coverage,local_time" } else { "" };
+    format!("{}{more}\n", HEADER.trim_end()).into_bytes()
+}
+
 /// Appends a line for each row.
 pub fn write(rows: &[HistoryRow], into: &mut Vec<u8>) {
+    write_in(rows, None, into);
+}
+
+/// The same, with the further columns of summaries if the zone of their spans is given.
+#[doc(hidden)]
+pub fn write_in(rows: &[HistoryRow], zone: Option<&TimeZone>, into: &mut Vec<u8>) {
     let mut csv = csv::Writer::from_writer(into);
     let mut digits = Vec::new();
     for row in rows {
@@ -29,7 +45,14 @@ pub fn write(rows: &[HistoryRow], into: &mut Vec<u8>) {
             number(&mut csv, row.sigma)?;
             [Some(&*row.quality), row.note.as_deref()].into_iter().try_for_each(|it| text(&mut csv, it))?;
             [row.min, row.max, row.last].into_iter().try_for_each(|it| number(&mut csv, it))?;
-            csv.write_record([row.count.map(|count| count.to_string()).unwrap_or_default()])
+            let count = |count: Option<u64>| count.map(|count| count.to_string()).unwrap_or_default();
+            let Some(zone) = zone else { return csv.write_record([count(row.count)]) };
+            csv.write_field(count(row.count))?;
+            text(&mut csv, row.summary.as_deref())?;
+            [row.excluded, row.marked].into_iter().try_for_each(|it| csv.write_field(count(it)))?;
+            number(&mut csv, row.coverage)?;
+            let local = |time: Timestamp| zone.to_datetime(time).strftime("%Y-%m-%d %H:%M:%S").to_string();
+            csv.write_record([row.time.parse().map(local).unwrap_or_default()])
         };
         write().expect("a vector takes everything");
     }

@@ -1,6 +1,8 @@
 //! The JSON of the HTTP API and of `-o json`. Scripts rely on these names. Times are RFC 3339 in UTC,
 //! durations are numbers with the unit in the name.
 
+use std::collections::BTreeMap;
+
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -86,7 +88,7 @@ pub struct HistoryUse {
     pub size_max: u64,
     /// Written within the last day, or since its process has been running.
     pub written_bytes: u64,
-    /// The earliest time of which it has sealed readings, if it has any.
+    /// The time from which on it has deleted no readings, if it has sealed any.
     pub since: Option<String>,
     /// The same for values that are summed up for each minute.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -97,6 +99,9 @@ pub struct HistoryUse {
     /// In how many days the oldest readings go, if it grows as before; absent until it holds a day.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub full_in_days: Option<u64>,
+    /// In `/v1/disk`: the bytes that the readings will take which rules `keep`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub retention_bytes: Option<u64>,
 }
 
 /// Name and id of a cluster.
@@ -302,6 +307,12 @@ pub struct HistoryPage {
     pub next: Option<String>,
     /// Gateways whose readings nobody could be asked for.
     pub silent: Vec<String>,
+    /// For each of them, the time from which on readings may be missing.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub missing_since: BTreeMap<String, String>,
+    /// With `here`: until when this gateway is known to have the newest readings of others.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub covered_until: BTreeMap<String, String>,
 }
 
 /// A reading of the past, or what those of some time come to.
@@ -335,13 +346,19 @@ pub struct HistoryRow {
     /// The last value.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last: Option<f64>,
-    /// The number of good readings.
+    /// The number of readings that are summed up.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub count: Option<u64>,
     /// The number of readings that are left out: not good, or in a unit that cannot be converted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub excluded: Option<u64>,
-    /// What `value` is: the `mean` by time, the mean `direction`, the `increase` of a counter, or the `share` of the time in
+    /// How many of `count` are marked `drift`, `spike` or `noise`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub marked: Option<u64>,
+    /// The share of the span in which a value held, from 0 to 1.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub coverage: Option<f64>,
+    /// What `value` is: the `mean` by time, the mean `direction`, the `increase` of a counter, a `sum`, or the `share` of the time in
     /// which a switch was on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub summary: Option<String>,

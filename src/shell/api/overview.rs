@@ -36,6 +36,9 @@ pub struct Overview {
     /// Estimates beyond those in `rooms`.
     #[serde(default)]
     pub more_rooms: u64,
+    /// Gateways and regions whose readings may be missing in the lines, and in the estimates of the past.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub history_missing: Vec<String>,
     /// The 12 newest events, newest first.
     #[serde(default)]
     pub events: Vec<Event>,

@@ -5,8 +5,10 @@ use std::sync::{Arc, Mutex};
 
 use tokio::sync::Mutex as AsyncMutex;
 
+use crate::history::replay::Replay;
 use sensorctl_core::fusion::estimate::Subject;
-use sensorctl_core::fusion::groups::Groups;
+use sensorctl_core::fusion::params::Rules;
+use sensorctl_core::time::Mono;
 
 /// An estimate as it is drawn: its value, and between which two the truth is.
 pub type Point = [f64; 3];
@@ -21,9 +23,15 @@ pub(in crate::http) struct ChartCache {
 
 /// Those of one length.
 #[derive(Default)]
-pub struct Lines {
+pub(in crate::http) struct Lines {
     pub slots: BTreeSet<u64>,
     pub rooms: BTreeMap<Subject, BTreeMap<u64, Point>>,
     /// Sensors as they were when this time began.
-    pub front: Option<(u64, Groups)>,
+    pub front: Option<(u64, Replay)>,
+    /// What the points were computed from: the rules, and a digest of the stamps of all `@history` entries.
+    pub basis: Option<(Arc<Rules>, u64)>,
+    /// When they are computed again in any case, since late readings may have come.
+    pub expires: Option<Mono>,
+    /// The gateways and regions whose readings may be missing in them.
+    pub missing: BTreeSet<String>,
 }

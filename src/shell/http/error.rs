@@ -109,6 +109,7 @@ impl From<RefusedCommand> for Failure {
             | RefusedCommand::UnknownAlarm(_) => (StatusCode::NOT_FOUND, "not_found"),
             RefusedCommand::IsVoter(_)
             | RefusedCommand::IsAlive(_)
+            | RefusedCommand::NotGone(_)
             | RefusedCommand::LastVoter(_)
             | RefusedCommand::IsFlat
             | RefusedCommand::IsOpen

@@ -18,6 +18,7 @@ mod compress;
 mod error;
 mod openapi;
 mod relay;
+mod history;
 mod remote;
 mod responder;
 mod router;

@@ -301,11 +301,11 @@ fn adds_up(past: &MemoryHistory, header: &Header, kind: Kind, rows: &[u8]) -> Or
     let before = past.blocks.range((chain.clone(), 0)..(chain, header.number)).map(|(_, block)| block);
     let mut samples = Series::new();
     for payload in before.filter(|block| block.header.kind == Kind::Raw).filter_map(|block| block.payload.as_deref()) {
-        let mut later = unpacked(payload);
-        // The later one of two counts.
-        series::merge(&mut later, samples);
-        samples = later;
+        for (source, later) in unpacked(payload) {
+            samples.entry(source).or_default().extend(later);
+        }
     }
+    samples.values_mut().for_each(series::resolve);
     let span = if kind == Kind::Hour { Span::Hour } else { Span::Minute };
     let is_meant = |row: &Row| (header.from..=header.to).contains(&row.from);
     let mut right: Table = samples.into_iter().map(|(source, all)| (source, series::rows(&all, span))).collect();

@@ -19,14 +19,15 @@ use crate::verbs::alarms::survey::{MINUTE, Survey, joined};
 use crate::verbs::get::history::{Pages, PastArgs};
 use sensorctl_core::alarm::rule::{Checked, When};
 use sensorctl_core::fusion::params::Rules;
-use sensorctl_core::id::{Channel, NodeId, RegionId};
+use sensorctl_core::id::RegionId;
 use sensorctl_core::ledger::document::Document;
-use sensorctl_core::reading::{Quality, Reading};
+use sensorctl_core::reading::Reading;
 use sensorctl_core::state::entry::Key;
 use sensorctl_core::time::Wall;
-use sensorctl_shell::api::model::{HistoryRow, Latest, Status};
+use sensorctl_shell::api::model::{Latest, Status};
 use sensorctl_shell::api::rfc3339;
 use sensorctl_shell::config::{self, Span, alarms};
+use sensorctl_shell::history::Record;
 
 const TIMEOUT: Duration = Duration::from_secs(15);
 /// Where single readings matter, the past is judged as often as a leader judges the present.
@@ -168,9 +169,9 @@ impl<'a> Past<'a> {
             return Ok(vec![all]);
         }
         let mut surveys: BTreeMap<RegionId, Survey<'_>> = BTreeMap::new();
-        self.fetch(all, true, |region, key, last, row| {
+        self.fetch(all, true, |region, key, last, extremes| {
             let survey = surveys.entry(region).or_insert_with_key(|region| Survey::new(rules, fused, region.clone()));
-            survey.put(key, last, [row.min, row.max]);
+            survey.put(key, last, extremes);
         })
         .await?;
         Ok(joined(surveys.into_values().flat_map(Survey::finish).collect()))
@@ -181,7 +182,7 @@ impl<'a> Past<'a> {
         &mut self,
         period: Range<Wall>,
         by_minutes: bool,
-        mut take: impl FnMut(RegionId, Key, Reading, &HistoryRow),
+        mut take: impl FnMut(RegionId, Key, Reading, [Option<f64>; 2]),
     ) -> Result<(), CliError> {
         let time = |wall: Wall| Timestamp::from_millisecond(wall.as_millis() as i64).unwrap_or_default();
         let every = by_minutes.then(|| Span(MINUTE).to_string());
@@ -190,14 +191,18 @@ impl<'a> Past<'a> {
         let pattern = patterns.first().copied().flatten().filter(|_| patterns.len() == 1).unwrap_or("**");
         let mut pages = Pages::new(self.client, pattern, &past, time(period.start));
         while let Some(page) = pages.next().await? {
-            for row in &page.rows {
-                let Some((region, key, reading)) = read(row, period.end) else { continue };
+            for record in page.rows.into_iter().filter_map(Record::of) {
+                // Of a minute, the last value counts at its end.
+                let start = record.reading.time;
+                let reading = record.last_at(if record.is_summary { (start + MINUTE).min(period.end) } else { start });
+                let Record { region, sensor, extremes, .. } = record;
+                let key = Key::new(sensor.node, sensor.channel);
                 let watching =
                     (0..self.rules.len()).filter(|at| self.rules[*at].watches_sensor(&region, &key, self.fused));
                 let watching: Vec<usize> = watching.collect();
                 if !watching.is_empty() {
                     self.matched.extend(watching);
-                    take(region, key, reading, row);
+                    take(region, key, reading, extremes);
                 }
             }
         }
@@ -237,26 +242,6 @@ async fn agreed(client: &Client) -> Result<Rules, CliError> {
         .map_err(|error| CliError::because("the newest checkpoint cannot be read", &error))?;
     let params = document.header().fused.as_ref().map(|fused| fused.params.clone()).unwrap_or_default();
     Rules::new(params).map_err(|error| CliError::because("the cluster's fusion rules are refused", &error))
-}
-
-/// A row as a reading. Of one that sums up a minute, the last value at its end.
-fn read(row: &HistoryRow, end: Wall) -> Option<(RegionId, Key, Reading)> {
-    let time: Timestamp = row.time.parse().ok()?;
-    let time = if row.count.is_some() { (wall(time) + MINUTE).min(end) } else { wall(time) };
-    let quality = match row.quality.as_str() {
-        "good" => Quality::Good,
-        "uncertain" => Quality::Uncertain,
-        _ => Quality::Bad,
-    };
-    let reading = Reading {
-        value: row.last.or(row.value),
-        unit: row.unit.clone(),
-        sigma: row.sigma,
-        quality,
-        ..Reading::new(0.0, time)
-    };
-    let key = Key::new(NodeId::new(&row.node).ok()?, Channel::new(&row.channel).ok()?);
-    Some((RegionId::new(&row.region).ok()?, key, reading))
 }
 
 fn wall(time: Timestamp) -> Wall {

@@ -1,5 +1,6 @@
 //! `get --since`: readings of the past, page by page as they come.
 
+use std::collections::BTreeMap;
 use std::io::Write as _;
 use std::time::Duration;
 
@@ -39,6 +40,7 @@ pub struct Pages<'a> {
     next: Option<String>,
     /// Gateways whose readings nobody could be asked for.
     pub silent: Vec<String>,
+    missing_since: BTreeMap<String, String>,
 }
 
 impl<'a> Pages<'a> {
@@ -48,7 +50,7 @@ impl<'a> Pages<'a> {
         let every =
             past.every.as_deref().map(|every| past.begin.unwrap_or(since.into()).spans(every)).unwrap_or_default();
         let question = format!("/v1/history?pattern={}{until}{every}", encode(pattern));
-        Self { client, question, next: Some(since.to_string()), silent: Vec::new() }
+        Self { client, question, next: Some(since.to_string()), silent: Vec::new(), missing_since: BTreeMap::new() }
     }
 
     /// The next page; `None` after the last.
@@ -60,7 +62,19 @@ impl<'a> Pages<'a> {
         let page: HistoryPage = self.client.get(&format!("{}&since={since}", self.question), TIMEOUT).await?;
         self.next.clone_from(&page.next);
         self.silent.extend(page.silent.iter().filter(|node| !self.silent.contains(node)).cloned().collect::<Vec<_>>());
+        for (name, since) in &page.missing_since {
+            self.missing_since.entry(name.clone()).or_insert_with(|| since.clone());
+        }
         Ok(Some(page))
+    }
+
+    /// The silent gateways for people, each with the time from which on its readings may be missing.
+    pub fn missing(&self) -> String {
+        let named = |name: &String| match self.missing_since.get(name) {
+            Some(since) => format!("{name} since {}", time::date_time(since)),
+            None => name.clone(),
+        };
+        self.silent.iter().map(named).collect::<Vec<_>>().join(", ")
     }
 }
 
@@ -75,11 +89,22 @@ pub async fn run(
     let mut pages = Pages::new(client, pattern, past, since);
     let mut whole: Option<HistoryPage> = None;
     let mut any = false;
+    let mut has_rows = false;
+    let mut columns = Vec::new();
+    let zone = past.every.as_ref().map(|_| past.begin.unwrap_or(since.into()).zone());
     while let Some(page) = pages.next().await? {
         let mut out = std::io::stdout().lock();
+        has_rows |= !page.rows.is_empty();
         match cx.format {
-            // Programs that read one document, and columns that fit all rows, need the whole.
-            Format::Json | Format::Table | Format::Wide => match &mut whole {
+            Format::Table | Format::Wide => {
+                if !any {
+                    columns = columns_of(&page);
+                }
+                let table = output::table(&columns, &page.rows, cx.format == Format::Wide);
+                let rows = if any { table.split_once('\n').map(|(_, rows)| rows) } else { Some(&*table) };
+                rows.map_or(Ok(()), |rows| writeln!(out, "{rows}"))?;
+            }
+            Format::Json => match &mut whole {
                 Some(whole) => whole.rows.extend(page.rows),
                 None => whole = Some(page),
             },
@@ -89,33 +114,47 @@ pub async fn run(
                 out.write_all(lines.as_bytes())?;
             }
             Format::Csv => {
-                let mut text = if any { Vec::new() } else { history_csv::HEADER.into() };
-                history_csv::write(&page.rows, &mut text);
+                let mut text = if any { Vec::new() } else { history_csv::header(zone.is_some()) };
+                history_csv::write_in(&page.rows, zone.as_ref(), &mut text);
                 out.write_all(&text)?;
             }
         }
         any = true;
     }
-    if let Some(mut page) = whole {
-        (page.next, page.silent) = (None, pages.silent.clone());
-        let mut columns = if past.every.is_some() { SUMMED_UP } else { COLUMNS }.to_vec();
-        if past.every.is_some() && page.rows.iter().any(|row| row.summary.as_deref().is_some_and(|it| it != "mean")) {
-            columns[3] = number("value", mean);
-            columns.insert(4, text("is", |row| row.summary.clone().unwrap_or_default()));
-        }
-        if past.every.is_some() && page.rows.iter().any(|row| row.note.is_some()) {
-            columns.push(text("note", |row| row.note.clone().unwrap_or_default()));
-        }
-        output::print(cx.format, &page, &page.rows, &columns)?;
-        if page.rows.is_empty() && cx.format.is_for_people() {
-            eprintln!("nothing that matches {pattern} was measured in that time");
-        }
+    if let Some(page) = whole {
+        let page = HistoryPage {
+            next: None,
+            silent: pages.silent.clone(),
+            missing_since: pages.missing_since.clone(),
+            ..page
+        };
+        output::print(cx.format, &page, &page.rows, COLUMNS)?;
     }
     if pages.silent.is_empty() {
+        if !has_rows && cx.format.is_for_people() {
+            eprintln!("nothing that matches {pattern} was measured in that time");
+        }
         return Ok(());
     }
-    say(&format!("missing, because nobody who keeps them answers: readings of {}", pages.silent.join(", ")));
+    say(&format!("missing, because nobody who keeps them answers: readings of {}", pages.missing()));
     Err(CliError::silent(Kind::Unreachable))
+}
+
+/// The columns of a table with this first page. If more pages follow, all that they may need.
+fn columns_of(first: &HistoryPage) -> Vec<Column<HistoryRow>> {
+    if first.every_ms.is_none() {
+        return COLUMNS.to_vec();
+    }
+    let may_have = |has: fn(&HistoryRow) -> bool| first.next.is_some() || first.rows.iter().any(has);
+    let mut columns = SUMMED_UP.to_vec();
+    if may_have(|row| row.summary.as_deref().is_some_and(|it| it != "mean")) {
+        columns[3] = number("value", mean);
+        columns.insert(4, text("is", |row| row.summary.clone().unwrap_or_default()));
+    }
+    if may_have(|row| row.note.is_some()) {
+        columns.push(text("note", |row| row.note.clone().unwrap_or_default()));
+    }
+    columns
 }
 
 const COLUMNS: &[Column<HistoryRow>] = &[
@@ -142,5 +181,6 @@ const SUMMED_UP: &[Column<HistoryRow>] = &[
     number("max", |row| or_dash(row.max.map(|value| value_text(value, None)))),
     number("readings", |row| or_dash(row.count)),
     text("unit", |row| row.unit.clone().unwrap_or_default()),
+    number("covers", |row| or_dash(row.coverage.map(|share| format!("{}%", (share * 100.0).floor())))),
     wide(text("region", |row| row.region.clone())),
 ];

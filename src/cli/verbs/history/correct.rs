@@ -19,7 +19,7 @@ use crate::print::{output, time};
 use crate::verbs::get::history::{Pages, PastArgs};
 use sensorctl_core::id::{Channel, NodeId};
 use sensorctl_shell::api::corrections::{Corrected, Correction};
-use sensorctl_shell::api::model::HistoryRow;
+use sensorctl_shell::api::model::{HistoryRow, Status};
 use sensorctl_shell::formats::json::PushReading;
 
 const TIMEOUT: Duration = Duration::from_secs(90);
@@ -111,8 +111,8 @@ impl Selection<'_> {
             if !page.silent.is_empty() {
                 return Err(CliError::unreachable(format!(
                     "nobody who keeps them gives readings of {}",
-                    page.silent.join(", ")
-                )));
+                    pages.missing()
+                )).hint("start it, or end the period before that time; `sensorctl cluster remove-node` is for one that is gone"));
             }
             page.rows.retain(self.is_meant);
             if let Some(row) = page.rows.iter().rfind(|row| row.count.is_some()) {
@@ -167,7 +167,8 @@ struct Corrector<'a> {
 impl Corrector<'_> {
     async fn send(&mut self, node: &str, part: Correction) -> Result<(), CliError> {
         let body = Correction { what: self.what.to_owned(), id: self.ids.get(node).copied(), ..part };
-        let path = format!("/via/{node}/v1/history/corrections");
+        let via = if body.gone.is_some() { String::new() } else { format!("/via/{node}") };
+        let path = format!("{via}/v1/history/corrections");
         let done: Corrected = self.client.command(Method::POST, &path, Some(&body), TIMEOUT).await?;
         self.ids.insert(node.to_owned(), done.id);
         Ok(())
@@ -175,7 +176,13 @@ impl Corrector<'_> {
 
     async fn strike(&mut self, mut rows: Vec<HistoryRow>) -> Result<(), CliError> {
         rows.sort_by(|a, b| (&a.node, &a.channel).cmp(&(&b.node, &b.channel)));
+        let status: Status = self.client.get("/v1/status", TIMEOUT).await?;
+        let find = |id: &str| status.nodes.iter().find(|node| node.id == id);
         for of_node in rows.chunk_by(|a, b| a.node == b.node) {
+            let HistoryRow { node, region, .. } = &of_node[0];
+            let is_near = find(&status.answered_by).is_some_and(|own| own.region == *region);
+            let is_offline = find(node).is_none_or(|node| matches!(node.liveness.as_str(), "dead" | "left"));
+            let gone = (is_near && is_offline).then(|| node.clone());
             let (mut strike, mut bytes) = (Vec::<(String, Vec<u64>)>::new(), 0);
             for (left, row) in (0..of_node.len()).rev().zip(of_node) {
                 if strike.last().is_none_or(|(channel, _)| *channel != row.channel) {
@@ -186,8 +193,11 @@ impl Corrector<'_> {
                 bytes += 14;
                 if left == 0 || bytes >= PART_BYTES {
                     bytes = 0;
-                    self.send(&row.node, Correction { strike: std::mem::take(&mut strike), ..Correction::default() })
-                        .await?;
+                    self.send(
+                        &row.node,
+                        Correction { strike: std::mem::take(&mut strike), gone: gone.clone(), ..Correction::default() },
+                    )
+                    .await?;
                 }
             }
         }

@@ -2,6 +2,7 @@
 
 pub(crate) mod correct;
 mod proof;
+mod replaced;
 pub(crate) mod tails;
 pub(crate) mod verify;
 

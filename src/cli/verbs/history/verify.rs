@@ -18,6 +18,7 @@ use crate::print::progress::{Progress, bar};
 use crate::print::{output, time};
 use crate::verbs::checkpoint::{Ledger, Naming, ledger};
 use crate::verbs::history::proof::{BrokenBlock, Proof, prove};
+use crate::verbs::history::replaced::{self, Payload, Replaced};
 use crate::verbs::history::tails::tails;
 use sensorctl_core::id::{Channel, Hash, NodeId, Voter};
 use sensorctl_core::pattern::Pattern;
@@ -61,6 +62,8 @@ struct Verified {
     silent: Vec<String>,
     /// The corrections that were made since the beginning of the time.
     corrections: BTreeSet<ListedCorrection>,
+    /// The wanted readings that a later write has given another value.
+    replaced: Vec<Replaced>,
 }
 
 #[derive(PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -136,13 +139,14 @@ impl Selection {
         header.from < self.until && header.to >= self.since
     }
 
+    fn names(&self, node: &NodeId, channel: &Channel) -> bool {
+        let region = self.regions.get(node.as_str()).unwrap_or(&self.home);
+        !channel.is_system() && self.pattern.matches(region, node.as_str(), &channel.written())
+    }
+
     /// Number of wanted readings in a payload.
     fn count(&self, payload: &[u8]) -> Result<u64, series::SeriesError> {
-        let named = |node: &NodeId, channel: &Channel| {
-            let region = self.regions.get(node.as_str()).unwrap_or(&self.home);
-            !channel.is_system() && self.pattern.matches(region, node.as_str(), &channel.written())
-        };
-        let samples = series::unpack(payload, named)?;
+        let samples = series::unpack(payload, |node, channel| self.names(node, channel))?;
         let times = samples.values().flatten().filter(|sample| !sample.is_struck()).map(|sample| sample.time);
         Ok(times.filter(|time| (self.since..self.until).contains(time)).count() as u64)
     }
@@ -161,6 +165,7 @@ pub async fn run(cx: &Context, args: VerifyArgs) -> Result<(), CliError> {
         broken: Vec::new(),
         silent: Vec::new(),
         corrections: BTreeSet::new(),
+        replaced: Vec::new(),
     };
     verified.checkpoint = verify_region(cx, &client, None, &wanted, &mut verified).await?;
     let home = wanted.home.clone();
@@ -221,6 +226,7 @@ async fn verify_region(
         let ids = chains.entry(Voter { node: chain.node, store: chain.store }).or_default();
         ids.entry(chain.number).or_default().push((chain.id, by));
     }
+    let mut payloads = BTreeMap::<&NodeId, Vec<Payload>>::new();
     for (chain, named) in &chains {
         if !held.contains(chain) {
             verified.broken.extend(lost(wanted, chain, named));
@@ -228,6 +234,8 @@ async fn verify_region(
         }
         match headers(client, chain).await {
             Ok(headers) => {
+                let raw = headers.iter().filter(|header| header.kind == Sort::Raw && wanted.overlaps(header));
+                payloads.entry(&chain.node).or_default().extend(raw.map(Payload::block));
                 let proof = prove(chain, headers, named);
                 let row = check(client, wanted, chain, proof, verified).await?;
                 if row.blocks + row.unnamed_blocks + row.headers_only > 0 {
@@ -237,6 +245,22 @@ async fn verify_region(
             Err(error) if error.kind == Kind::Unreachable => verified.silent.push(chain.node.to_string()),
             Err(error) => return Err(error),
         }
+    }
+    for tail in &tails {
+        let pieces = tail
+            .pieces
+            .iter()
+            .filter_map(|it| Payload::piece(&it.samples, |node, channel| wanted.names(node, channel)));
+        payloads.entry(&tail.chain.node).or_default().extend(pieces);
+    }
+    for (origin, payloads) in payloads {
+        let fetch = async |header: &Header| {
+            let chain = Voter { node: header.node.clone(), store: header.store };
+            let payload = client.get_if_kept(&format!("{}/{}", path(&chain), header.number), TIMEOUT).await?;
+            Ok(payload.filter(|payload| header.holds(payload)))
+        };
+        let is_own = |node: &NodeId, channel: &Channel| node == origin && wanted.names(node, channel);
+        verified.replaced.extend(replaced::find(&payloads, wanted.since..wanted.until, is_own, fetch).await?);
     }
     Ok(newest)
 }
@@ -334,6 +358,14 @@ fn print_verdict(verified: &Verified, pattern: &str, is_for_people: bool) {
     }
     if !is_for_people {
         return;
+    }
+    for Replaced { node, channel, readings, first, last } in &verified.replaced {
+        say(&format!(
+            "replaced by later writes: {} of {node}:{channel} from {} to {}; `get` shows the originals in its notes",
+            counted(*readings, "reading"),
+            time::date_time(first),
+            time::date_time(last)
+        ));
     }
     for ListedCorrection { time, node, record } in &verified.corrections {
         say(&format!("corrected {} on {node} by {}: {}", time::date_time(time), record.by, record.what));

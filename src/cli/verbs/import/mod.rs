@@ -3,8 +3,10 @@
 mod source;
 mod plan;
 mod conflicts;
+mod stored;
 mod undo;
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -13,13 +15,14 @@ use futures_util::stream;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use reqwest::Method;
-use serde_json::json;
+use serde::Serialize;
 use tokio::sync::mpsc;
 
 use crate::context::Context;
 use crate::error::{CliError, Kind};
 use crate::print::output::say;
 use crate::verbs::put::lines;
+use sensorctl_core::reading::Quality;
 use sensorctl_core::time::Wall;
 use sensorctl_runtime::task;
 use sensorctl_shell::api::model::StreamReply;
@@ -57,6 +60,9 @@ pub struct ImportArgs {
     /// Strike out what an import of this file with these options has written
     #[arg(long)]
     undo: bool,
+    /// Replace stored readings that have other values without asking
+    #[arg(long)]
+    replace: bool,
     /// Column of times, if its name does not tell; twice if date and time of day stand apart
     #[arg(long, value_name = "COLUMN")]
     time: Vec<String>,
@@ -96,7 +102,7 @@ pub async fn run(cx: &Context, args: ImportArgs) -> Result<(), CliError> {
     let (path, options) = (args.file.clone(), args.options());
     let named = |why: String| CliError::usage(format!("{}: {why}", args.file.display()));
     if args.undo {
-        let read = task::spawn_blocking(move || undo::Imported::of(&mut Source::open(&path, options)?));
+        let read = task::spawn_blocking(move || undo::Imported::of(&mut Source::open(&path, options)?, |_| true));
         let imported = read.await.map_err(|error| CliError::because("reading the file", &error))?.map_err(named)?;
         return undo::run(cx, &imported, &args.file, args.dry_run).await;
     }
@@ -106,7 +112,7 @@ pub async fn run(cx: &Context, args: ImportArgs) -> Result<(), CliError> {
         Ok((source, plan, refused))
     });
     let checked = checked.await.map_err(|error| CliError::because("reading the file", &error))?;
-    let (mut source, plan, refused) = checked.map_err(named)?;
+    let (source, plan, refused) = checked.map_err(named)?;
     refused.sum_up();
     if args.dry_run {
         plan.print(cx)?;
@@ -122,6 +128,7 @@ pub async fn run(cx: &Context, args: ImportArgs) -> Result<(), CliError> {
         return Err(named("no column has readings; nothing was written".to_owned()));
     }
     let ack = safest_ack(cx).await?;
+    let mut source = check_stored(cx, source, &plan, args.replace).await?;
     let (batches, waiting) = mpsc::channel::<Vec<u8>>(AHEAD);
     let reader = task::spawn_blocking(move || read(&mut source, &batches));
     let rows = stream::unfold(waiting, |mut waiting| async { waiting.recv().await.map(|batch| (Ok(batch), waiting)) });
@@ -134,6 +141,25 @@ pub async fn run(cx: &Context, args: ImportArgs) -> Result<(), CliError> {
             .hint("import it again when nothing writes to it"));
     }
     refused.end()
+}
+
+/// Compares the table with what the gateway has stored for the same channels and times.
+async fn check_stored(cx: &Context, mut source: Source, plan: &Plan, replace: bool) -> Result<Source, CliError> {
+    let Some(period) = plan.period() else { return Ok(source) };
+    let client = cx.client()?.settled().await?.0;
+    let writer: StreamReply = client.command(Method::POST, "/v1/readings/stream", None::<&()>, DISK_TIMEOUT).await?;
+    // A token may be allowed to write and not to read.
+    let stored = stored::channels(&client, &writer.node, &period).await.unwrap_or_else(|error| {
+        say(&format!("not checked whether stored readings are replaced: {}", error.message));
+        BTreeSet::new()
+    });
+    if !plan.channels().any(|channel| stored.contains(channel)) {
+        return Ok(source);
+    }
+    let read = task::spawn_blocking(move || (undo::Imported::of(&mut source, |name| stored.contains(name)), source));
+    let (imported, source) = read.await.map_err(|error| CliError::because("reading the file", &error))?;
+    stored::confirm(&client, &writer.node, &imported.map_err(CliError::usage)?, replace).await?;
+    Ok(source)
 }
 
 /// The level at which rows survive the loss of any one disk, if the gateway knows it.
@@ -174,10 +200,15 @@ impl Refused {
 /// Reads the file into batches of lines. Returns how many rows cannot be read.
 fn read(source: &mut Source, batches: &mpsc::Sender<Vec<u8>>) -> Result<u64, String> {
     let (mut batch, mut rows, mut skipped) = (Vec::new(), 0, 0);
+    // The readings of one row have the same time.
+    let mut time = (i64::MIN, String::new());
     let outcome = source.read(|row| {
         match row {
             Ok(row) => {
-                batch.extend(line(&row).into_bytes());
+                if time.0 != row.time_ms {
+                    time = (row.time_ms, rfc3339(wall(row.time_ms)));
+                }
+                write_line(&row, &time.1, &mut batch);
                 rows += 1;
             }
             Err(_) => skipped += 1,
@@ -192,31 +223,44 @@ fn wall(ms: i64) -> Wall {
     Wall::from_millis(u64::try_from(ms).unwrap_or(0))
 }
 
-/// Whether a logger cannot have measured then.
-fn is_ahead(ms: i64) -> bool {
-    ms > Timestamp::now().as_millisecond() + FAST_MAX_MS
+/// The latest time at which a logger can have measured, in milliseconds since 1970.
+fn latest_ms() -> i64 {
+    Timestamp::now().as_millisecond() + FAST_MAX_MS
 }
 
-fn line(row: &Row) -> String {
-    let (time, reading) = (wall(row.time_ms), &row.reading);
-    let mut line = json!({
-        "channel": row.channel.to_string(),
-        "unit": reading.unit,
-        "quality": reading.quality.as_str(),
-        "note": reading.note,
-        "time": rfc3339(time),
-    });
-    // For a value that is null, the gateway would add a note of its own.
-    for (field, number) in [("value", reading.value), ("sigma", reading.sigma)] {
-        if let Some(number) = number {
-            line[field] = number.into();
-        }
-    }
-    // Gateways of older versions do not know this word, and need it for no later time.
-    if time < CLOCKS_SET {
-        line["recorded"] = true.into();
-    }
-    format!("{line}\n")
+/// A reading as the gateway takes it. For a value that is null, the gateway would add a note of its own.
+#[derive(Serialize)]
+struct Line<'a> {
+    time: &'a str,
+    channel: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    value: Option<f64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    unit: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    sigma: Option<f64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    quality: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    note: Option<&'a str>,
+    /// Gateways of older versions do not know this word, and need it for no later time.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    recorded: bool,
+}
+
+fn write_line(Row { time_ms, channel, reading, .. }: &Row, time: &str, into: &mut Vec<u8>) {
+    let line = Line {
+        time,
+        channel: &channel.written(),
+        value: reading.value,
+        unit: reading.unit.as_deref(),
+        sigma: reading.sigma,
+        quality: (reading.quality != Quality::Good).then_some(reading.quality.as_str()),
+        note: reading.note.as_deref(),
+        recorded: wall(*time_ms) < CLOCKS_SET,
+    };
+    serde_json::to_writer(&mut *into, &line).expect("a reading is JSON");
+    into.push(b'\n');
 }
 
 #[cfg(test)]

@@ -1,7 +1,9 @@
 //! The check of a whole table before anything is written, and what `import --dry-run` shows of it.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
+use jiff::{SignedDuration, Timestamp};
 use serde::Serialize;
 
 use crate::context::Context;
@@ -108,6 +110,16 @@ impl Plan {
             rounded: source.roundings(),
             remarks: source.remarks(),
         })
+    }
+
+    /// The time of its readings.
+    pub fn period(&self) -> Option<Range<Timestamp>> {
+        let last: Timestamp = self.last.as_ref()?.parse().ok()?;
+        Some(self.first.as_ref()?.parse().ok()?..last + SignedDuration::from_millis(1))
+    }
+
+    pub fn channels(&self) -> impl Iterator<Item = &String> {
+        self.channels.iter().map(|planned| &planned.channel)
     }
 
     /// Whether the table has no readings.

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use crate::verbs::import::is_ahead;
+use crate::verbs::import::latest_ms;
 use sensorctl_core::id::Channel;
 use sensorctl_shell::formats::logger::{LeftOut, Logger, Options};
 
@@ -28,9 +28,10 @@ impl Source {
     /// # Errors
     /// If the file cannot be read.
     pub fn read(&mut self, mut take: impl FnMut(Result<Row, String>) -> bool) -> Result<(), String> {
+        let latest_ms = latest_ms();
         self.0.read_rows(|row| {
             take(row.and_then(|row| {
-                if is_ahead(row.time_ms) {
+                if row.time_ms > latest_ms {
                     return Err(format!(
                         "line {}: its time has not come yet: see --timezone and --date-order",
                         row.line

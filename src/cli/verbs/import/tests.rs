@@ -1,3 +1,4 @@
+use serde_json::json;
 use tempfile::NamedTempFile;
 
 use super::conflicts::Conflicts;
@@ -65,7 +66,7 @@ fn what_get_writes_as_csv_reaches_the_gateway_unchanged() {
     let mut source = source.unwrap();
 
     let now = Wall::from_millis(1_700_000_000_000);
-    let taken: Vec<_> = all(&mut source).iter().map(|row| read_line(line(row).as_bytes(), now).unwrap()).collect();
+    let taken: Vec<_> = all(&mut source).iter().map(|row| read_line(&line(row), now).unwrap()).collect();
     assert_eq!(taken, readings.map(|(channel, reading)| (channel.parse().unwrap(), reading)));
     assert_eq!(source.remarks(), [""; 0]);
 }
@@ -97,6 +98,12 @@ fn an_integer_that_is_rounded_is_named() {
     let (_file, source) = opened("time,a,b\n2024-03-01T10:00Z,9007199254740993,9007199254740994\n", &[]);
     let remark = "a: integers above 2^53 are rounded, as 9007199254740993 to 9007199254740992 (1 in all)";
     assert_eq!(source.unwrap().remarks(), [remark]);
+}
+
+fn line(row: &Row) -> Vec<u8> {
+    let mut line = Vec::new();
+    write_line(row, &rfc3339(wall(row.time_ms)), &mut line);
+    line
 }
 
 fn opened(table: &str, sensor_columns: &[&str]) -> (NamedTempFile, Result<Source, String>) {

@@ -17,18 +17,32 @@ use sensorctl_shell::api::model::{HistoryRow, StreamReply};
 pub struct Imported(BTreeMap<String, Vec<(i64, Option<u64>)>>);
 
 impl Imported {
+    /// Reads the `wanted` channels.
+    ///
     /// # Errors
     /// If the file cannot be read.
-    pub fn of(source: &mut Source) -> Result<Self, String> {
+    pub fn of(source: &mut Source, wanted: impl Fn(&str) -> bool) -> Result<Self, String> {
         let mut channels = BTreeMap::<String, Vec<_>>::new();
         source.read(|row| {
-            if let Ok(row) = row {
+            if let Ok(row) = row
+                && wanted(&row.channel.written())
+            {
                 channels.entry(row.channel.to_string()).or_default().push((row.time_ms, bits(row.reading.value)));
             }
             true
         })?;
         channels.values_mut().for_each(|rows| rows.sort_unstable());
         Ok(Self(channels))
+    }
+
+    pub fn channels(&self) -> impl Iterator<Item = &str> {
+        self.0.keys().map(String::as_str)
+    }
+
+    /// True if the table has another value for the time of this reading.
+    pub fn replaces(&self, row: &HistoryRow) -> bool {
+        let (Some(rows), Some(time_ms)) = (self.0.get(&row.channel), correct::millis(row)) else { return false };
+        rows.binary_search_by_key(&time_ms, |(time_ms, _)| *time_ms).is_ok() && !self.has(row)
     }
 
     fn has(&self, row: &HistoryRow) -> bool {
@@ -38,7 +52,7 @@ impl Imported {
     }
 
     /// The first time, and the one after the last.
-    fn span(&self) -> Option<(Timestamp, Timestamp)> {
+    pub fn span(&self) -> Option<(Timestamp, Timestamp)> {
         let first = self.0.values().filter_map(|rows| rows.first()).min()?.0;
         let last = self.0.values().filter_map(|rows| rows.last()).max()?.0;
         Timestamp::from_millisecond(first).ok().zip(Timestamp::from_millisecond(last + 1).ok())

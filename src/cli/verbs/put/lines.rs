@@ -226,8 +226,11 @@ fn first_of(count: u64, last: Wall, now: Wall) -> Wall {
     (now - ROOM - Duration::from_millis(count)).max(last + Duration::from_millis(1))
 }
 
-/// Whether a line was refused for a reason that passes: the gateway ends, or has just begun.
+/// Whether a line was refused for a reason that passes: the gateway is behind, ends, or has just begun.
 fn is_passing(error: &str) -> bool {
+    if error == RefusedCommand::HistoryBehind.to_string() {
+        return true;
+    }
     error == AskError::Stopped.to_string() || error == RefusedCommand::DiskBehind.to_string()
 }
 

@@ -46,7 +46,7 @@ impl Nature {
         match kind {
             Kind::Amount => {}
             Kind::Direction => return Self::Direction { turn: Measure::of(Some(kind), unit).turn.unwrap_or(360.0) },
-            Kind::State | Kind::Counter | Kind::Alarm => return Self::Leaps { signed: false },
+            Kind::State | Kind::Counter | Kind::Sum | Kind::Alarm => return Self::Leaps { signed: false },
         }
         let name = channel.rsplit('/').next().unwrap_or(channel).to_lowercase();
         let Some(unit) = unit.map(str::trim).filter(|unit| !unit.is_empty()) else {

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use crate::fusion::derived::DerivedRule;
 use crate::fusion::interval::Method;
 use crate::fusion::kind::Kind;
-use crate::fusion::params::{Edition, FusionParams, GroupRule, SensorRule, Ttl};
+use crate::fusion::params::{Edition, FusionParams, GroupRule, Retention, SensorRule, Ttl};
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(default)]
@@ -51,6 +51,8 @@ struct Settings {
     #[serde(skip_serializing_if = "Option::is_none")]
     ttl: Option<Ttl>,
     #[serde(skip_serializing_if = "Option::is_none")]
+    keep: Option<Retention>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     reference: Option<bool>,
     #[serde(skip_serializing_if = "Option::is_none")]
     offset: Option<f64>,
@@ -83,6 +85,7 @@ impl From<FusionParams> for StoredParams {
         let sensor_settings = take(&mut sensors, |rule| {
             if_any(Settings {
                 ttl: rule.ttl.take(),
+                keep: rule.keep.take(),
                 reference: rule.reference.take(),
                 offset: rule.offset.take(),
                 gain: rule.gain.take(),
@@ -97,10 +100,10 @@ impl From<FusionParams> for StoredParams {
             walk,
             coverage,
             method,
-            group_kinds: take(&mut groups, |rule| rule.kind.take()),
+            group_kinds: take(&mut groups, |rule| rule.kind.take().map(Kind::fused)),
             group_settings,
             groups,
-            sensor_kinds: take(&mut sensors, |rule| rule.kind.take()),
+            sensor_kinds: take(&mut sensors, |rule| rule.kind.take().map(Kind::fused)),
             sensor_settings,
             sensors,
             derived,
@@ -117,8 +120,9 @@ impl From<StoredParams> for FusionParams {
         put_back(&mut groups, stored.group_settings, |rule, s| (rule.ttl, rule.shared_sigma) = (s.ttl, s.shared_sigma));
         put_back(&mut sensors, stored.sensor_kinds, |rule, kind| rule.kind = Some(kind));
         put_back(&mut sensors, stored.sensor_settings, |rule, settings| {
-            let Settings { ttl, reference, offset, gain, scatter, shared_sigma, range } = settings;
-            *rule = SensorRule { ttl, reference, offset, gain, scatter, shared_sigma, range, ..std::mem::take(rule) };
+            let Settings { ttl, keep, reference, offset, gain, scatter, shared_sigma, range } = settings;
+            *rule =
+                SensorRule { ttl, keep, reference, offset, gain, scatter, shared_sigma, range, ..std::mem::take(rule) };
         });
         Self { edition, ttl_ms, walk, coverage, method, groups, sensors, derived, exclude }
     }

@@ -4,6 +4,7 @@ use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 
 use super::*;
+use crate::reading::Quality;
 use crate::series::rows::{Span, coarser_by, rows_by};
 
 const HOUR: u64 = 3600;
@@ -39,7 +40,7 @@ fn summed_up(said: &Said, kind: Kind, written: impl Fn(u64, f64) -> (f64, &'stat
         Sample { time: at(second), value: Some(value), sigma: None, unit: Some(unit.into()), quality, note: None }
     };
     let (samples, profile): (Vec<Sample>, _) =
-        (said.iter().map(sample).collect(), Profile { ttl_ms: TTL * 1000, kind });
+        (said.iter().map(sample).collect(), Profile { ttl_ms: TTL * 1000, kind, may_be_switch: false });
     let minutes = rows_by(&samples, Span::Minute, profile);
     let hours = coarser_by(&minutes, Span::Hour, profile);
     [samples.iter().map(Row::from).collect(), minutes, hours].map(|rows: Vec<Row>| {

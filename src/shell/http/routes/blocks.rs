@@ -15,15 +15,14 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 
 use crate::api::model::{BlockChains, BlockHeaders, DamagedBlock, Tails};
+use crate::history::coverage::held;
 use crate::http::error::Failure;
 use crate::http::remote;
 use crate::http::state::Api;
-use crate::regions::Regions;
 use sensorctl_core::history::History;
 use sensorctl_core::id::{NodeId, StoreId, Voter};
 use sensorctl_core::node::Node;
-use sensorctl_core::system;
-use sensorctl_core::system::{Chain, Chains};
+use sensorctl_core::system::Chain;
 use sensorctl_runtime::history::Damage;
 use sensorctl_runtime::task;
 
@@ -167,15 +166,6 @@ struct Holder {
     number: u64,
     /// Its name; `None` for this gateway itself.
     other: Option<NodeId>,
-}
-
-/// Who of this region holds which chains, as they say.
-pub(super) fn held(node: &Node) -> Vec<(NodeId, Chain)> {
-    let (regions, home) = (Regions::known_to(node), &node.params().region);
-    let said = node.replica().of_channel(system::HISTORY);
-    let here = said.filter(|(holder, _)| regions.get(holder).is_none_or(|region| region == home));
-    let chains = here.filter_map(|(holder, entry)| Some((holder, entry.value.read::<Chains>().ok()?.chains)));
-    chains.flat_map(|(holder, chains)| chains.into_iter().map(|chain| (holder.clone(), chain))).collect()
 }
 
 async fn holders(api: &Api, chain: &Voter, here: bool) -> Result<Vec<Holder>, Failure> {

@@ -11,16 +11,21 @@ use axum::{Extension, Json};
 
 use crate::api::corrections::{Corrected, Correction, CorrectionRecord};
 use crate::formats::json::PushReading;
+use crate::history::coverage::{Holders, held};
 use crate::http::auth::access::Caller;
 use crate::http::error::Failure;
+use crate::http::remote::info_of;
 use crate::http::state::Api;
 use sensorctl_core::event::{Command, RefusedCommand, Reply};
-use sensorctl_core::id::Channel;
+use sensorctl_core::id::{Channel, NodeId};
+use sensorctl_core::node::Node;
 use sensorctl_core::series::Sample;
 use sensorctl_core::system;
 use sensorctl_core::time::Wall;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
+/// Time between two looks at the keepers of a gateway that is gone.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const WHAT_BYTES_MAX: usize = 1000;
 /// A correction may go on for this long, in milliseconds.
 const LASTS_MS_MAX: u64 = 24 * 3_600_000;
@@ -30,7 +35,8 @@ pub(super) async fn correct(
     Extension(caller): Extension<Caller>,
     body: Result<Json<Correction>, JsonRejection>,
 ) -> Result<Json<Corrected>, Failure> {
-    let Json(Correction { what, id, strike, write }) = body.map_err(|error| Failure::bad_request(error.body_text()))?;
+    let Json(Correction { what, id, strike, write, gone }) =
+        body.map_err(|error| Failure::bad_request(error.body_text()))?;
     let now = api.node.clock().now().wall;
     let id = id.unwrap_or(now.as_millis());
     if what.is_empty() || what.len() > WHAT_BYTES_MAX {
@@ -39,12 +45,20 @@ pub(super) async fn correct(
     if now.as_millis().checked_sub(id).is_none_or(|age| age > LASTS_MS_MAX) {
         return Err(Failure::bad_request("id is not of a correction of the last 24 hours; leave it out to begin one"));
     }
+    let gone = match gone {
+        Some(_) if !write.is_empty() => {
+            return Err(Failure::bad_request("nothing is written for a gateway that is gone"));
+        }
+        Some(name) => Some(of_this_region(&api, &name).await?),
+        None => None,
+    };
+    let struck = if gone.is_some() { Sample::struck_for_good } else { Sample::struck };
     let mut samples = BTreeMap::<Channel, Vec<Sample>>::new();
     for (channel, times) in strike {
         let channel = Channel::new(&channel).map_err(|error| Failure::bad_request(error.to_string()))?;
         let past =
             times.into_iter().map(Wall::from_millis).filter(|time| time.as_millis() <= now.as_millis() + LASTS_MS_MAX);
-        samples.entry(channel).or_default().extend(past.map(Sample::struck));
+        samples.entry(channel).or_default().extend(past.map(struck));
     }
     for reading in write {
         let (channel, reading) = PushReading { recorded: true, ..reading }.check(now).map_err(Failure::bad_request)?;
@@ -57,8 +71,42 @@ pub(super) async fn correct(
     let record = Sample { note: Some(record.into()), ..Sample::struck(Wall::from_millis(id)) };
     // The record comes first, so that no part is stored without it.
     let samples = [(system::channel(system::CORRECTION), vec![record])].into_iter().chain(samples).collect();
-    match api.node.ask(Command::Correct { samples }, TIMEOUT).await? {
-        Reply::Refused { why } => Err(why.into()),
-        _ => Ok(Json(Corrected { schema: "sensorctl/correction/v1".to_owned(), id })),
+    let command = match gone.clone() {
+        Some(node) => Command::CorrectGone { node, samples },
+        None => Command::Correct { samples },
+    };
+    if let Reply::Refused { why } = api.node.ask(command, TIMEOUT).await? {
+        return Err(why.into());
+    }
+    if let Some(gone) = gone {
+        let late =
+            |_| Failure::busy(format!("the gateways that keep the past of {gone} have not stored the correction"));
+        tokio::time::timeout(TIMEOUT, copied(&api, &gone)).await.map_err(late)??;
+    }
+    Ok(Json(Corrected { schema: "sensorctl/correction/v1".to_owned(), id }))
+}
+
+async fn of_this_region(api: &Api, name: &str) -> Result<NodeId, Failure> {
+    let gone = NodeId::new(name).map_err(|error| Failure::bad_request(error.to_string()))?;
+    let check = move |node: &Node, _| match info_of(node, &gone).filter(|info| info.region != node.params().region) {
+        Some(info) => Err(Failure::bad_request(format!("{gone} is of region {}: ask a gateway there", info.region))),
+        None => Ok(gone),
+    };
+    api.node.inspect(check).await?
+}
+
+/// Waits until the keepers of a gateway that is gone have all its corrections.
+async fn copied(api: &Api, gone: &NodeId) -> Result<(), Failure> {
+    loop {
+        let gone = gone.clone();
+        let is_copied = move |node: &Node, _| {
+            let chains: Vec<_> = held(node).into_iter().filter(|(_, chain)| chain.node == gone).collect();
+            let holders = Holders::new(&chains, Vec::new());
+            node.history().is_none_or(|history| history.keepers_of(&gone).all(|it| holders.is_corrected_at(it)))
+        };
+        if api.node.inspect(is_copied).await? {
+            return Ok(());
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }

@@ -14,6 +14,7 @@ use sensorctl_core::id::{GroupId, Index};
 use sensorctl_core::node::Node;
 use sensorctl_core::time::{Mono, Now};
 use sensorctl_runtime::history::Usage;
+use sensorctl_runtime::task;
 
 /// Newest documents by which the ledger's growth is judged.
 const SAMPLE: u64 = 20;
@@ -39,6 +40,8 @@ pub(super) async fn disk(State(api): State<Api>) -> Result<Json<DiskUse>, Failur
         ledger_bytes += each * (sample.len() as u64).saturating_sub(1) * kept_ms / took_ms;
         ledger_bytes_a_year += each * 365;
     }
+    let store = api.node.history().clone();
+    let retention_bytes = task::spawn_blocking(move || store.retention_bytes()).await.ok().flatten();
     Ok(Json(DiskUse {
         schema: "sensorctl/disk/v1".to_owned(),
         node: params.node.to_string(),
@@ -47,7 +50,7 @@ pub(super) async fn disk(State(api): State<Api>) -> Result<Json<DiskUse>, Failur
         free_bytes: storage.free_bytes(),
         ledger_bytes,
         ledger_bytes_a_year,
-        history: history(&api).await?,
+        history: history(&api).await?.map(|usage| HistoryUse { retention_bytes, ..usage }),
     }))
 }
 
@@ -62,7 +65,16 @@ pub(super) async fn history(api: &Api) -> Result<Option<HistoryUse>, Failure> {
     let days = earliest.map_or(0, |since| now.millis_after(since).max(0) as u64 / DAY_MS);
     let full_in_days = (days > 0).then(|| size_max.saturating_sub(bytes) / (bytes / days).max(1));
     let since = earliest.map(rfc3339);
-    Ok(Some(HistoryUse { bytes, size_max, written_bytes: written, since, minutes_since, hours_since, full_in_days }))
+    Ok(Some(HistoryUse {
+        bytes,
+        size_max,
+        written_bytes: written,
+        since,
+        minutes_since,
+        hours_since,
+        full_in_days,
+        retention_bytes: None,
+    }))
 }
 
 /// Bytes that this process has had written to disks, as the kernel counts them: see proc(5) on `/proc/pid/io`.

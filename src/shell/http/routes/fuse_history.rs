@@ -4,7 +4,7 @@
 //! there are estimates of all that was ever measured, also of what came late or was imported. As in the present, a reading
 //! counts until its `ttl` is over.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use axum::Json;
@@ -14,24 +14,23 @@ use axum::http::StatusCode;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use crate::api::model::{HistoryRow, PastEstimate, PastEstimates};
+use crate::api::model::{PastEstimate, PastEstimates};
 use crate::api::rfc3339;
-use crate::fusion::{EstimateFilter, fuse};
+use crate::fusion::{EstimateFilter, EstimateView};
+use crate::history::Record;
+use crate::history::replay::Replay;
 use crate::http::error::Failure;
+use crate::http::history::replay::load;
 use crate::http::remote::regions;
 use crate::http::routes::fuse::{is_wanted, of_region, row};
-use crate::http::routes::history::{moment, page, times};
-use crate::http::routes::local_history::HistoryRequest;
+use crate::http::routes::history::times;
 use crate::http::routes::readings::parse_pattern;
 use crate::http::state::Api;
 use crate::spans::Spans;
 use sensorctl_core::fusion::groups::Groups;
 use sensorctl_core::fusion::params::{GroupRule, Rules};
-use sensorctl_core::fusion::partial::Sensor;
-use sensorctl_core::id::{Channel, NodeId, RegionId};
+use sensorctl_core::id::RegionId;
 use sensorctl_core::pattern::Pattern;
-use sensorctl_core::reading::{Quality, Reading};
-use sensorctl_core::state::entry::Key;
 use sensorctl_core::time::Wall;
 use sensorctl_runtime::task;
 
@@ -40,8 +39,6 @@ const TIMES: u64 = 300;
 const TIMES_MAX: u64 = 10_000;
 /// Channels of different names that may be fused here.
 const CHANNELS_MAX: usize = 200;
-/// Rows that are read at a time.
-const PAGE_ROWS: usize = 10_000;
 /// How long a region whose readings stay there may take for its own estimates.
 const REGION_TIMEOUT: Duration = Duration::from_secs(15);
 
@@ -81,12 +78,10 @@ pub(super) async fn band(
     let theirs = regions::ask::<PastEstimates>(&api, others, REGION_TIMEOUT, path).await;
     let rules = (*api.node.rules().get()).clone();
     let first = spans.around(since).0;
-    let from = Wall::from_millis(first.as_millis().saturating_sub(rules.longest_ttl_ms()));
-    let mut past = Past { members: BTreeMap::new(), rows: BTreeMap::new(), silent: BTreeSet::new() };
-    past.read(&api, &rules, &wanted, &spans, (from, until)).await?;
-    let mut silent = std::mem::take(&mut past.silent);
-    let newest = newest(&api, past.members.keys().cloned().collect()).await?;
-    let estimate = move || past.fuse(&rules, &wanted, &spans, (first, until), &newest);
+    let patterns =
+        patterns(&rules, &wanted).iter().map(|text| parse_pattern(Some(text))).collect::<Result<Vec<_>, _>>()?;
+    let (replay, mut silent) = load(&api, &patterns, &spans, first..until, None, members(rules, &wanted)).await?;
+    let estimate = move || estimates(replay, &wanted, &spans, first, until);
     let mut estimates: Vec<PastEstimate> = task::spawn_blocking(estimate)
         .await
         .map_err(|error| Failure::new(StatusCode::INTERNAL_SERVER_ERROR, "fuse", error.to_string()))?;
@@ -111,98 +106,54 @@ pub(super) async fn band(
     }))
 }
 
-/// What the sensors of the wanted estimates have said.
-struct Past {
-    /// The sensors that were found, each with its region if it belongs to a wanted estimate.
-    members: BTreeMap<Sensor, Option<RegionId>>,
-    rows: BTreeMap<Wall, BTreeMap<Sensor, HistoryRow>>,
-    silent: BTreeSet<String>,
+/// Chooses the records of the sensors that belong to a wanted estimate, and refuses too many.
+fn members(rules: Rules, wanted: &EstimateFilter) -> impl FnMut(&Record) -> Result<bool, Failure> {
+    let mut groups = Groups::new(rules);
+    let mut members = BTreeSet::new();
+    let mut channels = BTreeSet::new();
+    move |Record { region, sensor, reading, .. }| {
+        if members.contains(sensor) {
+            return Ok(true);
+        }
+        groups.put(region, &sensor.node, &sensor.channel, reading);
+        if !groups.of(sensor).iter().any(|(key, of)| wanted.takes(&key.subject(Some(of), None))) {
+            return Ok(false);
+        }
+        members.insert(sensor.clone());
+        channels.insert(sensor.channel.clone());
+        if channels.len() > CHANNELS_MAX {
+            let message = format!("at most {CHANNELS_MAX} channels are fused over time, and these are more");
+            return Err(Failure::bad_request(message).hint("name one quantity, as lobby/temp"));
+        }
+        Ok(true)
+    }
 }
 
-impl Past {
-    async fn read(
-        &mut self,
-        api: &Api,
-        rules: &Rules,
-        wanted: &EstimateFilter,
-        spans: &Spans,
-        (since, until): (Wall, Wall),
-    ) -> Result<(), Failure> {
-        let (mut groups, mut channels) = (Groups::new(rules.clone()), BTreeSet::new());
-        for text in patterns(rules, wanted) {
-            let mut next = Some(since);
-            while let Some(since) = next {
-                let (pattern, every) = (parse_pattern(Some(&text))?, Some(spans.clone()));
-                let page = page(api, HistoryRequest { pattern, since, until, every, limit: PAGE_ROWS }, false).await?;
-                self.silent.extend(page.silent);
-                for row in page.rows {
-                    let (Ok(node), Ok(channel)) = (NodeId::new(&row.node), Channel::new(&row.channel)) else {
-                        continue;
-                    };
-                    let (sensor, Ok(region)) = (Sensor { node, channel }, RegionId::new(&row.region)) else { continue };
-                    let member = self.members.entry(sensor.clone()).or_default();
-                    if member.is_none() {
-                        groups.put(&region, &sensor.node, &sensor.channel, &reading(&row, None, until));
-                        let is_wanted =
-                            groups.of(&sensor).iter().any(|(key, of)| wanted.takes(&key.subject(Some(of), None)));
-                        *member = is_wanted.then_some(region);
-                    }
-                    if let Some(time) = moment(&row.time, until).filter(|_| member.is_some()) {
-                        channels.insert(sensor.channel.clone());
-                        self.rows.entry(time).or_default().insert(sensor, row);
-                    }
-                }
-                if channels.len() > CHANNELS_MAX {
-                    let message = format!(
-                        "these are {} channels or more, and at most {CHANNELS_MAX} are fused over time",
-                        channels.len()
-                    );
-                    return Err(Failure::bad_request(message).hint("name one quantity, as lobby/temp"));
-                }
-                next = page.next.and_then(|next| moment(&next, until));
+/// The estimates of each span from one time until before another.
+fn estimates(
+    mut replay: Replay,
+    wanted: &EstimateFilter,
+    spans: &Spans,
+    mut from: Wall,
+    until: Wall,
+) -> Vec<PastEstimate> {
+    let mut estimates = Vec::new();
+    while let Some(time) = replay.next_time(from).filter(|time| *time < until) {
+        let (start, end) = spans.around(time);
+        let (groups, at) = replay.advance(start, end);
+        for (key, region) in groups.subjects() {
+            if !wanted.takes(&key.subject(region.as_ref(), None)) {
+                continue;
+            }
+            let estimate = groups.estimate(&key, region.as_ref(), at);
+            if estimate.n > 0 || estimate.stale == 0 {
+                let view = EstimateView { estimate, contributions: Vec::new(), smoothed: None };
+                estimates.push(PastEstimate { time: rfc3339(start), estimate: row(view, at) });
             }
         }
-        Ok(())
+        from = end;
     }
-
-    /// The estimates of each span from `first` on.
-    fn fuse(
-        mut self,
-        rules: &Rules,
-        wanted: &EstimateFilter,
-        spans: &Spans,
-        (first, until): (Wall, Wall),
-        newest: &BTreeMap<Sensor, Reading>,
-    ) -> Vec<PastEstimate> {
-        let (mut estimates, mut known) = (Vec::new(), BTreeMap::<Sensor, HistoryRow>::new());
-        let mut stale = BTreeMap::<Sensor, HistoryRow>::new();
-        let mut at = self.rows.keys().next().copied().unwrap_or(until);
-        while at < until {
-            let (start, end) = spans.around(at);
-            let has_ended = |_: &Sensor, row: &mut HistoryRow| {
-                row.valid_until.as_deref().and_then(|time| moment(time, until)).is_none_or(|time| time <= start)
-            };
-            let ended: Vec<_> = known.extract_if(.., has_ended).collect();
-            // A sum has to know of an input that has fallen silent.
-            stale.extend(ended.into_iter().filter(|_| !rules.params().derived.is_empty()));
-            for row in known.values_mut() {
-                (row.value, row.quality) = (row.last, Quality::Good.as_str().to_owned());
-            }
-            known.extend(self.rows.extract_if(..end, |_, _| true).flat_map(|(_, rows)| rows));
-            stale.retain(|sensor, _| !known.contains_key(sensor));
-            let timed = known.iter().map(|it| (it, end)).chain(stale.iter().map(|it| (it, Wall::default())));
-            let readings = timed.filter_map(|((sensor, row), time)| {
-                Some((self.members.get(sensor)?.as_ref()?, sensor, reading(row, newest.get(sensor), time)))
-            });
-            if start >= first {
-                let fused = fuse(readings, rules.clone(), wanted, end).into_iter();
-                let fused = fused.filter(|shown| shown.estimate.n > 0 || shown.estimate.stale == 0);
-                estimates.extend(fused.map(|shown| PastEstimate { time: rfc3339(start), estimate: row(shown, end) }));
-            }
-            at = if known.is_empty() { self.rows.keys().next().copied().unwrap_or(until) } else { end };
-        }
-        estimates
-    }
+    estimates
 }
 
 /// Patterns that name all channels of the wanted estimates, and as few others as the rules tell.
@@ -236,40 +187,6 @@ fn handy(length: u64) -> u64 {
     const SECONDS: [u64; 13] = [1, 5, 10, 30, 60, 300, 600, 1800, 3600, 3 * 3600, 6 * 3600, 12 * 3600, 24 * 3600];
     let handy = SECONDS.into_iter().map(|seconds| seconds * 1000).find(|handy| *handy >= length);
     handy.unwrap_or_else(|| length.next_multiple_of(24 * 3_600_000))
-}
-
-/// What is known of these sensors now: a history keeps only what changes.
-async fn newest(api: &Api, sensors: BTreeSet<Sensor>) -> Result<BTreeMap<Sensor, Reading>, Failure> {
-    let known = api.node.inspect(move |node, _| {
-        let reading = |sensor: Sensor| {
-            let entry = node.replica().get(&Key::new(sensor.node.clone(), sensor.channel.clone()))?;
-            Some((sensor, entry.value.reading()?))
-        };
-        sensors.into_iter().filter_map(reading).collect()
-    });
-    Ok(known.await?)
-}
-
-/// What a span comes to as a reading of its end. A counter stands where it stood last.
-pub(super) fn reading(row: &HistoryRow, newest: Option<&Reading>, end: Wall) -> Reading {
-    let value = if row.summary.as_deref() == Some("increase") { row.last } else { row.value };
-    // A summary is of good readings, except where an older gateway has made it.
-    let quality = match row.quality.as_str() {
-        "bad" => Quality::Bad,
-        "uncertain" if row.excluded.is_none() => Quality::Uncertain,
-        _ => Quality::Good,
-    };
-    Reading {
-        value,
-        unit: row.unit.clone(),
-        sigma: row.sigma,
-        quality,
-        note: row.note.clone().filter(|_| quality != Quality::Good),
-        time: end,
-        step: newest.and_then(|newest| newest.step),
-        device: newest.and_then(|newest| newest.device.clone()),
-        machine: newest.is_some_and(|newest| newest.machine),
-    }
 }
 
 #[cfg(test)]

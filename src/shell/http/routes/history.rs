@@ -1,8 +1,7 @@
 //! `GET /v1/history`: what was measured within a time, in pages.
 //!
-//! This gateway answers from what it keeps itself, and asks others for the rest (`remote_history`).
+//! This gateway answers from what it keeps itself, and asks others for the rest.
 
-use std::collections::BTreeSet;
 use std::io;
 use std::time::Duration;
 
@@ -15,33 +14,24 @@ use futures_util::{StreamExt as _, stream};
 use jiff::Timestamp;
 use schemars::JsonSchema;
 use serde::Deserialize;
-use tokio::sync::Semaphore;
 
+use crate::api::history_csv;
 use crate::api::model::HistoryPage;
-use crate::api::{history_csv, rfc3339};
 use crate::config::Span;
+use crate::history::local::HistoryRequest;
 use crate::http::error::Failure;
-use crate::http::routes::local_history::{HistoryRequest, read};
+use crate::http::history::page;
 use crate::http::routes::readings::parse_pattern;
-use crate::http::routes::remote_history::{self, Answers};
 use crate::http::signature::JsonOrCsv;
 use crate::http::state::Api;
-use crate::regions::Regions;
 use crate::spans::Spans;
-use sensorctl_core::history::History;
-use sensorctl_core::id::NodeId;
 use sensorctl_core::time::Wall;
-use sensorctl_runtime::task;
 
 /// Time before now that is shown unless told otherwise.
 const SINCE: Duration = Duration::from_secs(3600);
 /// Rows of a page, and at most.
 const LIMIT: usize = 10_000;
-pub(super) const LIMIT_MAX: usize = 100_000;
-
-/// Queries that read at a time in this process, and that may be under way at all.
-static READERS: Semaphore = Semaphore::const_new(2);
-static QUEUE: Semaphore = Semaphore::const_new(256);
+const LIMIT_MAX: usize = 100_000;
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -80,96 +70,26 @@ pub(super) async fn history(
 /// All pages, each read when the client has taken the one before. CSV cannot say that a part is missing, so the answer
 /// then breaks off.
 fn csv(api: Api, asked: HistoryRequest, here: bool, first: HistoryPage) -> Result<Body, Failure> {
-    let lines = |page: HistoryPage, mut text: Vec<u8>| {
+    let lines = |page: HistoryPage, spans: Option<&Spans>, mut text: Vec<u8>| {
         if !page.silent.is_empty() {
             let why = format!("nobody who keeps them gives the readings of {}", page.silent.join(", "));
             return Err(Failure::new(StatusCode::GATEWAY_TIMEOUT, "timeout", why).hint("format=json gives the others"));
         }
-        history_csv::write(&page.rows, &mut text);
+        history_csv::write_in(&page.rows, spans.map(Spans::zone).as_ref(), &mut text);
         Ok((text, page.next.and_then(|next| moment(&next, Wall::default()))))
     };
-    let (text, next) = lines(first, history_csv::HEADER.into())?;
+    let (text, next) = lines(first, asked.every.as_ref(), history_csv::header(asked.every.is_some()))?;
     let further = stream::try_unfold(next, move |next| {
         let (api, asked) = (api.clone(), asked.clone());
         async move {
             let Some(since) = next else { return Ok(None) };
-            let page = page(&api, HistoryRequest { since, ..asked }, here).await;
-            page.and_then(|page| lines(page, Vec::new())).map(Some).map_err(|_| io::Error::other("a page is missing"))
+            let page = page(&api, HistoryRequest { since, ..asked.clone() }, here).await;
+            page.and_then(|page| lines(page, asked.every.as_ref(), Vec::new()))
+                .map(Some)
+                .map_err(|_| io::Error::other("a page is missing"))
         }
     });
     Ok(Body::from_stream(stream::iter([Ok(text)]).chain(further)))
-}
-
-/// A page of what was asked for; with `here`, only of what this gateway keeps itself.
-pub(super) async fn page(api: &Api, asked: HistoryRequest, here: bool) -> Result<HistoryPage, Failure> {
-    let _queued = QUEUE
-        .try_acquire()
-        .map_err(|_| Failure::busy("too many queries of the history wait").hint("ask again in a second"))?;
-    // Held while this gateway's own history is read, and not while others are asked: they may wait for this one.
-    let reading = READERS.acquire().await.expect("the semaphore is never closed");
-    let text = asked.pattern.clone();
-    let (tails, regions, sources) = api
-        .node
-        .inspect(move |node, _| {
-            let regions = Regions::known_to(node);
-            let sources = if here { Vec::new() } else { remote_history::sources(node, &regions, &text) };
-            (node.history().map(History::tails), regions, sources)
-        })
-        .await?;
-    let Some(tails) = tails else {
-        return Err(Failure::not_found("this gateway keeps no history").hint("set history.keep = true"));
-    };
-    let (store, own) = (api.node.history().clone(), asked.clone());
-    let home = api.node.params().region.clone();
-    let region = move |node: &NodeId| regions.get(node).unwrap_or(&home).to_string();
-    let read = move || (read(&own, &region, &store, tails), drop(reading)).0;
-    let (mut rows, mut next) = task::spawn_blocking(read)
-        .await
-        .map_err(|error| Failure::new(StatusCode::INTERNAL_SERVER_ERROR, "store", error.to_string()))?;
-    let damaged = damaged(api, &asked);
-    // What is left of a damaged block are the means of its minutes, and others have its readings.
-    rows.retain(|(_, row)| {
-        asked.every.is_some() || row.count.is_none() || !damaged.iter().any(|it| it.as_str() == row.node)
-    });
-    let mut silent: Vec<String> = damaged.iter().filter(|_| here).map(ToString::to_string).collect();
-    let answers = if here { Answers::default() } else { remote_history::ask(api, &asked, sources, &damaged).await? };
-    rows.retain(|(_, row)| !answers.superseded.contains(&row.node));
-    for answer in answers.pages {
-        match answer {
-            Ok((theirs, their_next)) => {
-                rows.extend(theirs);
-                next = next.into_iter().chain(their_next).min();
-            }
-            Err(node) => silent.push(node),
-        }
-    }
-    if let Some(next) = next {
-        rows.retain(|(time, _)| *time < next);
-    }
-    // Both this gateway and another may have told of a time. Of sums, that of more readings counts.
-    rows.sort_by(|(at, a), (bt, b)| (at, &a.node, &a.channel, b.count).cmp(&(bt, &b.node, &b.channel, a.count)));
-    rows.dedup_by(|(at, a), (bt, b)| (&*at, &a.node, &a.channel) == (&*bt, &b.node, &b.channel));
-    Ok(HistoryPage {
-        schema: "sensorctl/history/v1".to_owned(),
-        answered_by: api.node.params().node.to_string(),
-        since: rfc3339(asked.since),
-        until: rfc3339(asked.until),
-        every_ms: asked.every.as_ref().map(Spans::millis),
-        rows: rows.into_iter().map(|(_, row)| row).collect(),
-        next: next.map(rfc3339),
-        silent,
-    })
-}
-
-/// The gateways of which this one has lost blocks that may belong to the answer.
-fn damaged(api: &Api, asked: &HistoryRequest) -> BTreeSet<NodeId> {
-    let region = api.node.params().region.as_str();
-    let overlapping =
-        api.node.history().damage().into_iter().filter(|it| it.from < asked.until && it.to >= asked.since);
-    overlapping
-        .map(|damage| damage.chain.node)
-        .filter(|node| asked.pattern.matches_node(region, node.as_str()))
-        .collect()
 }
 
 fn understand(query: HistoryQuery, now: Wall) -> Result<HistoryRequest, Failure> {

@@ -6,7 +6,7 @@ mod past;
 mod rooms;
 mod then;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
@@ -72,6 +72,7 @@ pub(super) async fn overview(
         None => None,
     };
     let until = at.unwrap_or(now.wall);
+    let mut missing = BTreeSet::new();
     let (shown, reasons, saved, events) = match at {
         None => {
             let saved = view.top.as_ref().unwrap_or(&view.group).checkpoint.as_ref().map(|saved| saved.taken_at);
@@ -90,7 +91,9 @@ pub(super) async fn overview(
             events.retain(|event| event.time <= then);
             let reasons = standing(events.iter()).into_iter().map(|event| event.text.clone()).collect();
             let newest = events.into_iter().rev().take(EVENTS).collect();
-            (then::estimates(&api, at).await?, reasons, then::saved(&api, &view, at)?, newest)
+            let estimates;
+            (estimates, missing) = then::estimates(&api, at).await?;
+            (estimates, reasons, then::saved(&api, &view, at)?, newest)
         }
     };
     let (rooms, more_rooms) = rooms::fitting(shown);
@@ -98,6 +101,7 @@ pub(super) async fn overview(
     if has_history {
         let subjects: Vec<&Subject> = rooms.iter().map(|room| &room.estimate.subject).collect();
         api.past.prepare(&api, window, &subjects, now.wall).await;
+        missing.extend(api.past.missing(window));
     }
     let alarms = api.node.inspect(|node, _| node.alarm_rules()).await?;
     let row = |room: EstimateView| {
@@ -123,6 +127,7 @@ pub(super) async fn overview(
         gateways: view.members.iter().map(|member| gateway_row(&api, member, &sensors, at.is_some())).collect(),
         rooms: rooms.into_iter().map(row).collect(),
         more_rooms,
+        history_missing: missing.into_iter().collect(),
         events,
     };
     if !query.here {

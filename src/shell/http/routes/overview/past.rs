@@ -1,32 +1,25 @@
 //! Each room's line of the past: 90 points, from what is kept of its sensors.
 //!
-//! A time that is over does not change any more. Its points are computed once, for everybody who looks, so that an answer
-//! costs no more than the newest of them. If that takes long, it goes on behind the answer, and the next one has it.
+//! Points are computed once for everybody who looks, and again after a correction, a change of rules, or some time. If that
+//! takes long, it goes on behind the answer, and the next one has it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::api::model::HistoryRow;
 use crate::api::overview::Line;
 use crate::api::rfc3339;
 use crate::http::chart_cache::{ChartCache, Lines, Point};
 use crate::http::error::Failure;
-use crate::http::routes::fuse_history;
-use crate::http::routes::history::{LIMIT_MAX, moment, page};
-use crate::http::routes::local_history::HistoryRequest;
+use crate::http::history::replay::load;
 use crate::http::routes::readings::parse_pattern;
 use crate::http::state::Api;
 use crate::offload::offload;
-use crate::regions::Regions;
 use crate::spans::Spans;
 use crate::status::rooms::rounded;
 use sensorctl_core::fusion::estimate::{Estimate, Status, Subject};
-use sensorctl_core::fusion::groups::Groups;
-use sensorctl_core::fusion::partial::Sensor;
-use sensorctl_core::id::{Channel, NodeId};
 use sensorctl_core::node::Node;
-use sensorctl_core::reading::Reading;
+use sensorctl_core::system;
 use sensorctl_core::time::Wall;
 use sensorctl_runtime::task;
 
@@ -36,8 +29,9 @@ const POINTS: u64 = 90;
 const SETTLED_MS: u64 = 3000;
 /// An answer waits so long for points that are not computed yet.
 const FILL_TIMEOUT: Duration = Duration::from_millis(500);
-/// A reading that is this old takes no part in the first point of a line.
-const LEAD_MS: u64 = 120_000;
+/// Points are kept for this many times as long as it took to compute them, within these limits.
+const LIFETIME_FACTOR: u32 = 100;
+const LIFETIME: [Duration; 2] = [Duration::from_secs(10), Duration::from_secs(600)];
 /// Lengths of points that are kept, and points of each.
 const STEPS_MAX: usize = 8;
 const SLOTS_MAX: usize = 1000;
@@ -69,7 +63,8 @@ impl ChartCache {
         let filled = async {
             let filling = self.filling.clone().lock_owned().await;
             let rooms: BTreeSet<Subject> = rooms.iter().map(|subject| (*subject).clone()).collect();
-            let Some((from, to)) = self.missing(window, &rooms, now) else { return };
+            let Ok(revision) = api.node.inspect(|node, _| revision(node)).await else { return };
+            let Some((from, to)) = self.outdated(api, revision, window, &rooms, now) else { return };
             let (past, api) = (self.clone(), api.clone());
             let fill = async move {
                 let _filling = filling;
@@ -84,7 +79,14 @@ impl ChartCache {
     }
 
     /// The first and the last time that are over and not computed.
-    fn missing(&self, window: Window, rooms: &BTreeSet<Subject>, now: Wall) -> Option<(u64, u64)> {
+    fn outdated(
+        &self,
+        api: &Api,
+        revision: u64,
+        window: Window,
+        rooms: &BTreeSet<Subject>,
+        now: Wall,
+    ) -> Option<(u64, u64)> {
         let mut all = self.lines.lock().expect("no holder panics");
         if !all.contains_key(&window.step) && all.len() >= STEPS_MAX {
             all.pop_first();
@@ -92,6 +94,19 @@ impl ChartCache {
         let lines = all.entry(window.step).or_default();
         if !rooms.iter().all(|room| lines.rooms.contains_key(room)) || lines.slots.len() > SLOTS_MAX {
             *lines = Lines::default();
+        }
+        let rules = api.node.rules().get();
+        let is_same = lines.basis.as_ref().is_some_and(|basis| Arc::ptr_eq(&basis.0, &rules) && basis.1 == revision);
+        if !is_same || lines.expires.is_some_and(|expires| expires <= api.node.clock().now().mono) {
+            // The old points of the window are shown until the new ones are there.
+            let mut rooms = std::mem::take(&mut lines.rooms);
+            rooms.values_mut().for_each(|points| points.retain(|slot, _| (window.first..=window.last).contains(slot)));
+            *lines = Lines {
+                rooms,
+                basis: Some((rules, revision)),
+                missing: std::mem::take(&mut lines.missing),
+                ..Lines::default()
+            };
         }
         let over = now.as_millis().saturating_sub(SETTLED_MS) / window.step;
         let mut missing = (window.first..over.min(window.last + 1)).filter(|slot| !lines.slots.contains(slot));
@@ -110,28 +125,22 @@ impl ChartCache {
             let mut all = self.lines.lock().expect("no holder panics");
             all.get_mut(&window.step).and_then(|lines| lines.front.take()).filter(|(slot, _)| *slot == from)
         };
-        let front = front.filter(|(_, groups)| *groups.rules() == *api.node.rules().get());
-        let since = match &front {
-            Some(_) => window.start(from),
-            None => Wall::from_millis((from * window.step).saturating_sub(LEAD_MS)),
-        };
-        let said = said(api, since, window.start(to + 1), window.step).await?;
-        let mut groups = front.map_or_else(|| Groups::new((*api.node.rules().get()).clone()), |(_, groups)| groups);
+        let node = api.node.clone();
+        let began = node.clock().now().mono;
+        let period = window.start(from)..window.start(to + 1);
+        let resumed = front.map(|(_, replay)| replay);
+        let (mut replay, missing) =
+            load(api, &[parse_pattern(None)?], &Spans::fixed(window.step), period, resumed, |_| Ok(true)).await?;
         let past = self.clone();
         let compute = move || {
             let mut found = Vec::new();
             let names: BTreeSet<Subject> = rooms.iter().map(nameless).collect();
-            let mut said = said.into_iter().peekable();
             for slot in from..=to {
-                let end = window.start(slot + 1);
-                while let Some((_, readings)) = said.next_if(|(time, _)| *time < end) {
-                    readings.put(&mut groups);
-                }
+                let (groups, end) = replay.advance(window.start(slot), window.start(slot + 1));
                 for (key, region) in groups.subjects() {
                     if names.contains(&key.subject(region.as_ref(), None)) {
                         let estimate = groups.estimate(&key, region.as_ref(), end);
-                        let is_new = estimate.newest.is_some_and(|newest| newest > window.start(slot));
-                        found.extend(point(&estimate).filter(|_| is_new).map(|point| (estimate.subject, slot, point)));
+                        found.extend(point(&estimate).map(|point| (estimate.subject, slot, point)));
                     }
                 }
             }
@@ -140,14 +149,27 @@ impl ChartCache {
             for room in rooms {
                 lines.rooms.entry(room).or_default();
             }
+            lines.rooms.values_mut().for_each(|points| points.retain(|slot, _| !(from..=to).contains(slot)));
             for (subject, slot, point) in found {
                 lines.rooms.entry(subject).or_default().insert(slot, point);
             }
             lines.slots.extend(from..=to);
-            lines.front = Some((to + 1, groups));
+            lines.front = Some((to + 1, replay));
+            if lines.expires.is_none() {
+                let now = node.clock().now().mono;
+                let factor = if missing.is_empty() { LIFETIME_FACTOR } else { LIFETIME_FACTOR / 10 };
+                lines.expires = Some(now + (now.since(began) * factor).clamp(LIFETIME[0], LIFETIME[1]));
+                lines.missing.clear();
+            }
+            lines.missing.extend(missing);
         };
         let done = task::spawn_blocking(compute).await;
         done.map_err(|error| Failure::new(axum::http::StatusCode::INTERNAL_SERVER_ERROR, "fuse", error.to_string()))
+    }
+
+    /// The gateways and regions whose readings may be missing in the lines.
+    pub fn missing(&self, window: Window) -> BTreeSet<String> {
+        self.lines.lock().expect("no holder panics").get(&window.step).map(|it| it.missing.clone()).unwrap_or_default()
     }
 
     /// The line of a room, which ends with what is known now.
@@ -173,6 +195,11 @@ impl ChartCache {
     }
 }
 
+/// Changes whenever a gateway has made a correction, or has stored a block.
+fn revision(node: &Node) -> u64 {
+    node.replica().of_channel(system::HISTORY).map(|(_, entry)| entry.stamp.bits()).fold(0, u64::wrapping_add)
+}
+
 fn nameless(subject: &Subject) -> Subject {
     Subject { unit: None, ..subject.clone() }
 }
@@ -196,69 +223,6 @@ fn bridge(points: &mut [Option<Point>]) {
     for pair in known.windows(2).filter(|pair| pair[1] - pair[0] <= 2 * usual) {
         let before = points[pair[0]];
         points[pair[0] + 1..pair[1]].fill(before);
-    }
-}
-
-/// What the sensors said within a time, as far as somebody keeps it: the mean of each `every`.
-pub(super) async fn said(api: &Api, since: Wall, until: Wall, every: u64) -> Result<BTreeMap<Wall, Snapshot>, Failure> {
-    let known = Arc::new(api.node.inspect(|node, _| Metadata::of(node)).await?);
-    let mut said = BTreeMap::<Wall, Snapshot>::new();
-    let mut from = since;
-    while from < until {
-        let pattern = parse_pattern(None)?;
-        let asked = HistoryRequest { pattern, since: from, until, every: Some(Spans::fixed(every)), limit: LIMIT_MAX };
-        let page = page(api, asked, false).await?;
-        for row in page.rows {
-            let Some(time) = moment(&row.time, until) else { continue };
-            let fresh = || Snapshot {
-                known: known.clone(),
-                end: until.min(Wall::from_millis(time.as_millis() + every)),
-                rows: Vec::new(),
-            };
-            said.entry(time).or_insert_with(fresh).rows.push(row);
-        }
-        from = page.next.and_then(|next| moment(&next, until)).unwrap_or(until);
-    }
-    Ok(said)
-}
-
-/// What is known of gateways and sensors now: a history does not tell.
-struct Metadata {
-    regions: Regions,
-    newest: BTreeMap<Sensor, Reading>,
-}
-
-impl Metadata {
-    fn of(node: &Node) -> Self {
-        let held = node.replica().iter().filter(|(key, _)| !key.channel.is_system());
-        let newest = held.filter_map(|(key, entry)| {
-            let key = key.to_key();
-            Some((Sensor { node: key.origin, channel: key.channel }, entry.value.reading()?))
-        });
-        Self { regions: Regions::known_to(node), newest: newest.collect() }
-    }
-}
-
-/// What all sensors said at a time.
-pub(super) struct Snapshot {
-    known: Arc<Metadata>,
-    end: Wall,
-    rows: Vec<HistoryRow>,
-}
-
-impl Snapshot {
-    /// Puts it into groups.
-    pub fn put(self, groups: &mut Groups) {
-        for row in self.rows {
-            let (Ok(node), Ok(channel)) = (NodeId::new(&row.node), Channel::new(&row.channel)) else { continue };
-            let sensor = Sensor { node, channel };
-            // What is gone by now has no region.
-            let (Some(region), newest) = (self.known.regions.get(&sensor.node), self.known.newest.get(&sensor)) else {
-                continue;
-            };
-            let reading = fuse_history::reading(&row, newest, self.end);
-            groups.put(region, &sensor.node, &sensor.channel, &reading);
-        }
     }
 }
 

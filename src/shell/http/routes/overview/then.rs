@@ -1,38 +1,38 @@
 //! The cluster as it was: from the history, the events of this gateway, and the ledger.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use axum::http::StatusCode;
 
 use crate::api::events::Event;
 use crate::fusion::EstimateView;
 use crate::http::error::Failure;
+use crate::http::history::replay::load;
 use crate::http::routes::history::moment;
-use crate::http::routes::overview::past::said;
+use crate::http::routes::readings::parse_pattern;
 use crate::http::state::Api;
+use crate::spans::Spans;
 use crate::status::rooms::worthy;
-use sensorctl_core::fusion::groups::Groups;
 use sensorctl_core::id::{Index, NodeId};
 use sensorctl_core::time::Wall;
 use sensorctl_core::view::{Liveness, View};
 use sensorctl_runtime::task;
 
-/// Readings are summed up for so long. One that is older than [`LEAD_MS`] takes no part.
+/// Readings are summed up for so long.
 const EVERY_MS: u64 = 10_000;
-const LEAD_MS: u64 = 300_000;
 
-/// All estimates as of a time.
-pub(super) async fn estimates(api: &Api, at: Wall) -> Result<Vec<EstimateView>, Failure> {
-    let start = Wall::from_millis(at.as_millis().saturating_sub(LEAD_MS));
-    let said = said(api, start, at, EVERY_MS).await?;
-    let mut groups = Groups::new((*api.node.rules().get()).clone());
+/// All estimates as of a time, and the gateways and regions whose readings may be missing in them.
+pub(super) async fn estimates(api: &Api, at: Wall) -> Result<(Vec<EstimateView>, BTreeSet<String>), Failure> {
+    let spans = Spans::fixed(EVERY_MS);
+    let (start, _) = spans.around(Wall::from_millis(at.as_millis().saturating_sub(1)));
+    let (mut replay, missing) = load(api, &[parse_pattern(None)?], &spans, start..at, None, |_| Ok(true)).await?;
     let estimate = move || {
-        said.into_values().for_each(|said| said.put(&mut groups));
+        let (groups, at) = replay.advance(start, at);
         let explain = |(key, region): (_, Option<_>)| {
             let (estimate, contributions) = groups.explain(&key, region.as_ref(), at);
             EstimateView { estimate, contributions, smoothed: None }
         };
-        worthy(groups.subjects().into_iter().map(explain).collect(), false)
+        (worthy(groups.subjects().into_iter().map(explain).collect(), false), missing)
     };
     let done = task::spawn_blocking(estimate).await;
     done.map_err(|error| Failure::new(StatusCode::INTERNAL_SERVER_ERROR, "fuse", error.to_string()))

@@ -21,7 +21,14 @@ struct Past {
 fn samples(channel: &str, unit: &str, values: impl Iterator<Item = (u64, f64)>) -> Series {
     let sample = |(at, value)| {
         let time = Wall::from_millis(START + at);
-        Sample { time, value: Some(value), sigma: None, unit: Some(unit.into()), quality: Quality::Good, note: None }
+        Sample {
+            time,
+            value: Some(value),
+            sigma: None,
+            unit: (!unit.is_empty()).then(|| unit.into()),
+            quality: Quality::Good,
+            note: None,
+        }
     };
     Series::from([(("gw-1".parse().unwrap(), channel.parse().unwrap()), values.map(sample).collect())])
 }
@@ -138,4 +145,67 @@ fn rows_of_a_released_version_are_made_again_while_their_readings_are_held() {
     assert_eq!(past.values("1m", 9), [100.0, 0.0]);
     past.sum_up();
     assert_eq!((past.blocks, past.values("1m", 9)), (4, vec![100.0, 0.0]));
+}
+
+/// The row of the first day, which must be the same from samples and from stored rows.
+fn day(series: &Series) -> HistoryRow {
+    let mut past = Past::new();
+    past.seal(series);
+    let row = past.ask(Some("1d"), 9).remove(0);
+    past.sum_up();
+    let stored = past.ask(Some("1d"), 9).remove(0);
+    assert!((stored.value.unwrap() - row.value.unwrap()).abs() < 0.01);
+    assert_eq!(HistoryRow { value: row.value, ..stored }, row);
+    row
+}
+
+fn quarters(channel: &str, unit: &str, value: impl Fn(u64) -> f64) -> Series {
+    samples(channel, unit, (0..96).map(|at| (at * 15 * MINUTE, value(at))))
+}
+
+#[test]
+fn a_marked_excursion_is_the_maximum_and_a_doubted_one_is_named() {
+    let mut series = quarters("fridge", "°C", |_| 4.5);
+    for (at, value, note) in [(40, 14.2, "spike: far off"), (50, 85.0, "range: too high")] {
+        let sample = &mut series.values_mut().next().unwrap()[at];
+        *sample = Sample { value: Some(value), quality: Quality::Uncertain, note: Some(note.into()), ..sample.clone() };
+    }
+    let row = day(&series);
+    assert_eq!((row.max, row.marked, row.excluded, row.coverage), (Some(14.2), Some(1), Some(1), Some(0.3299)));
+    assert!(row.note.unwrap().ends_with("from 85.0 to 85.0"));
+}
+
+#[test]
+fn what_does_not_behave_as_a_counter_is_not_called_good() {
+    let told = |value: fn(u64) -> f64| {
+        let row = day(&quarters("meter", "kWh", value));
+        format!("{} {}", row.summary.unwrap(), row.quality)
+    };
+    assert_eq!(told(|at| (at % 50) as f64), "increase good");
+    assert_eq!(told(|at| 3.0 + (at % 3) as f64), "mean uncertain");
+    assert_eq!(told(|at| if at == 40 { 0.0 } else { 12_000.0 + at as f64 }), "increase uncertain");
+    assert_eq!(told(|at| if at == 43 { 0.0 } else { 12_000.0 + at as f64 }), "increase uncertain");
+}
+
+#[test]
+fn a_switch_holds_its_value_until_it_changes() {
+    let row = day(&samples("door", "", [(0, 0.0), (8 * HOUR, 1.0), (14 * HOUR, 0.0)].into_iter()));
+    assert_eq!((row.value, row.coverage), (Some(0.25), Some(1.0)));
+}
+
+#[test]
+fn a_channel_imported_into_a_thinned_day_has_its_readings_once() {
+    let mut past = Past::new();
+    past.seal(&quarters("old", "°C", |_| 1.5));
+    past.sum_up();
+    let thinned = Block { payload: None, ..past.store.block(&past.chain, 1).unwrap() };
+    past.store.keep(&[Keep::Block(thinned.into())]).unwrap();
+    for _ in 0..2 {
+        past.seal(&quarters("new", "°C", |_| 2.5));
+        past.sum_up();
+    }
+    assert_eq!(past.ask(Some("1d"), 9).iter().map(|row| row.count).collect::<Vec<_>>(), [Some(96); 2]);
+    let rows = past.ask(None, 7);
+    assert_eq!(rows.len(), 192);
+    assert!(rows.iter().all(|row| row.count.is_none() == (row.channel == "new")));
 }

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::api::model::HistoryRow;
-use crate::http::routes::history_rows::{reading_row, stored_row, summary_row};
+use crate::history::rows::{reading_row, stored_row, summary_row};
 use crate::spans::Spans;
 use sensorctl_core::fusion::kind::Kind as Quantity;
 use sensorctl_core::id::{Channel, NodeId};
@@ -21,14 +21,16 @@ const HOUR: u64 = 60 * MINUTE;
 const DAY: u64 = 24 * HOUR;
 /// Samples or rows that are read at a time, more or less.
 const PART_RECORDS: usize = 20_000;
+/// Samples that are read at a time of an hour of which others are gone.
+const RETAINED_SAMPLES: usize = 200_000;
 /// Channels that the first part is assumed to have.
 const CHANNELS_ASSUMED: usize = 500;
-/// How far back the last value of a counter is looked for, one step after the other.
+/// How far back the last value of a counter or a switch is looked for, one step after the other.
 const COUNTER_LOOKBACK: [u64; 4] = [HOUR, 2 * DAY, 32 * DAY, 400 * DAY];
 
 /// A question, understood.
 #[derive(Clone)]
-pub(super) struct HistoryRequest {
+pub(crate) struct HistoryRequest {
     pub pattern: Pattern,
     pub since: Wall,
     pub until: Wall,
@@ -36,10 +38,10 @@ pub(super) struct HistoryRequest {
     pub limit: usize,
 }
 
-pub(super) type Rows = Vec<(Wall, HistoryRow)>;
+pub(crate) type Rows = Vec<(Wall, HistoryRow)>;
 
 /// Returns the rows of a page, and from when on there are more.
-pub(super) fn read(
+pub(crate) fn read(
     asked: &HistoryRequest,
     region: &dyn Fn(&NodeId) -> String,
     store: &History,
@@ -65,9 +67,11 @@ struct Reader<'a> {
 }
 
 /// What is held of a time.
-enum Part {
-    Samples(Series),
-    Rows(Table, Kind),
+#[derive(Default)]
+struct Part {
+    samples: Series,
+    /// Rows of other channels, and their length.
+    rows: Vec<(Table, Kind)>,
 }
 
 impl Reader<'_> {
@@ -77,7 +81,7 @@ impl Reader<'_> {
         let Some((_, end)) = thinned.filter(|(begin, _)| *begin <= from) else {
             let to = thinned.map_or(until, |(begin, _)| begin);
             let (samples, to) = self.store.read_some(from, to, self.wanted, self.unsealed, count);
-            return (Part::Samples(samples), to);
+            return (Part { samples, rows: Vec::new() }, to);
         };
         let to = later(Span::Hour.start(from), HOUR).min(end).min(until);
         let (recent, _) = self.store.read_unsealed(from, to, self.wanted, self.unsealed, usize::MAX);
@@ -86,9 +90,29 @@ impl Reader<'_> {
             let mut rows =
                 self.store.rows(Due { kind, from, to }, &SummaryQuery { wanted: self.wanted, recent: &recent });
             rows.values_mut().for_each(|rows| rows.retain(|row| row.from >= from));
-            (!rows.is_empty()).then_some(Part::Rows(rows, kind))
+            rows
         };
-        (rows(Kind::Minute).or_else(|| rows(Kind::Hour)).unwrap_or(Part::Samples(Series::new())), to)
+        let mut minutes = rows(Kind::Minute);
+        let mut hours =
+            if minutes.is_empty() || self.store.lacks_minutes(from, to) { rows(Kind::Hour) } else { Table::new() };
+        // Retained channels, and those that were imported later, still have all their samples.
+        let (mut samples, complete) = self.store.read_some(from, to, self.wanted, self.unsealed, RETAINED_SAMPLES);
+        let to = if complete < to {
+            Span::Minute.start(complete).max(later(Span::Minute.start(from), MINUTE)).min(to)
+        } else {
+            to
+        };
+        samples.retain(|source, held| {
+            held.retain(|sample| sample.time < to);
+            let whole = minutes.get(source).into_iter().flatten().filter(|row| later(row.from, MINUTE) <= to);
+            whole.map(Row::samples).fold(0, u64::saturating_add) <= held.len() as u64
+        });
+        hours.retain(|source, _| !minutes.contains_key(source) && !samples.contains_key(source));
+        minutes.retain(|source, rows| {
+            rows.retain(|row| row.from < to);
+            !samples.contains_key(source)
+        });
+        (Part { samples, rows: vec![(minutes, Kind::Minute), (hours, Kind::Hour)] }, to)
     }
 
     /// At most so many rows of a kind from a time on, or finer records where no whole row fits.
@@ -108,7 +132,8 @@ impl Reader<'_> {
             return self.finest(from, end.min(until), PART_RECORDS);
         }
         let time = Due { kind, from, to: floor(to) };
-        (Part::Rows(self.store.rows(time, &SummaryQuery { wanted: self.wanted, recent: &recent }), kind), time.to)
+        let rows = self.store.rows(time, &SummaryQuery { wanted: self.wanted, recent: &recent });
+        (Part { rows: vec![(rows, kind)], ..Part::default() }, time.to)
     }
 
     /// The first time from this one on, and before `until`, of which anything may be held.
@@ -133,22 +158,23 @@ fn readings(asked: &HistoryRequest, region: &dyn Fn(&NodeId) -> String, reader: 
         let Some(lacking) = asked.limit.checked_sub(rows.len()) else { return (rows, Some(from)) };
         let part;
         (part, at) = reader.finest(from, asked.until, lacking.min(PART_RECORDS));
-        match part {
-            Part::Samples(samples) => {
-                // Rows take five times the memory of samples, so none is made beyond the page.
-                let mut times: Vec<Wall> = samples.values().flatten().map(|sample| sample.time).collect();
-                at = if times.len() > lacking + 1 { later(*times.select_nth_unstable(lacking).1, 1) } else { at };
-                for (source, samples) in samples {
-                    let (region, shown) =
-                        (region(&source.0), samples.iter().filter(|it| it.time < at && !it.is_struck()));
-                    rows.extend(shown.map(|sample| (sample.time, reading_row(&source, &region, sample))));
-                }
-            }
-            Part::Rows(table, kind) => {
-                for (source, stored) in table {
-                    let region = region(&source.0);
-                    rows.extend(stored.into_iter().map(|row| (row.from, stored_row(&source, &region, row, kind))));
-                }
+        let samples = part.samples;
+        // Rows take five times the memory of samples, so none is made beyond the page.
+        let mut times: Vec<Wall> = samples.values().flatten().map(|sample| sample.time).collect();
+        at = if times.len() > lacking + 1 { later(*times.select_nth_unstable(lacking).1, 1) } else { at };
+        for (source, samples) in samples {
+            let (region, shown) = (region(&source.0), samples.iter().filter(|it| it.time < at && !it.is_struck()));
+            rows.extend(shown.map(|sample| (sample.time, reading_row(&source, &region, sample))));
+        }
+        for (table, kind) in part.rows {
+            for (source, stored) in table {
+                let region = region(&source.0);
+                rows.extend(
+                    stored
+                        .into_iter()
+                        .filter(|row| row.from < at)
+                        .map(|row| (row.from, stored_row(&source, &region, &row, kind))),
+                );
             }
         }
     }
@@ -240,8 +266,11 @@ impl<'a> Summaries<'a> {
             }
             self.look_back(&new, back);
             new.retain(|source| {
-                self.open[source].profile.kind == Quantity::Counter
-                    && self.open[source].summarizer.row(None).values.is_none()
+                let Open { profile, summarizer, .. } = &self.open[source];
+                let extremes =
+                    table[source].iter().filter_map(|row| row.values.as_ref()).flat_map(|it| [it.min, it.max]);
+                let is_switch = profile.may_be_switch && Quantity::by_values(extremes) == Quantity::State;
+                (is_switch || profile.kind == Quantity::Counter) && summarizer.row(None).values.is_none()
             });
         }
         self.open
@@ -288,21 +317,19 @@ impl Open {
         }
         let (row, valid_until) = (self.summarizer.row(Some(self.end.min(until))), self.summarizer.valid_until());
         self.summarizer.restart(self.end);
-        Some((row.from, summary_row(source, &region(&source.0), row, self.profile, valid_until)))
+        let length = self.end.min(until).millis_after(row.from).unsigned_abs();
+        Some((row.from, summary_row(source, &region(&source.0), &row, self.profile, valid_until, Some(length))))
     }
 }
 
 impl Part {
     /// Each sample as a row of its own.
     fn into_rows(self) -> impl Iterator<Item = (Source, Vec<Row>)> {
-        let (table, samples) = match self {
-            Self::Rows(table, _) => (table, Series::new()),
-            Self::Samples(samples) => (Table::new(), samples),
-        };
-        let rows = samples
+        let rows = self
+            .samples
             .into_iter()
             .map(|(source, all)| (source, all.iter().filter(|it| !it.is_struck()).map(Row::from).collect()));
-        table.into_iter().chain(rows)
+        self.rows.into_iter().flat_map(|(table, _)| table).chain(rows)
     }
 }
 

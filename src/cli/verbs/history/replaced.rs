@@ -1,0 +1,134 @@
+//! Finds the readings that later writes have replaced, in the blocks and tails themselves.
+//!
+//! Two samples of one time can only be where the times of two payloads overlap, so only those are read.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use serde::Serialize;
+
+use crate::error::CliError;
+use sensorctl_core::id::{Channel, NodeId};
+use sensorctl_core::series::{self, Header, Series};
+use sensorctl_core::time::Wall;
+use sensorctl_shell::api::rfc3339;
+
+/// Samples that are compared at a time, if they are spread evenly.
+const PART_SAMPLES: u64 = 500_000;
+
+/// The replaced readings of one channel.
+#[derive(Serialize)]
+pub struct Replaced {
+    pub node: String,
+    pub channel: String,
+    pub readings: u64,
+    pub first: String,
+    pub last: String,
+}
+
+/// A block or a piece of a tail.
+pub struct Payload {
+    /// In milliseconds.
+    times: Range<u64>,
+    count: u64,
+    content: Content,
+}
+
+enum Content {
+    Block(Box<Header>),
+    Piece(Vec<u8>),
+}
+
+impl Payload {
+    pub fn block(header: &Header) -> Self {
+        let times = header.from.as_millis()..header.to.as_millis().saturating_add(1);
+        Self { times, count: header.count, content: Content::Block(Box::new(header.clone())) }
+    }
+
+    /// `None` if it has no wanted samples.
+    pub fn piece(bytes: &[u8], wanted: impl Fn(&NodeId, &Channel) -> bool) -> Option<Self> {
+        let samples = series::unpack(bytes, wanted).ok()?;
+        let times = || samples.values().flatten().map(|sample| sample.time.as_millis());
+        Some(Self {
+            times: times().min()?..times().max()?.saturating_add(1),
+            count: times().count() as u64,
+            content: Content::Piece(bytes.to_vec()),
+        })
+    }
+}
+
+/// Looks through the payloads of one gateway, which are in the order of writing. `fetch` gets that of a block.
+pub async fn find(
+    payloads: &[Payload],
+    period: Range<Wall>,
+    wanted: impl Fn(&NodeId, &Channel) -> bool,
+    fetch: impl AsyncFn(&Header) -> Result<Option<Vec<u8>>, CliError>,
+) -> Result<Vec<Replaced>, CliError> {
+    let mut found = BTreeMap::new();
+    // The blocks that later times may need again.
+    let mut fetched = BTreeMap::<usize, Vec<u8>>::new();
+    let within = |times: Range<u64>| {
+        payloads.iter().enumerate().filter(move |(_, it)| it.times.start < times.end && times.start < it.times.end)
+    };
+    for overlap in overlaps(payloads) {
+        let times = overlap.start.max(period.start.as_millis())..overlap.end.min(period.end.as_millis());
+        let parts = within(times.clone()).map(|(_, it)| it.count).fold(0, u64::saturating_add) / PART_SAMPLES + 1;
+        let step = times.end.saturating_sub(times.start) / parts + 1;
+        let starts = std::iter::successors(Some(times.start), |start| start.checked_add(step));
+        for start in starts.take_while(|start| *start < times.end) {
+            let end = start.saturating_add(step).min(times.end);
+            fetched.retain(|index, _| payloads[*index].times.end > start);
+            let mut all = Series::new();
+            for (index, payload) in within(start..end) {
+                let bytes = match &payload.content {
+                    Content::Piece(bytes) => bytes,
+                    Content::Block(_) if fetched.contains_key(&index) => &fetched[&index],
+                    Content::Block(header) => {
+                        &*fetched.entry(index).or_insert(fetch(header).await?.unwrap_or_default())
+                    }
+                };
+                // What is deleted or cannot be read is reported by the check of the hashes.
+                let _ = series::each_samples(
+                    bytes,
+                    &wanted,
+                    Wall::from_millis(start)..Wall::from_millis(end),
+                    |source, samples| all.entry(source).or_default().extend(samples),
+                );
+            }
+            for (source, mut samples) in all {
+                series::resolve(&mut samples);
+                for sample in samples.iter().filter(|sample| sample.replaced().is_some()) {
+                    let (readings, _, last) = found.entry(source.clone()).or_insert((0, sample.time, sample.time));
+                    *readings += 1;
+                    *last = sample.time;
+                }
+            }
+        }
+    }
+    let rows = found.into_iter().map(|((node, channel), (readings, first, last))| Replaced {
+        node: node.to_string(),
+        channel: channel.to_string(),
+        readings,
+        first: rfc3339(first),
+        last: rfc3339(last),
+    });
+    Ok(rows.collect())
+}
+
+/// The times that are within two payloads or more, in order.
+fn overlaps(payloads: &[Payload]) -> Vec<Range<u64>> {
+    let mut all: Vec<&Range<u64>> = payloads.iter().map(|payload| &payload.times).collect();
+    all.sort_by_key(|times| times.start);
+    let mut overlaps: Vec<Range<u64>> = Vec::new();
+    let mut reached = 0;
+    for times in all {
+        let end = times.end.min(reached);
+        match overlaps.last_mut() {
+            Some(last) if times.start < last.end => last.end = last.end.max(end),
+            _ if times.start < end => overlaps.push(times.start..end),
+            _ => {}
+        }
+        reached = reached.max(times.end);
+    }
+    overlaps
+}

@@ -1,0 +1,72 @@
+//! Counts the stored readings that an import would replace, before anything is written.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{self, IsTerminal as _};
+use std::ops::Range;
+
+use jiff::Timestamp;
+
+use crate::client::Client;
+use crate::error::CliError;
+use crate::print::output::say;
+use crate::verbs::get::history::{Pages, PastArgs};
+use crate::verbs::import::undo::Imported;
+
+/// Channels that are read and named one by one.
+const CHANNELS_MAX: usize = 20;
+
+/// The channels of which a gateway has readings around this time.
+pub async fn channels(client: &Client, node: &str, period: &Range<Timestamp>) -> Result<BTreeSet<String>, CliError> {
+    let every = if period.end.duration_since(period.start).as_hours() < 48 { "1h" } else { "30d" };
+    let past = PastArgs { begin: None, until: Some(period.end), every: Some(every.to_owned()) };
+    let mut pages = Pages::new(client, &format!("{node}:**"), &past, period.start);
+    let mut channels = BTreeSet::new();
+    while let Some(page) = pages.next().await? {
+        channels.extend(page.rows.into_iter().map(|row| row.channel));
+    }
+    if pages.silent.iter().any(|name| name == node) {
+        say("a part of the stored readings cannot be read now, and is not compared with the table");
+    }
+    Ok(channels)
+}
+
+/// Says how many readings get another value, and asks on a terminal unless that `is_wanted`.
+///
+/// # Errors
+/// If the gateway does not answer, or the user says no.
+pub async fn confirm(client: &Client, node: &str, imported: &Imported, is_wanted: bool) -> Result<(), CliError> {
+    let Some((since, until)) = imported.span() else { return Ok(()) };
+    let mut patterns: Vec<&str> = imported.channels().collect();
+    if patterns.len() > CHANNELS_MAX || patterns.iter().any(|name| name.contains(['[', '*', '?'])) {
+        patterns = vec!["**"];
+    }
+    let past = PastArgs { begin: None, until: Some(until), every: None };
+    let mut counts = BTreeMap::<String, u64>::new();
+    for pattern in patterns {
+        let mut pages = Pages::new(client, &format!("{node}:{pattern}"), &past, since);
+        while let Some(page) = pages.next().await? {
+            for row in page.rows.into_iter().filter(|row| imported.replaces(row)) {
+                *counts.entry(row.channel).or_default() += 1;
+            }
+        }
+    }
+    if counts.is_empty() {
+        return Ok(());
+    }
+    let named: Vec<String> =
+        counts.iter().take(CHANNELS_MAX).map(|(name, count)| format!("{count} of {name}")).collect();
+    let total: u64 = counts.values().sum();
+    say(&format!("the table replaces stored readings with other values: {} ({total} in all)", named.join(", ")));
+    say("the originals stay on record; the table of another sensor needs --prefix");
+    if is_wanted || !io::stdin().is_terminal() || !io::stderr().is_terminal() {
+        return Ok(());
+    }
+    eprint!("Replace them? [y/N] ");
+    let mut answer = String::new();
+    io::stdin().read_line(&mut answer)?;
+    if matches!(answer.trim().to_lowercase().as_str(), "y" | "yes") {
+        Ok(())
+    } else {
+        Err(CliError::failed("nothing was written"))
+    }
+}

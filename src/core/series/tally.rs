@@ -1,0 +1,106 @@
+//! What a row counts besides its values: marks, replacements, and how a counter has behaved.
+
+use super::bits::{Reader, Writer};
+use super::{Sample, SeriesError, column, numbers};
+use crate::reading::Quality;
+
+/// The statistical marks, as the first word of a note.
+const MARKS: [&str; 3] = ["drift", "spike", "noise"];
+
+/// Part of the [`Detail`](super::Detail) of a row.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub struct Tally {
+    /// Values with each of the statistical marks.
+    pub(super) marks: [u64; 3],
+    /// Samples that have replaced others.
+    pub replaced: u64,
+    /// The least and the greatest uncertain value that is left out, each in its own unit.
+    pub doubted: Option<(f64, f64)>,
+    /// How often the value has fallen by more than a hundredth.
+    pub falls: u64,
+    /// Falls that look like no reset of a counter.
+    pub implausible: u64,
+    /// The largest rise from one value to the next.
+    pub(super) rise_max: f64,
+    /// The sum of the values. Stored only where several values of a counter or a sum are in a row.
+    pub sum: Option<f64>,
+}
+
+impl Tally {
+    /// The number of values with a statistical mark, and the most frequent mark.
+    pub fn marked(&self) -> Option<(u64, &'static str)> {
+        let (_, mark) = self.marks.iter().zip(MARKS).filter(|(count, _)| **count > 0).max()?;
+        Some((self.marks.into_iter().fold(0, u64::saturating_add), mark))
+    }
+
+    pub(super) fn of(sample: &Sample) -> Self {
+        let mut tally = Self { replaced: sample.replaced().is_some().into(), ..Self::default() };
+        if sample.quality == Quality::Uncertain {
+            if sample.usable_value().is_some() {
+                tally.marks = MARKS.map(|mark| sample.note.as_ref().is_some_and(|note| note.starts_with(mark)).into());
+            } else {
+                tally.doubted = sample.value.map(|value| (value, value));
+            }
+        }
+        tally
+    }
+
+    /// Adds all but the sum.
+    pub(super) fn add(&mut self, mut other: Self) {
+        for (own, more) in self.counts().into_iter().zip(other.counts()) {
+            *own = own.saturating_add(*more);
+        }
+        self.doubted = self.doubted.into_iter().chain(other.doubted).reduce(|a, b| (a.0.min(b.0), a.1.max(b.1)));
+        self.rise_max = self.rise_max.max(other.rise_max);
+    }
+
+    fn counts(&mut self) -> [&mut u64; 6] {
+        let [drift, spike, noise] = &mut self.marks;
+        [drift, spike, noise, &mut self.replaced, &mut self.falls, &mut self.implausible]
+    }
+
+    /// Writes a column of flags, and then the columns of the few tallies that are not empty.
+    pub(super) fn put(mut all: Vec<Self>, bits: &mut Writer) {
+        let flags = |it: &Self| {
+            i64::from(*it != Self::default()) | i64::from(it.doubted.is_some()) << 1 | i64::from(it.sum.is_some()) << 2
+        };
+        column::put(&all.iter().map(flags).collect::<Vec<_>>(), bits);
+        all.retain(|it| *it != Self::default());
+        if all.is_empty() {
+            return;
+        }
+        for count in 0..6 {
+            column::put(&all.iter_mut().map(|it| *it.counts()[count] as i64).collect::<Vec<_>>(), bits);
+        }
+        let values: [fn(&Self) -> f64; 4] = [
+            |it| it.doubted.unwrap_or_default().0,
+            |it| it.doubted.unwrap_or_default().1,
+            |it| it.rise_max,
+            |it| it.sum.unwrap_or_default(),
+        ];
+        for value in values {
+            numbers::put(&[all.iter().map(value).collect()], bits);
+        }
+    }
+
+    pub(super) fn take(all: Vec<&mut Self>, bits: &mut Reader) -> Result<(), SeriesError> {
+        let flags = column::take(bits, all.len())?;
+        let mut all: Vec<_> = all.into_iter().zip(flags).filter(|(_, flags)| *flags != 0).collect();
+        if all.is_empty() {
+            return Ok(());
+        }
+        for count in 0..6 {
+            for (number, (it, _)) in column::take(bits, all.len())?.into_iter().zip(&mut all) {
+                *it.counts()[count] = number as u64;
+            }
+        }
+        let mut value = || numbers::take::<1>(bits, all.len());
+        let [[least], [greatest], [rise], [sum]] = [value()?, value()?, value()?, value()?];
+        for (at, (it, flags)) in all.into_iter().enumerate() {
+            it.doubted = (flags & 2 != 0).then_some((least[at], greatest[at]));
+            it.rise_max = rise[at];
+            it.sum = (flags & 4 != 0).then_some(sum[at]);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,99 @@
+//! Several samples of one channel and time: the last one counts, and its note names the values that it replaces.
+
+use std::fmt::Write as _;
+
+use super::Sample;
+use crate::reading::NOTE_BYTES_MAX;
+
+/// Begins the last part of the note of a replacement.
+const REPLACES: &str = "replaces the stored ";
+/// Earlier values that a note names, from the original on.
+const NAMED_MAX: usize = 3;
+
+impl Sample {
+    /// The values that it has replaced, as its note names them.
+    #[doc(hidden)]
+    pub fn replaced(&self) -> Option<&str> {
+        self.note.as_deref()?.split_once(REPLACES).map(|(_, values)| values)
+    }
+
+    /// The value, unless it is known to be invalid.
+    pub(super) fn usable_value(&self) -> Option<f64> {
+        if self.quality.is_usable(self.note.as_deref()) { self.value } else { None }
+    }
+
+    /// True if writing one over the other is a correction.
+    pub(super) fn differs_from(&self, other: &Self) -> bool {
+        self.value != other.value
+            || self.unit != other.unit
+            || self.usable_value() != other.usable_value()
+            || self.is_struck() != other.is_struck()
+    }
+
+    fn describe(&self) -> String {
+        let mut text = self.value.map_or_else(|| "gap".to_owned(), |value| format!("{value:?}"));
+        if let Some(unit) = &self.unit {
+            let _ = write!(text, " {unit}");
+        }
+        text
+    }
+}
+
+/// Sorts samples that are given in the order of writing, and leaves one for each time.
+pub fn resolve(samples: &mut Vec<Sample>) {
+    if !samples.is_sorted_by(|a, b| a.time < b.time) {
+        samples.sort_by_key(|sample| sample.time);
+        *samples = samples.chunk_by(|a, b| a.time == b.time).map(current).collect();
+    }
+}
+
+fn current(versions: &[Sample]) -> Sample {
+    let last = versions.iter().find(|it| it.is_struck_for_good()).unwrap_or(&versions[versions.len() - 1]);
+    if versions.len() == 1 || last.is_struck() {
+        return last.clone();
+    }
+    // A strike has a record of its own, and frees its time.
+    let first = versions.iter().rposition(Sample::is_struck).map_or(0, |struck| struck + 1);
+    let mut values: Vec<String> = Vec::new();
+    for version in &versions[first..] {
+        let named = version.replaced().into_iter().flat_map(|values| values.split(", ")).map(str::to_owned);
+        for value in named.chain(version.differs_from(last).then(|| version.describe())) {
+            if values.len() < NAMED_MAX && !values.contains(&value) {
+                values.push(value);
+            }
+        }
+    }
+    if values.is_empty() {
+        return last.clone();
+    }
+    let mut mark = format!("{REPLACES}{}", values.join(", "));
+    mark.truncate(mark.floor_char_boundary(NOTE_BYTES_MAX * 3 / 4));
+    let own =
+        last.note.as_deref().and_then(|note| note.split(REPLACES).next()).unwrap_or_default().trim_end_matches("; ");
+    // An export has to be importable, so the note stays within its limit.
+    let own = &own[..own.floor_char_boundary(NOTE_BYTES_MAX - mark.len() - 2)];
+    let note = if own.is_empty() { mark } else { format!("{own}; {mark}") };
+    Sample { note: Some(note.into()), ..last.clone() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::reading::{Quality, Reading};
+    use crate::time::Wall;
+
+    #[test]
+    fn only_another_value_is_a_replacement() {
+        let time = Wall::default();
+        let of = |value| Sample::from(&Reading::new(value, time));
+        let replaced = |versions: &[Sample]| current(versions).replaced().map(str::to_owned);
+        assert_eq!(replaced(&[of(1.5), of(1.5)]), None);
+        assert_eq!(replaced(&[of(13.6), of(4.5), of(4.5)]).unwrap(), "13.6");
+        assert_eq!(replaced(&[current(&[of(1.5), of(2.5)]), of(3.5)]).unwrap(), "1.5, 2.5");
+        assert_eq!(replaced(&[of(13.6), Sample { quality: Quality::Bad, ..of(13.6) }]).unwrap(), "13.6");
+        assert_eq!(current(&[of(1.5), Sample::struck(time), of(2.5)]), of(2.5));
+        assert!(current(&[Sample::struck_for_good(time), of(2.5)]).is_struck());
+        let long = Sample { note: Some("ä".repeat(100).into()), ..of(2.5) };
+        assert!(current(&[of(1.5), long]).note.unwrap().len() <= NOTE_BYTES_MAX);
+    }
+}

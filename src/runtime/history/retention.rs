@@ -1,0 +1,106 @@
+//! Makes room in a full history. Blocks with readings that a rule retains have files of their own, which go last.
+
+use std::collections::BTreeMap;
+use std::io;
+
+use tracing::{info, warn};
+
+use crate::clock::Clock;
+use crate::history::index::{Class, Entry};
+use crate::history::{History, damage, payloads};
+use sensorctl_core::keeping::Block;
+use sensorctl_core::series::{self, Kind};
+
+/// The newest retained blocks, from which their growth is estimated.
+const SAMPLED_BLOCKS: usize = 200;
+/// Blocks of a shorter time than this tell nothing about growth.
+const SAMPLED_MS_MIN: u64 = 30 * 60_000;
+
+impl History {
+    /// Deletes files of payloads until the history is within its limit.
+    pub(super) fn make_room(&self) -> io::Result<()> {
+        while self.index().bytes() > self.0.size_max {
+            let Some(file) = self.next_to_delete()? else { break };
+            self.index().remove_file(file);
+            info!(file = payloads(file), "the history is full: its oldest readings are deleted");
+            // A file that stays is found by the next start.
+            if let Err(error) = damage::note_thinned(&self.0.folder, [file]).and(self.0.folder.remove(&payloads(file)))
+            {
+                warn!(file = payloads(file), err = %error, "cannot be deleted");
+            }
+        }
+        Ok(())
+    }
+
+    /// Chooses a file, and moves the blocks out of it that a rule retains.
+    fn next_to_delete(&self) -> io::Result<Option<u32>> {
+        let expendable = self.index().most_expendable();
+        let closed = self.index().closed_files(Class::Retained);
+        if self.0.profiles.read().expect("no holder panics").is_none() || closed.is_empty() && !self.has_retention() {
+            return Ok(expendable.or(closed.first().copied()));
+        }
+        let files = self.index().raw_by_file();
+        let entries = |file: u32| files.get(&file).into_iter().flatten();
+        let retained = |file| entries(file).rev().filter_map(|it| self.load(*it)).filter(|it| self.is_retained(it));
+        let newest = |file| entries(file).map(|entry| entry.to).max();
+        // Once its time is over, a retained file takes its turn with the other samples.
+        let oldest = self.index().closed_files(Class::Of(Kind::Raw)).first().copied();
+        let mut older = closed.iter().copied().filter(|file| oldest.is_none_or(|it| newest(*file) <= newest(it)));
+        if let Some(expired) = older.find(|file| retained(*file).next().is_none()) {
+            return Ok(Some(expired));
+        }
+        if let Some(file) = expendable {
+            self.write_blocks(&retained(file).collect::<Vec<_>>().iter().collect::<Vec<_>>())?;
+        } else if !closed.is_empty() {
+            warn!("the history is too small for what the rules keep; raise history.size_max");
+        }
+        Ok(expendable.or(closed.first().copied()))
+    }
+
+    fn has_retention(&self) -> bool {
+        let profiles = self.0.profiles.read().expect("no holder panics");
+        profiles.as_ref().is_some_and(|(rules, _)| rules.get().longest_keep_ms().is_some())
+    }
+
+    /// True if a rule still retains readings of this block.
+    pub(super) fn is_retained(&self, block: &Block) -> bool {
+        let age = || Clock::default().now().wall.as_millis().saturating_sub(block.header.to.as_millis());
+        self.keep_ms(block).is_some_and(|keep| age() <= keep)
+    }
+
+    /// The longest retention of the channels in a block.
+    fn keep_ms(&self, block: &Block) -> Option<u64> {
+        if block.header.kind != Kind::Raw || !self.has_retention() {
+            return None;
+        }
+        let (rules, region) = self.0.profiles.read().expect("no holder panics").clone()?;
+        let rules = rules.get();
+        let mut longest = None;
+        // Only the names are read.
+        let _ = series::unpack(block.payload.as_deref()?, |node, channel| {
+            longest = longest.max(rules.keep_ms(&region, node, channel));
+            false
+        });
+        longest
+    }
+
+    /// The bytes that retained readings will take if they go on as lately; `None` if there are none yet.
+    #[doc(hidden)]
+    pub fn retention_bytes(&self) -> Option<u64> {
+        let bytes = |entry: &Entry| u64::from(entry.line.length + entry.payload.map_or(0, |(_, spot)| spot.length));
+        let mut retained: Vec<Entry> = self.index().retained().copied().collect();
+        retained.sort_unstable_by_key(|entry| entry.to);
+        let mut by_period = BTreeMap::<u64, Vec<&Entry>>::new();
+        for entry in retained.iter().rev().take(SAMPLED_BLOCKS) {
+            if let Some(keep) = self.load(*entry).and_then(|block| self.keep_ms(&block)) {
+                by_period.entry(keep).or_default().push(entry);
+            }
+        }
+        let projected = by_period.iter().filter_map(|(keep, entries)| {
+            let length = entries[0].to.millis_after(entries.iter().map(|it| it.from).min()?).unsigned_abs();
+            let sampled: u64 = entries.iter().copied().map(bytes).sum();
+            (length >= SAMPLED_MS_MIN).then(|| sampled as f64 * *keep as f64 / length as f64)
+        });
+        (!by_period.is_empty()).then(|| (projected.sum::<f64>() as u64).max(retained.iter().map(bytes).sum()))
+    }
+}

@@ -1,0 +1,85 @@
+//! Decides whether the gateways that have answered hold all of one gateway's past.
+//!
+//! Invariant: an answer counts only for what its gateway is known to hold. An empty one proves nothing.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::regions::Regions;
+use sensorctl_core::history::is_correction_chain;
+use sensorctl_core::id::{NodeId, StoreId};
+use sensorctl_core::node::Node;
+use sensorctl_core::system::{self, Chain, Chains};
+use sensorctl_core::time::Wall;
+
+/// Where the past of one gateway is.
+#[derive(Debug, Default)]
+pub(crate) struct Holders {
+    /// For each of its chains, the gateways that have the newest block.
+    chains: BTreeMap<StoreId, BTreeSet<NodeId>>,
+    /// The gateways that get its tail while all are alive.
+    keepers: Vec<NodeId>,
+}
+
+/// The gateways that have answered, each with the time until which it is known to have the tail.
+pub(crate) type Answered = BTreeMap<NodeId, Option<Wall>>;
+
+impl Holders {
+    /// `held` says who holds which chains of the gateway.
+    pub fn new(held: &[(NodeId, Chain)], keepers: Vec<NodeId>) -> Self {
+        let mut chains = BTreeMap::<_, BTreeSet<_>>::new();
+        for (holder, chain) in held {
+            if held.iter().all(|(_, other)| other.store != chain.store || other.number <= chain.number) {
+                chains.entry(chain.store).or_default().insert(holder.clone());
+            }
+        }
+        Self { chains, keepers }
+    }
+
+    /// True if these have all blocks, but for those of the chain `except`.
+    pub fn has_blocks(&self, answered: &Answered, except: Option<StoreId>) -> bool {
+        self.chains
+            .iter()
+            .all(|(store, holders)| Some(*store) == except || holders.iter().any(|it| answered.contains_key(it)))
+    }
+
+    /// True if these have the tail as far as it has left its gateway. A keeper that has restarted since may lack a part.
+    pub fn has_tail(&self, answered: &Answered) -> bool {
+        let answers = || self.keepers.iter().map(|keeper| answered.get(keeper));
+        answers().all(|answer| answer.is_some()) || answers().flatten().any(Option::is_some)
+    }
+
+    /// False if this gateway lacks corrections, and would show readings that are struck out.
+    pub fn is_corrected_at(&self, holder: &NodeId) -> bool {
+        self.chains.iter().all(|(store, holders)| !is_correction_chain(*store) || holders.contains(holder))
+    }
+}
+
+/// Who of this region holds which chains, as they say.
+pub(crate) fn held(node: &Node) -> Vec<(NodeId, Chain)> {
+    let (regions, home) = (Regions::known_to(node), &node.params().region);
+    let said = node.replica().of_channel(system::HISTORY);
+    let here = said.filter(|(holder, _)| regions.get(holder).is_none_or(|region| region == home));
+    let chains = here.filter_map(|(holder, entry)| Some((holder, entry.value.read::<Chains>().ok()?.chains)));
+    chains.flat_map(|(holder, chains)| chains.into_iter().map(|chain| (holder.clone(), chain))).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use sensorctl_core::id::Hash;
+
+    #[test]
+    fn only_those_that_hold_the_past_make_an_answer_complete() {
+        let name = |name: &str| NodeId::new(name).unwrap();
+        let up_to = |number| Chain { node: name("a"), store: StoreId(1), number, id: Hash::of(b"") };
+        let holders = Holders::new(&[(name("b"), up_to(7)), (name("c"), up_to(6))], vec![name("b"), name("c")]);
+        let covers = |answers: &[(&str, bool)]| {
+            let answered = answers.iter().map(|(it, is_synced)| (name(it), is_synced.then(Wall::default))).collect();
+            (holders.has_blocks(&answered, None), holders.has_tail(&answered))
+        };
+        assert_eq!(covers(&[("d", true), ("e", false)]), (false, false));
+        assert_eq!(covers(&[("c", true)]), (false, true));
+        assert_eq!(covers(&[("b", false)]), (true, false));
+        assert_eq!(covers(&[("b", false), ("c", false)]), (true, true));
+    }
+}

@@ -1,0 +1,10 @@
+//! Queries of the history, and their replay into fusion and alarms. Asking other gateways is left to `http`.
+
+pub(crate) mod local;
+mod rows;
+pub(crate) mod coverage;
+mod record;
+pub(crate) mod replay;
+
+pub use record::Record;
+pub(crate) use record::parse_time;

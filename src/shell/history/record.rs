@@ -1,0 +1,59 @@
+//! A row of the history in the types of the core. This is the one place that turns rows back into readings.
+
+use jiff::Timestamp;
+
+use crate::api::model::HistoryRow;
+use sensorctl_core::fusion::partial::Sensor;
+use sensorctl_core::id::{Channel, NodeId, RegionId};
+use sensorctl_core::reading::{Quality, Reading};
+use sensorctl_core::time::Wall;
+
+/// A reading, or the summary of a span.
+#[derive(Clone, Debug)]
+pub struct Record {
+    pub region: RegionId,
+    pub sensor: Sensor,
+    /// Of a summary: its mean, or where a counter stood last, at the beginning of the span.
+    pub reading: Reading,
+    pub is_summary: bool,
+    /// The least and the greatest value of a summary.
+    pub extremes: [Option<f64>; 2],
+    last: Option<f64>,
+    /// Until when the last value of a summary holds.
+    pub(super) valid_until: Option<Wall>,
+}
+
+impl Record {
+    /// `None` if its time or a name cannot be read.
+    pub fn of(row: HistoryRow) -> Option<Self> {
+        // A summary is of usable readings, except where an older gateway has made it. It has the mark of most of them.
+        let is_marked = row.marked.zip(row.count).is_some_and(|(marked, count)| marked > count / 2);
+        let quality = match row.quality.as_str() {
+            "bad" => Quality::Bad,
+            "uncertain" if is_marked || row.excluded.is_none() => Quality::Uncertain,
+            _ => Quality::Good,
+        };
+        let value = if matches!(row.summary.as_deref(), Some("increase" | "sum")) { row.last } else { row.value };
+        let note = if quality == Quality::Good { None } else { row.note };
+        let time = parse_time(&row.time)?;
+        Some(Self {
+            region: RegionId::new(&row.region).ok()?,
+            sensor: Sensor { node: NodeId::new(&row.node).ok()?, channel: Channel::new(&row.channel).ok()? },
+            reading: Reading { value, unit: row.unit, sigma: row.sigma, quality, note, ..Reading::new(0.0, time) },
+            is_summary: row.count.is_some(),
+            extremes: [row.min, row.max],
+            last: row.last.or(value),
+            valid_until: row.valid_until.as_deref().and_then(parse_time),
+        })
+    }
+
+    /// Its last value, as a reading of this time.
+    pub fn last_at(&self, time: Wall) -> Reading {
+        Reading { value: self.last, time, ..self.reading.clone() }
+    }
+}
+
+/// Reads a time of the API.
+pub(crate) fn parse_time(text: &str) -> Option<Wall> {
+    Some(Wall::from_millis(text.parse::<Timestamp>().ok()?.as_millisecond().try_into().ok()?))
+}

@@ -1,0 +1,75 @@
+//! Replays summaries into fusion, span by span, by the rules of today. As in the present, a reading counts until its `ttl`
+//! is over, with the calibration record of its time.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use crate::history::Record;
+use sensorctl_core::fusion::groups::Groups;
+use sensorctl_core::fusion::params::Rules;
+use sensorctl_core::fusion::partial::Sensor;
+use sensorctl_core::reading::Reading;
+use sensorctl_core::time::Wall;
+
+/// The sensors as they were at some time.
+pub(crate) struct Replay {
+    rules: Arc<Rules>,
+    /// Records that are not replayed yet, by time.
+    pending: VecDeque<Record>,
+    /// The last record of each sensor that counts.
+    current: BTreeMap<Sensor, Record>,
+}
+
+impl Replay {
+    pub fn new(rules: Arc<Rules>) -> Self {
+        Self { rules, pending: VecDeque::new(), current: BTreeMap::new() }
+    }
+
+    /// Adds records of spans that are still to come. `newest` has what a history does not store of a sensor.
+    pub fn extend(&mut self, mut records: Vec<Record>, newest: &BTreeMap<Sensor, Reading>) {
+        records.sort_by_key(|record| record.reading.time);
+        for Record { sensor, reading, .. } in &mut records {
+            let Some(newest) = newest.get(sensor) else { continue };
+            reading.step = newest.step;
+            reading.device.clone_from(&newest.device);
+            reading.machine = newest.machine;
+            // A span without a value has no unit either, and would be a group of its own.
+            if reading.value.is_none() && reading.unit.is_none() {
+                reading.unit.clone_from(&newest.unit);
+            }
+        }
+        self.pending.extend(records);
+    }
+
+    /// The first time from this one on at which a sensor may have a value.
+    pub fn next_time(&self, from: Wall) -> Option<Wall> {
+        if self.current.values().any(|record| record.valid_until > Some(from)) {
+            return Some(from);
+        }
+        self.pending.front().map(|record| record.reading.time.max(from))
+    }
+
+    /// Goes on to this span. Returns its groups, and the time as of which to estimate them: its last millisecond.
+    pub fn advance(&mut self, start: Wall, end: Wall) -> (Groups, Wall) {
+        while let Some(record) = self.pending.pop_front_if(|record| record.reading.time < end) {
+            self.current.insert(record.sensor.clone(), record);
+        }
+        let at = Wall::from_millis(end.as_millis().saturating_sub(1));
+        let mut groups = Groups::new((*self.rules).clone());
+        self.current.retain(|sensor, record| {
+            let reading = if record.reading.time >= start {
+                Reading { time: at, ..record.reading.clone() }
+            } else if record.valid_until > Some(start) {
+                record.last_at(at)
+            } else if self.rules.params().derived.is_empty() {
+                return false;
+            } else {
+                // A sum has to know of an input that has fallen silent.
+                record.last_at(Wall::default())
+            };
+            groups.put(&record.region, &sensor.node, &sensor.channel, &reading);
+            true
+        });
+        (groups, at)
+    }
+}

@@ -1,0 +1,99 @@
+//! The one query of the cluster's history: this gateway answers from what it keeps itself, and asks others for the rest.
+
+mod remote;
+pub(super) mod replay;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use axum::http::StatusCode;
+use tokio::sync::Semaphore;
+
+use crate::api::model::HistoryPage;
+use crate::api::rfc3339;
+use crate::history::local::{HistoryRequest, read};
+use crate::http::error::Failure;
+use crate::http::state::Api;
+use crate::regions::Regions;
+use crate::spans::Spans;
+use remote::Answers;
+use sensorctl_core::id::NodeId;
+use sensorctl_runtime::task;
+
+/// Queries that read at a time in this process, and that may be under way at all.
+static READERS: Semaphore = Semaphore::const_new(2);
+static QUEUE: Semaphore = Semaphore::const_new(256);
+
+/// A page of what was asked for; with `here`, only of what this gateway keeps itself.
+pub(super) async fn page(api: &Api, asked: HistoryRequest, here: bool) -> Result<HistoryPage, Failure> {
+    let _queued = QUEUE
+        .try_acquire()
+        .map_err(|_| Failure::busy("too many queries of the history wait").hint("ask again in a second"))?;
+    // Held while this gateway's own history is read, and not while others are asked: they may wait for this one.
+    let reading = READERS.acquire().await.expect("the semaphore is never closed");
+    let text = asked.pattern.clone();
+    let (tails, regions, sources) = api
+        .node
+        .inspect(move |node, _| {
+            let regions = Regions::known_to(node);
+            let sources = if here { Vec::new() } else { remote::sources(node, &regions, &text) };
+            (node.history().map(|history| (history.tails(), history.synced().clone())), regions, sources)
+        })
+        .await?;
+    let Some((tails, synced)) = tails else {
+        return Err(Failure::not_found("this gateway keeps no history").hint("set history.keep = true"));
+    };
+    let (store, own) = (api.node.history().clone(), asked.clone());
+    let home = api.node.params().region.clone();
+    let region = move |node: &NodeId| regions.get(node).unwrap_or(&home).to_string();
+    let read = move || (read(&own, &region, &store, tails), drop(reading)).0;
+    let (mut rows, mut next) = task::spawn_blocking(read)
+        .await
+        .map_err(|error| Failure::new(StatusCode::INTERNAL_SERVER_ERROR, "store", error.to_string()))?;
+    let damaged = damaged(api, &asked);
+    // What is left of a damaged block are the means of its minutes, and others have its readings.
+    rows.retain(|(_, row)| {
+        asked.every.is_some() || row.count.is_none() || !damaged.iter().any(|it| it.as_str() == row.node)
+    });
+    let mut covered_until = BTreeMap::new();
+    let mut answers = Answers::default();
+    if here {
+        covered_until.extend(synced.iter().map(|(node, until)| (node.to_string(), rfc3339(*until))));
+        answers.missing.extend(damaged.iter().map(|node| (node.to_string(), asked.since)));
+    } else {
+        answers = remote::ask(api, &asked, sources, &damaged).await?;
+    }
+    rows.retain(|(_, row)| !answers.superseded.contains(&row.node));
+    for (theirs, their_next) in answers.pages {
+        rows.extend(theirs);
+        next = next.into_iter().chain(their_next).min();
+    }
+    if let Some(next) = next {
+        rows.retain(|(time, _)| *time < next);
+    }
+    // Both this gateway and another may have told of a time. Of sums, that of more readings counts.
+    rows.sort_by(|(at, a), (bt, b)| (at, &a.node, &a.channel, b.count).cmp(&(bt, &b.node, &b.channel, a.count)));
+    rows.dedup_by(|(at, a), (bt, b)| (&*at, &a.node, &a.channel) == (&*bt, &b.node, &b.channel));
+    Ok(HistoryPage {
+        schema: "sensorctl/history/v1".to_owned(),
+        answered_by: api.node.params().node.to_string(),
+        since: rfc3339(asked.since),
+        until: rfc3339(asked.until),
+        every_ms: asked.every.as_ref().map(Spans::millis),
+        rows: rows.into_iter().map(|(_, row)| row).collect(),
+        next: next.map(rfc3339),
+        silent: answers.missing.keys().cloned().collect(),
+        missing_since: answers.missing.into_iter().map(|(name, since)| (name, rfc3339(since))).collect(),
+        covered_until,
+    })
+}
+
+/// The gateways of which this one has lost blocks that may belong to the answer.
+fn damaged(api: &Api, asked: &HistoryRequest) -> BTreeSet<NodeId> {
+    let region = api.node.params().region.as_str();
+    let overlapping =
+        api.node.history().damage().into_iter().filter(|it| it.from < asked.until && it.to >= asked.since);
+    overlapping
+        .map(|damage| damage.chain.node)
+        .filter(|node| asked.pattern.matches_node(region, node.as_str()))
+        .collect()
+}
