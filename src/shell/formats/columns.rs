@@ -10,6 +10,7 @@ use crate::formats::names::{composed, part};
 use crate::formats::times::{self, Order};
 use sensorctl_core::fusion::units;
 use sensorctl_core::id::Channel;
+use sensorctl_core::reading::Quality;
 
 /// What a header says.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -26,6 +27,12 @@ pub struct Columns {
     pub values: Vec<Value>,
     /// Columns that are left out, by their headers.
     pub others: Vec<String>,
+    /// Whether `times` are the columns of year, month, day and so on.
+    #[doc(hidden)]
+    pub has_date_parts: bool,
+    /// The column with the quality of a row's values.
+    #[doc(hidden)]
+    pub quality: Option<usize>,
 }
 
 /// A column of names.
@@ -73,12 +80,6 @@ const TIME: &[&str] = &[
 ];
 const BESIDE_TIME: &[&str] = &[
     "unix",
-    "utc",
-    "gmt",
-    "cet",
-    "cest",
-    "mez",
-    "mesz",
     "local",
     "lokal",
     "ms",
@@ -105,6 +106,15 @@ const TIMES: &[&str] = &["created at", "recorded at", "measured at", "last chang
 /// Times that are dates without a time of day, or the other way round.
 const DATE: &[&str] = &["date", "datum"];
 const CLOCK: &[&str] = &["time", "zeit", "uhrzeit"];
+/// Headers of the parts of a time that has a column for each.
+const DATE_PARTS: [&[&str]; 6] = [
+    &["year", "yyyy", "yr", "jahr"],
+    &["month", "mm", "mo", "monat"],
+    &["day", "dd", "dy", "tag"],
+    &["hour", "hh", "hr", "stunde", "time", "uhrzeit"],
+    &["minute", "mm", "mi"],
+    &["second", "ss", "sekunde"],
+];
 /// Columns that say on which device a sensor is.
 const DEVICE: &[&str] = &[
     "node",
@@ -179,6 +189,27 @@ fn named_times(header: &[String], sample: &[String]) -> Vec<usize> {
     all
 }
 
+/// The columns of year and month, and of the smaller parts as far as there are any.
+fn date_parts(header: &[String]) -> Option<Vec<usize>> {
+    let mut parts = Vec::new();
+    for names in DATE_PARTS {
+        let is_part = |i: &usize| !parts.contains(i) && names.contains(&&*words(&header[*i]));
+        let Some(column) = (0..header.len()).find(is_part) else { break };
+        parts.push(column);
+    }
+    (parts.len() >= 2).then_some(parts)
+}
+
+/// What a cell in a column `quality` says.
+pub(crate) fn quality(cell: &str) -> Option<Quality> {
+    match &*cell.to_lowercase() {
+        "good" | "ok" | "valid" => Some(Quality::Good),
+        "uncertain" | "questionable" | "suspect" => Some(Quality::Uncertain),
+        "bad" | "invalid" => Some(Quality::Bad),
+        _ => None,
+    }
+}
+
 /// The column of times or those of date and time of day, by their names; none if this row is no header.
 pub(crate) fn find_times(header: &[String], asked: &[String], sample: &[String]) -> Option<Vec<usize>> {
     // A row with a date in it is no header but a remark above it, or a reading.
@@ -189,6 +220,10 @@ pub(crate) fn find_times(header: &[String], asked: &[String], sample: &[String])
         return asked.iter().map(|name| position(header, name)).collect();
     }
     let all = named_times(header, sample);
+    let has_date = |i: &usize| sample.get(*i).is_some_and(|cell| times::is_date(cell));
+    if let Some(parts) = date_parts(header).filter(|parts| all.iter().all(|i| parts.contains(i) && !has_date(i))) {
+        return Some(parts);
+    }
     let is_only = |i: &usize, of: &[&str]| {
         let words = words(&header[*i]);
         let mut own = words.split(' ').filter(|word| TIME.contains(word)).peekable();
@@ -209,8 +244,11 @@ pub(crate) fn classify(header: &[String], times: Vec<usize>, sensors: &[usize], 
     let is_one = |i: &usize, of: &[&str]| of.contains(&words[*i].as_str());
     let all = named_times(header, sample);
     let offset = times.iter().rev().find_map(|i| offset_of(&header[*i]));
-    let mut columns = Columns { times, offset, ..Columns::default() };
-    let rest = (0..header.len()).filter(|i| !columns.times.contains(i) && !sensors.contains(i));
+    let has_date_parts = date_parts(header).as_ref() == Some(&times);
+    let is_quality = |i: &usize| words[*i] == "quality" && sample.get(*i).is_some_and(|cell| quality(cell).is_some());
+    let quality = (0..header.len()).find(is_quality);
+    let mut columns = Columns { times, offset, has_date_parts, quality, ..Columns::default() };
+    let rest = (0..header.len()).filter(|i| !columns.times.contains(i) && !sensors.contains(i) && quality != Some(*i));
     let (others, rest): (Vec<usize>, Vec<usize>) = rest.partition(|i| all.contains(i) || is_one(i, COUNTS));
     let (keys, data): (Vec<usize>, Vec<usize>) = rest.iter().partition(|i| is_one(i, DEVICE) || is_one(i, SENSOR));
     let value = VALUE.iter().find_map(|name| data.iter().copied().find(|i| words[*i] == *name));
@@ -276,7 +314,10 @@ pub(crate) fn words(header: &str) -> String {
 pub fn is_time(header: &str) -> bool {
     let words = &*words(header);
     let is_beside = |word: &str| {
-        BESIDE_TIME.contains(&word) || PATTERN.contains(&word) || word.bytes().all(|byte| byte.is_ascii_digit())
+        BESIDE_TIME.contains(&word)
+            || times::is_zone(word)
+            || PATTERN.contains(&word)
+            || word.bytes().all(|byte| byte.is_ascii_digit())
     };
     TIMES.contains(&words)
         || words.starts_with("timestamp for ")

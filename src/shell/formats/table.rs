@@ -1,6 +1,8 @@
 //! Tables in files, as spreadsheets and loggers write them: with commas, semicolons or tabs, title rows and further
 //! columns; in UTF-8, Latin-1 or UTF-16; plain, gzip or `.xlsx`.
 
+mod flux;
+mod fridge_tag;
 mod utf16;
 mod workbook;
 
@@ -268,13 +270,21 @@ impl Table {
         let end: &[u8] = if layout.end == LineEnd::Lf { b"\n" } else { b"" };
         let mut csv = reader(layout.delimiter, input.chain(end));
         let mut record = ByteRecord::new();
+        let mut flux = None;
         loop {
             match csv.read_byte_record(&mut record) {
                 Ok(true) => rows += 1,
                 Ok(false) => return Ok(()),
                 Err(error) => return Err(format!("line {}: {error}", csv.position().line())),
             }
-            if rows > layout.rows && !take(layout.end.line(&csv, &record, rows), Cells { record: &record, layout }) {
+            if rows <= layout.rows {
+                flux = flux::Tables::of(&record);
+                continue;
+            }
+            let line = layout.end.line(&csv, &record, rows);
+            if flux.as_mut().is_none_or(|flux| flux.align(&mut record))
+                && !take(line, Cells { record: &record, layout })
+            {
                 return Ok(());
             }
         }
@@ -355,6 +365,7 @@ fn open(path: &Path) -> io::Result<impl Read> {
     };
     let text: Box<dyn Read> = match utf16::byte_order(bytes.fill_buf()?) {
         Some(order) => Box::new(Utf16::new(bytes, order)),
+        None if fridge_tag::is_report(bytes.fill_buf()?) => Box::new(io::Cursor::new(fridge_tag::to_csv(bytes)?)),
         None => Box::new(bytes),
     };
     Ok(LimitLines::new(text))

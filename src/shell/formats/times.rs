@@ -134,8 +134,61 @@ fn compact(digits: &str) -> Option<DateTime> {
     Some(date.to_datetime(Time::new(part(8, 10)?, part(10, 12)?, part(12, 14)?, 0).ok()?))
 }
 
-/// Names of zones that mean one distance from UTC everywhere, in hours.
-const ZONES: [(&str, i8); 7] = [("UTC", 0), ("GMT", 0), ("CEST", 2), ("MESZ", 2), ("CET", 1), ("MEZ", 1), ("Z", 0)];
+/// Abbreviations of zones, and their distance from UTC in hours.
+const ZONES: [(&str, i8); 24] = [
+    ("UTC", 0),
+    ("GMT", 0),
+    ("CEST", 2),
+    ("MESZ", 2),
+    ("CET", 1),
+    ("MEZ", 1),
+    ("Z", 0),
+    ("EET", 2),
+    ("EEST", 3),
+    ("EST", -5),
+    ("EDT", -4),
+    ("CDT", -5),
+    ("MST", -7),
+    ("MDT", -6),
+    ("PST", -8),
+    ("PDT", -7),
+    ("AKST", -9),
+    ("AKDT", -8),
+    ("HST", -10),
+    ("JST", 9),
+    ("AEST", 10),
+    ("AEDT", 11),
+    ("NZST", 12),
+    ("NZDT", 13),
+];
+
+/// Abbreviations that are in common use for several zones.
+const AMBIGUOUS_ZONES: [&str; 4] = ["CST", "IST", "BST", "AST"];
+
+/// Whether a word is the abbreviation of a zone.
+pub(crate) fn is_zone(word: &str) -> bool {
+    ZONES
+        .iter()
+        .map(|(name, _)| name)
+        .chain(&AMBIGUOUS_ZONES)
+        .any(|name| name.len() > 1 && name.eq_ignore_ascii_case(word))
+}
+
+/// Whether a header names a zone and leaves its distance from UTC open: `CST`, `PST/PDT`.
+pub(crate) fn has_unclear_zone(header: &str) -> bool {
+    let mut names: Vec<&str> = header.split(|c: char| !c.is_alphabetic()).filter(|word| is_zone(word)).collect();
+    names.dedup();
+    let has_utc = names.iter().any(|name| zone(name).1 == Some(Offset::UTC));
+    !has_utc && (names.len() > 1 || names.iter().any(|name| AMBIGUOUS_ZONES.contains(name)))
+}
+
+/// Reads the day number of a spreadsheet, from 1970 to 2099, to the second.
+pub(crate) fn day_number(text: &str) -> Option<Moment> {
+    const DAYS: std::ops::Range<f64> = 25_569.0..73_051.0;
+    let days = text.replacen(',', ".", 1).parse::<f64>().ok().filter(|days| DAYS.contains(days))?;
+    let time = Timestamp::from_second(((days - DAYS.start) * 86_400.0).round() as i64).ok()?;
+    Some(Moment::Local(Offset::UTC.to_datetime(time)))
+}
 
 /// Takes the zone off the end of a text: `UTC`, `GMT+01:00`, `+0100`.
 pub fn zone(text: &str) -> (&str, Option<Offset>) {
@@ -351,6 +404,12 @@ pub struct Passes {
     last: Option<i64>,
     /// Time between the last two rows.
     step: i64,
+    /// Rows so far in the hour that comes twice.
+    folded: u64,
+    /// Whether that hour is listed in pairs: 02:00, 02:00, 02:15, 02:15.
+    may_be_paired: bool,
+    /// Whether the last row has the time of the one before.
+    repeats: bool,
 }
 
 impl Passes {
@@ -361,7 +420,10 @@ impl Passes {
     pub fn moment(&mut self, local: DateTime, zone: &TimeZone, newest_first: bool) -> Result<i64, String> {
         let at = |offset: Offset| offset.to_timestamp(local).map(Timestamp::as_millisecond).map_err(|e| e.to_string());
         let time = match zone.to_ambiguous_timestamp(local).offset() {
-            AmbiguousOffset::Unambiguous { offset } => at(offset)?,
+            AmbiguousOffset::Unambiguous { offset } => {
+                self.folded = 0;
+                at(offset)?
+            }
             AmbiguousOffset::Gap { before, .. } => {
                 return Err(format!(
                     "{} was skipped there, when clocks were set forward; if the logger's clock never is, say --timezone {before}",
@@ -375,7 +437,16 @@ impl Passes {
                 }
                 let is_past = |last: i64| if newest_first { next > last } else { next < last };
                 let again = |last: i64| next == last && self.step >= FAR_APART_MS;
-                if self.last.is_some_and(|last| is_past(last) || again(last)) { other } else { next }
+                let is_repeated = self.last == Some(next);
+                let has_gone_back = self.last.is_some_and(|last| is_past(last) || again(last));
+                self.folded += 1;
+                match self.folded {
+                    1 => self.may_be_paired = self.last.is_some() && !self.repeats,
+                    2 => self.may_be_paired &= is_repeated,
+                    _ => {}
+                }
+                let is_second = if self.may_be_paired && self.folded > 1 { is_repeated } else { has_gone_back };
+                if is_second { other } else { next }
             }
         };
         self.note(time);
@@ -387,6 +458,7 @@ impl Passes {
         if let Some(last) = self.last.filter(|last| *last != time) {
             self.step = (time - last).abs();
         }
+        self.repeats = self.last == Some(time);
         self.last = Some(time);
     }
 }
@@ -522,6 +594,10 @@ mod tests {
             ["02:00", "01:30", "01:00", "00:30", "00:00", "23:30"]
         );
         assert_eq!(read(&["02:10", "02:10", "02:11", "02:11"], false), ["00:10", "00:10", "00:11", "00:11"]);
+        assert_eq!(
+            read(&["01:45", "02:00", "02:00", "02:15", "02:15"], false),
+            ["23:45", "00:00", "01:00", "00:15", "01:15"]
+        );
         let skipped = Passes::default().moment("2024-03-31 02:30".parse().unwrap(), &zone, false).unwrap_err();
         assert!(skipped.contains("--timezone +01"), "{skipped}");
         assert!(zone_named("Europe/Berlim").is_err() && zone_named("+01:00").is_ok() && zone_named("UTC").is_ok());

@@ -3,7 +3,7 @@
 //! A channel whose rows are sorted by time needs no memory. The others are read again and sorted, a share of their times
 //! at once, so that memory stays bounded whatever the size of the table.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 use crate::verbs::import::source::{Row, Source};
@@ -13,6 +13,8 @@ use sensorctl_shell::api::rfc3339;
 
 /// Readings that are sorted at once, of 16 bytes each.
 const SORTED_MAX: u64 = 2_000_000;
+/// So many conflicts come from several sensors in one channel, and are not skipped.
+const SKIPPED_MAX: usize = 10_000;
 /// Further columns that a message names.
 const NAMED_MAX: usize = 3;
 
@@ -20,8 +22,8 @@ const NAMED_MAX: usize = 3;
 #[derive(Default)]
 pub struct Conflicts {
     channels: BTreeMap<Channel, Sequence>,
-    /// The first conflict between neighbouring rows of a channel.
-    found: Option<(Channel, i64)>,
+    /// The first conflicts between neighbouring rows of a channel.
+    found: BTreeSet<(i64, Channel)>,
 }
 
 /// The rows of one channel.
@@ -42,24 +44,29 @@ impl Conflicts {
         let Some((time_ms, last)) = sequence.last.replace((row.time_ms, print)) else { return };
         sequence.rises |= row.time_ms > time_ms;
         sequence.falls |= row.time_ms < time_ms;
-        if row.time_ms == time_ms && print != last {
-            self.found.get_or_insert_with(|| (row.channel.clone(), time_ms));
+        if row.time_ms == time_ms && print != last && self.found.len() < SKIPPED_MAX {
+            self.found.insert((time_ms, row.channel.clone()));
         }
     }
 
-    /// Ends the search, after all rows were added.
+    /// Ends the search, after all rows were added. Returns the conflicts, if the source may skip them.
     ///
     /// # Errors
     /// Which lines are in conflict, and the way out; or why the file cannot be read.
-    pub fn check(self, source: &mut Source) -> Result<(), String> {
-        let found = match self.found {
-            None => self.among_unsorted(source, SORTED_MAX)?,
-            found => found,
-        };
-        found.map_or(Ok(()), |(channel, time_ms)| Err(describe(source, &channel, time_ms)?))
+    pub fn check(mut self, source: &mut Source) -> Result<BTreeSet<(i64, Channel)>, String> {
+        if self.found.is_empty() || source.skips_conflicts {
+            self.found.extend(self.among_unsorted(source, SORTED_MAX)?);
+        }
+        match self.found.first() {
+            Some((time_ms, channel)) if !source.skips_conflicts || self.found.len() >= SKIPPED_MAX => {
+                Err(describe(source, channel, *time_ms)?)
+            }
+            _ => Ok(self.found),
+        }
     }
 
-    pub(super) fn among_unsorted(&self, source: &mut Source, at_once: u64) -> Result<Option<(Channel, i64)>, String> {
+    pub(super) fn among_unsorted(&self, source: &mut Source, at_once: u64) -> Result<BTreeSet<(i64, Channel)>, String> {
+        let mut found = BTreeSet::new();
         let unsorted = || self.channels.iter().filter(|(_, sequence)| sequence.rises && sequence.falls);
         let channels: Vec<&Channel> = unsorted().map(|(channel, _)| channel).collect();
         let shares = unsorted().map(|(_, sequence)| sequence.rows).sum::<u64>().div_ceil(at_once);
@@ -75,13 +82,14 @@ impl Conflicts {
                 true
             })?;
             seen.sort_unstable();
-            if let Some(pair) =
-                seen.windows(2).find(|two| (two[0].0, two[0].1) == (two[1].0, two[1].1) && two[0] != two[1])
-            {
-                return Ok(Some((channels[pair[0].0 as usize].clone(), pair[0].1)));
+            for pair in seen.windows(2).filter(|two| (two[0].0, two[0].1) == (two[1].0, two[1].1) && two[0] != two[1]) {
+                found.insert((pair[0].1, channels[pair[0].0 as usize].clone()));
+                if !source.skips_conflicts || found.len() >= SKIPPED_MAX {
+                    return Ok(found);
+                }
             }
         }
-        Ok(None)
+        Ok(found)
     }
 }
 
@@ -97,9 +105,9 @@ fn describe(source: &mut Source, channel: &Channel, time_ms: i64) -> Result<Stri
     let [a, b] = &rows[..] else { return Err("it has changed while it was read".to_owned()) };
     let value = |row: &Row| row.reading.value.map_or("no value".to_owned(), |value| value.to_string());
     let way_out = match &source.distinguishing_columns([a.line, b.line])?[..] {
-        [] => {
-            "No column tells them apart: remove one, or see --time and --timezone if their times should differ".into()
-        }
+        [] => "No column tells them apart: remove one, leave both out with --skip-unreadable, or see --time and \
+             --timezone if their times should differ"
+            .into(),
         [first, others @ ..] => {
             let others = &others[..others.len().min(NAMED_MAX)];
             let also =

@@ -108,6 +108,10 @@ pub async fn run(cx: &Context, args: ImportArgs) -> Result<(), CliError> {
     }
     let checked = task::spawn_blocking(move || {
         let (mut source, mut refused) = (Source::open(&path, options)?, Refused::default());
+        if args.skip_unreadable {
+            source.skips_conflicts = true;
+            Plan::of(&mut source, drop)?;
+        }
         let plan = Plan::of(&mut source, |why| refused.add(&why))?;
         Ok((source, plan, refused))
     });

@@ -66,7 +66,8 @@ const COLUMNS: &[Column<Planned>] = &[
 ];
 
 impl Plan {
-    /// Reads a whole table. What cannot be read is given to `refuse`.
+    /// Reads a whole table. What cannot be read is given to `refuse`. Conflicts that may be skipped are noted in `source`,
+    /// and count from the next call on.
     ///
     /// # Errors
     /// If the file cannot be read, or has two values for one channel and time.
@@ -92,7 +93,8 @@ impl Plan {
             }
             true
         })?;
-        conflicts.check(source)?;
+        let found = conflicts.check(source)?;
+        source.conflicts.extend(found);
         let named = |(channel, planned): (Channel, Planned)| {
             let column = source.origin(&channel);
             Planned { column, channel: channel.to_string(), ..planned }

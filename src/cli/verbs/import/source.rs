@@ -1,5 +1,6 @@
 //! The table that `import` reads.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use crate::verbs::import::latest_ms;
@@ -12,7 +13,13 @@ pub use sensorctl_shell::formats::logger::Row;
 const NAMED_MAX: usize = 20;
 
 /// A table of readings.
-pub struct Source(Logger);
+pub struct Source {
+    logger: Logger,
+    /// Whether different readings of one channel and time count as unreadable, and do not refuse the table.
+    pub skips_conflicts: bool,
+    /// Those that were found.
+    pub conflicts: BTreeSet<(i64, Channel)>,
+}
 
 impl Source {
     /// Looks through a table.
@@ -20,7 +27,11 @@ impl Source {
     /// # Errors
     /// Why it cannot be read, and what to say.
     pub fn open(path: &Path, options: Options) -> Result<Self, String> {
-        Logger::open_with(path, options).map(Self)
+        Logger::open_with(path, options).map(|logger| Self {
+            logger,
+            skips_conflicts: false,
+            conflicts: BTreeSet::new(),
+        })
     }
 
     /// Gives each reading to `take` until that says enough, and what a gateway would not take as an error.
@@ -29,13 +40,16 @@ impl Source {
     /// If the file cannot be read.
     pub fn read(&mut self, mut take: impl FnMut(Result<Row, String>) -> bool) -> Result<(), String> {
         let latest_ms = latest_ms();
-        self.0.read_rows(|row| {
+        self.logger.read_rows(|row| {
             take(row.and_then(|row| {
                 if row.time_ms > latest_ms {
                     return Err(format!(
                         "line {}: its time has not come yet: see --timezone and --date-order",
                         row.line
                     ));
+                }
+                if !self.conflicts.is_empty() && self.conflicts.contains(&(row.time_ms, row.channel.clone())) {
+                    return Err(format!("line {}: {} has another value for this time too", row.line, row.channel));
                 }
                 row.reading.check().map_err(|error| format!("line {}: {error}", row.line))?;
                 Ok(row)
@@ -45,22 +59,22 @@ impl Source {
 
     /// The column or sensor whose values a channel has.
     pub fn origin(&self, channel: &Channel) -> String {
-        self.0.origin(channel).map_or_else(|| channel.to_string(), ToOwned::to_owned)
+        self.logger.origin(channel).map_or_else(|| channel.to_string(), ToOwned::to_owned)
     }
 
     /// The zone that was taken for that of the logger without being told.
     pub fn assumed_zone(&self) -> Option<String> {
-        self.0.assumed_zone()
+        self.logger.assumed_zone()
     }
 
     /// What is in no channel.
     pub fn left_out(&self) -> Vec<LeftOut> {
-        self.0.left_out()
+        self.logger.left_out()
     }
 
     /// A sentence for each channel whose integers are rounded.
     pub fn roundings(&self) -> Vec<String> {
-        self.0.roundings()
+        self.logger.roundings()
     }
 
     /// The columns that may tell apart the sensors of two lines, the likeliest first.
@@ -68,7 +82,7 @@ impl Source {
     /// # Errors
     /// If the file cannot be read.
     pub fn distinguishing_columns(&self, lines: [u64; 2]) -> Result<Vec<String>, String> {
-        self.0.distinguishing_columns(lines)
+        self.logger.distinguishing_columns(lines)
     }
 
     /// What the user should know before anything is written.

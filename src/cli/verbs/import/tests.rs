@@ -43,7 +43,7 @@ fn a_conflict_among_unsorted_rows_is_found_in_whichever_share_it_falls() {
         let (_file, source) = opened(&format!("time,a\n{rows}{},-1\n", 1_700_000_000 + second), &[]);
         let (mut source, mut conflicts) = (source.unwrap(), Conflicts::default());
         all(&mut source).iter().for_each(|row| conflicts.add(row));
-        let found = conflicts.among_unsorted(&mut source, 5).unwrap().map(|(_, time_ms)| time_ms / 1000);
+        let found = conflicts.among_unsorted(&mut source, 5).unwrap().first().map(|(time_ms, _)| time_ms / 1000);
         assert_eq!(found, (second < 20).then_some(1_700_000_000 + second));
     }
 }
@@ -98,6 +98,24 @@ fn an_integer_that_is_rounded_is_named() {
     let (_file, source) = opened("time,a,b\n2024-03-01T10:00Z,9007199254740993,9007199254740994\n", &[]);
     let remark = "a: integers above 2^53 are rounded, as 9007199254740993 to 9007199254740992 (1 in all)";
     assert_eq!(source.unwrap().remarks(), [remark]);
+}
+
+#[test]
+fn a_doubled_row_can_be_skipped() {
+    let (_file, source) = opened("time,a,b\n1700000000,1,5\n1700000000,2,5\n1700000001,3,5\n", &[]);
+    let mut source = source.unwrap();
+    source.skips_conflicts = true;
+    Plan::of(&mut source, drop).unwrap();
+    let mut refused = Vec::new();
+    Plan::of(&mut source, |why| refused.push(why)).unwrap();
+    assert_eq!(refused, [2, 3].map(|line| format!("line {line}: a has another value for this time too")));
+}
+
+#[test]
+fn a_column_gives_the_quality_of_its_row() {
+    let (_file, source) = opened("time,a,quality\n1700000000,1,Good\n1700000001,2,bad\n1700000002,3,odd\n", &[]);
+    let qualities: Vec<_> = all(&mut source.unwrap()).iter().map(|row| row.reading.quality).collect();
+    assert_eq!(qualities, [Quality::Good, Quality::Bad, Quality::Uncertain]);
 }
 
 fn line(row: &Row) -> Vec<u8> {

@@ -79,6 +79,18 @@ pub fn read(text: &str, marks: DecimalMarks) -> Content {
     }
 }
 
+/// A point of the compass, in degrees.
+pub fn compass_point(text: &str) -> Option<Content> {
+    const POINTS: [&str; 16] =
+        ["N", "NNE", "NE", "ENE", "E", "ESE", "SE", "SSE", "S", "SSW", "SW", "WSW", "W", "WNW", "NW", "NNW"];
+    let is_it = |name: &&str| name.eq_ignore_ascii_case(text);
+    let point = POINTS
+        .iter()
+        .position(is_it)
+        .or_else(|| Some(4 * ["north", "east", "south", "west"].iter().position(is_it)?))?;
+    Some(Content::Number { value: point as f64 * 22.5, unit: Some("°".to_owned()), rounded: None })
+}
+
 /// Whether a cell holds a reading, whatever the style of its table.
 pub fn is_value(text: &str) -> bool {
     !matches!(read(text, DecimalMarks::default()), Content::Nothing(_) | Content::Text { .. })

@@ -206,7 +206,11 @@ impl Head<'_> {
         }
         columns.offset = Some(jiff::tz::Offset::UTC);
         columns.unit = columns::position(names, "unit");
-        let is_used = |i: &usize| [time, node, sensor, value, columns.unit].contains(&Some(*i)) || sensors.contains(i);
+        columns.quality = columns::position(names, "quality")
+            .filter(|i| sample.get(*i).is_some_and(|cell| columns::quality(cell).is_some()));
+        let is_used = |i: &usize| {
+            [time, node, sensor, value, columns.unit, columns.quality].contains(&Some(*i)) || sensors.contains(i)
+        };
         let others = (0..names.len()).filter(|i| !is_used(i) && !names[*i].is_empty());
         columns.others = others.map(|i| names[i].clone()).collect();
         Some((Kind::Recording, columns))

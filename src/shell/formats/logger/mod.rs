@@ -101,6 +101,8 @@ pub struct Logger {
     order: Option<Order>,
     /// Whether the newest row stands first.
     newest_first: bool,
+    /// Whether times are the day numbers of a spreadsheet.
+    has_day_numbers: bool,
     /// Whether a time named no zone.
     is_local: bool,
     /// What stands before the decimals of each column.
@@ -182,10 +184,12 @@ impl Logger {
         self.fields(|field| match field {
             Field::Cell { series, .. } if !is_recording && !series.is_read() => true,
             Field::Cell { content: Content::Nothing(_), .. } if !is_recording => true,
-            Field::Cell { line, time_ms, series, unit, content } => take(match reading_of(content, unit, series) {
-                Ok(reading) => Ok(Row { line, time_ms, channel: series.channel.clone(), reading }),
-                Err(why) => Err(format!("line {line}: {}: {why}", series.header)),
-            }),
+            Field::Cell { line, time_ms, series, unit, content, quality } => {
+                take(match reading_of(content, unit, series).map(|it| with_quality(it, quality)) {
+                    Ok(reading) => Ok(Row { line, time_ms, channel: series.channel.clone(), reading }),
+                    Err(why) => Err(format!("line {line}: {}: {why}", series.header)),
+                })
+            }
             Field::Whole(row) => take(Ok(row)),
             Field::Broken(why) => take(Err(why)),
         })
@@ -235,6 +239,7 @@ impl Logger {
             zone: zone.unwrap_or_else(TimeZone::system),
             order: None,
             newest_first: false,
+            has_day_numbers: false,
             is_local: false,
             marks: Vec::new(),
             unnamed: BTreeSet::new(),
@@ -244,6 +249,13 @@ impl Logger {
         };
         logger.learn()?;
         logger.survey()?;
+        let mut names = logger.header.columns.times.iter().filter_map(|column| logger.header.names.get(*column));
+        if logger.is_local
+            && logger.settings.zone.is_none()
+            && let Some(name) = names.find(|name| times::has_unclear_zone(name))
+        {
+            return Err(format!("{name:?} may mean several zones: say which, as in --timezone America/Chicago"));
+        }
         Ok(logger)
     }
 
@@ -256,12 +268,20 @@ impl Logger {
         let Header { columns, names, sensors, .. } = &mut self.header;
         let (mut rows, mut dates, mut marks) = (0, Dates::default(), vec![DecimalMarks::default(); names.len()]);
         let is_wide = columns.values.iter().all(|value| !value.name.is_empty());
+        // Under `Time` alone, such numbers may as well be seconds since a start.
+        let is_date = |column: &usize| {
+            names
+                .get(*column)
+                .is_some_and(|name| ["date", "datum"].iter().any(|word| name.to_lowercase().contains(word)))
+        };
+        self.has_day_numbers = !self.settings.times.is_empty() || columns.times.iter().any(is_date);
         self.table.rows(|_, cells| {
             let text = time_text(columns, &cells);
             if !has_digit(&text) {
                 return true;
             }
             rows += 1;
+            self.has_day_numbers = self.has_day_numbers && (rows > LEARNED_ROWS || times::day_number(&text).is_some());
             if rows <= LEARNED_ROWS || dates.is_needed() {
                 dates.learn(&text);
             }
@@ -304,6 +324,15 @@ impl Logger {
         self.newest_first = earlier > later;
         if is_empty { Err("it has a header and no rows".to_owned()) } else { Ok(()) }
     }
+}
+
+/// A reading with the quality that its row has. A word that is not known makes it uncertain.
+fn with_quality(mut reading: reading::Reading, word: &str) -> reading::Reading {
+    if !word.is_empty() && reading.value.is_some() {
+        reading.quality = columns::quality(word).unwrap_or(Quality::Uncertain);
+        reading.note = (reading.quality != Quality::Good).then(|| format!("its quality in the table is {word:.40}"));
+    }
+    reading
 }
 
 /// The reading of a cell whose column has this unit.

@@ -27,7 +27,7 @@ pub(super) struct Device {
 /// What a row has.
 pub(super) enum Field<'a> {
     /// A cell of a column of values.
-    Cell { line: u64, time_ms: i64, series: &'a mut Series, unit: Option<String>, content: Content },
+    Cell { line: u64, time_ms: i64, series: &'a mut Series, unit: Option<String>, content: Content, quality: &'a str },
     /// A row of an export.
     Whole(Row),
     /// Nothing that can be read, and why.
@@ -67,7 +67,8 @@ impl Logger {
             );
         }
         let text = time_text(&self.header.columns, cells);
-        let Some(moment) = times::read(&text, self.order) else {
+        let moment = if self.has_day_numbers { times::day_number(&text) } else { times::read(&text, self.order) };
+        let Some(moment) = moment else {
             return Ok(self.is_heading(cells, &text, *begun)? || each(broken(no_time(&text))));
         };
         *begun = true;
@@ -101,7 +102,7 @@ impl Logger {
             }
         };
         if time_ms < 0 {
-            return Ok(each(broken(format!("{text} is before 1970"))));
+            return Ok(each(broken(format!("{text} is before 1970, when a history begins"))));
         }
         let content = |column: usize| match cells.check_decimals(column) {
             Err(why) if cell::is_value(&cells.text(column)) => Content::Ambiguous(why),
@@ -118,9 +119,12 @@ impl Logger {
         }
         let columns = &self.header.columns;
         let unit = columns.unit.map(|column| cells.text(column).into_owned()).filter(|unit| !unit.is_empty());
+        let quality = &columns.quality.map(|column| cells.text(column)).unwrap_or_default();
         Ok(columns.values.iter().zip(&mut device.series).all(|(value, series)| {
             let unit = unit.clone().or_else(|| value.unit.clone());
-            each(Field::Cell { line, time_ms, series, unit, content: content(value.column) })
+            let point = if series.may_be_direction { cell::compass_point(&cells.text(value.column)) } else { None };
+            let content = point.unwrap_or_else(|| content(value.column));
+            each(Field::Cell { line, time_ms, series, unit, content, quality })
         }))
     }
 
@@ -210,6 +214,17 @@ pub(super) fn has_digit(text: &str) -> bool {
 /// The time of a row. If date and time of day stand apart, the date may have a time of its own, which is midnight.
 pub(super) fn time_text<'a>(columns: &Columns, cells: &'a Cells<'_>) -> Cow<'a, str> {
     let text = |column: &usize| cells.text(*column);
+    if columns.has_date_parts {
+        let part = |at: usize, usual: &'a str| columns.times.get(at).map_or(usual.into(), text);
+        if !has_digit(&part(0, "")) {
+            return part(0, "");
+        }
+        let mut clock = part(3, "0");
+        if !clock.contains(':') {
+            clock = format!("{clock}:{}:{}", part(4, "0"), part(5, "0")).into();
+        }
+        return format!("{}/{}/{} {clock}", part(0, ""), part(1, ""), part(2, "1")).into();
+    }
     match &columns.times[..] {
         [date, clock] => {
             let (date, clock) = (text(date), text(clock));
@@ -228,6 +243,9 @@ pub(super) fn time_text<'a>(columns: &Columns, cells: &'a Cells<'_>) -> Cow<'a, 
 
 fn no_time(text: &str) -> String {
     match text.parse::<f64>() {
+        Ok(_) if times::day_number(text).is_some() => format!(
+            "{text} is neither a date nor seconds since 1970: for a spreadsheet's day numbers, say --time COLUMN"
+        ),
         Ok(_) => format!("{text} is neither a date nor seconds since 1970: write 2026-01-09 06:05:00"),
         Err(_) if times::is_date(text) => format!("{text:?} is no date in the order of the others: see --date-order"),
         Err(_) => format!("{text:?} is no date and time: write 2026-01-09 06:05:00"),

@@ -8,6 +8,8 @@ pub struct Series {
     pub channel: Channel,
     /// Its column or sensor, as the table names it.
     pub header: String,
+    /// Whether `N` and `E` are points of the compass here.
+    pub may_be_direction: bool,
     numbers: u64,
     switches: u64,
     words: u64,
@@ -19,7 +21,9 @@ pub struct Series {
 
 impl Series {
     pub fn new(channel: Channel, header: String) -> Self {
-        Self { channel, header, numbers: 0, switches: 0, words: 0, odd: None, rounded: None }
+        let name = header.to_lowercase();
+        let may_be_direction = ["wind", "dir", "bearing", "heading"].iter().any(|word| name.contains(word));
+        Self { channel, header, may_be_direction, numbers: 0, switches: 0, words: 0, odd: None, rounded: None }
     }
 
     /// Counts one more cell.

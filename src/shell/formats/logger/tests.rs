@@ -237,3 +237,35 @@ fn a_table_in_any_style_gives_the_readings_that_were_written() {
         assert_eq!(read, expected, "seed {seed}: {table}");
     }
 }
+
+#[test]
+fn times_may_be_day_numbers_or_have_a_column_for_each_part() {
+    for table in [
+        "Date,a\n45352.41666667,4.5\n",
+        "Year,Month,Day,Hour,a\n2024,3,1,10,4.5\n",
+        "Day,Month,Year,Time,a\n1,Mar,2024,10:00,4.5\n",
+    ] {
+        assert_eq!(all_of(table), ["a 01 10:00 4.5"], "{table}");
+    }
+    assert_eq!(all_of("year,month,a\n2024,3,4.5\n"), ["a 01 00:00 4.5"]);
+    assert!(told("Time,a\n45352.5,1\n", utc()).unwrap().refused[0].contains("--time COLUMN"));
+}
+
+#[test]
+fn a_zone_in_the_header_counts_unless_it_is_unclear() {
+    let of = |zone: &str| told(&format!("#,Date-Time ({zone}),a\n1,07/14/2024 03:00:00,4.5\n"), Settings::default());
+    assert_eq!(shown(&of("PDT").unwrap()), ["a 14 10:00 4.5"]);
+    assert!(["CST", "PST/PDT"].iter().all(|zone| of(zone).is_err_and(|why| why.contains("--timezone"))));
+}
+
+#[test]
+fn compass_points_further_flux_tables_and_fridge_tags_are_read() {
+    assert_eq!(all_of("time,Wind Dir,Hemisphere\n2024-03-01,NNE,N\n"), ["Wind_Dir 01 00:00 22.5°"]);
+    let flux = "#datatype,string,long,dateTime:RFC3339,double,string\n,result,table,_time,_value,_field\n\
+        ,,0,2024-03-01T10:00:00Z,4.5,temp\n\n#datatype,string,long,dateTime:RFC3339,string,long,string\n\
+        ,result,table,_time,probe,_value,_field\n,,1,2024-03-01T10:00:00Z,b,7,temp\n";
+    assert_eq!(all_of(flux), ["temp 01 10:00 4.5", "temp_b 01 10:00 7"]);
+    let report = "Device: Q-tag Fridge-tag 2\r\nConf:\r\n Temp unit: C\r\nHist:\r\n 1:\r\n  Date: 2024-03-01\r\n  \
+        Min T: -0.5, TS Min T: 05:10\r\n  Max T: +9.5, TS Max T: 16:20\r\n  Avrg T: +4.5\r\n";
+    assert_eq!(all_of(report), ["Min_T 01 05:10 -0.5°C", "Max_T 01 16:20 9.5°C", "Avrg_T 01 12:00 4.5°C"]);
+}
