@@ -79,7 +79,7 @@ fn a_gateway_that_once_took_readings_over_does_not_show_them_after_they_are_stru
     c.ok(&["cluster", "start", "--detach", "--config", &c.file()]);
     import(&c, "gw-3", &[4.0, 40.0], &[]);
     everywhere(&[4.0, 40.0]);
-    // Its keepers take its readings into their own history, which their keepers hold too.
+    // Its keepers give its readings back.
     c.ok(&["cluster", "stop"]);
     fs::remove_dir_all(c.dir("gw-3").join("data/history")).unwrap();
     c.ok(&["cluster", "start", "--detach", "--config", &c.file()]);
@@ -105,4 +105,28 @@ fn a_backup_restores_the_history_of_all_gateways_onto_empty_disks() {
     for node in ["gw-1", "gw-2", "gw-3"] {
         c.until("the past is back", || (values(&c, node, "gw-2:level", &[]) == [1.0, 2.0, 3.0]).then_some(()));
     }
+}
+
+#[test]
+fn a_write_over_a_stored_value_is_marked_and_listed() {
+    let c = Cluster::start();
+    for values in [[4.0, 13.5], [4.0, 4.5], [4.0, 4.5]] {
+        import(&c, "gw-1", &values, &[]);
+    }
+    let rows = &c.json(&["get", "level", "--since", "2020-01-01", "--node", "gw-1"])["rows"];
+    assert_eq!((&rows[0]["note"], &rows[1]["note"]), (&Value::Null, &json!("replaces the stored 13.5")));
+    let replaced = &c.json(&["history", "verify"])["replaced"];
+    assert_eq!((&replaced[0]["channel"], &replaced[0]["readings"]), (&json!("level"), &json!(1)));
+}
+
+#[test]
+fn a_rule_makes_a_channel_a_sum() {
+    let c = Cluster::start();
+    import(&c, "gw-1", &[0.1, 0.2, 0.1], &[]);
+    let file = c.dir("gw-1").with_extension("rules");
+    fs::write(&file, "[[fusion.sensor]]\nsensors = \"level\"\nkind = \"sum\"\nkeep = \"5y\"\n").unwrap();
+    c.ok(&["rules", "apply", file.to_str().unwrap()]);
+    assert_eq!(values(&c, "gw-1", "level", &["--every", "1d"]), [0.4]);
+    c.ok(&["put", "level", "0.3", "--ack", "checkpoint"]);
+    c.ok(&["checkpoint", "verify"]);
 }

@@ -78,6 +78,8 @@ pub(super) struct Index {
     segments: BTreeMap<u32, Segment>,
     /// Length of the file of headers.
     pub headers: u64,
+    /// Whether a file was deleted since somebody has last asked.
+    pub has_deleted: bool,
     pub written: Written,
     pub damage: BTreeMap<(u32, u64), Damage>,
 }
@@ -321,6 +323,7 @@ impl Index {
 
     /// Forgets the payloads of a file.
     pub fn remove_file(&mut self, file: u32) {
+        self.has_deleted = true;
         self.segments.remove(&file);
         for entry in self.blocks.values_mut() {
             entry.payload = entry.payload.filter(|(number, _)| *number != file);

@@ -32,6 +32,12 @@ impl History {
         Ok(())
     }
 
+    /// True if something was deleted since the last call.
+    #[doc(hidden)]
+    pub fn take_has_deleted(&self) -> bool {
+        std::mem::take(&mut self.index().has_deleted)
+    }
+
     /// Chooses a file, and moves the blocks out of it that a rule retains.
     fn next_to_delete(&self) -> io::Result<Option<u32>> {
         let expendable = self.index().most_expendable();

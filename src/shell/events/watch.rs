@@ -58,6 +58,7 @@ pub async fn watch(node: NodeHandle, fuser: Fuser, events: Events) {
         standing.extend(of_saving(&node, &view, now));
         standing.extend(of_sensors(&view, &rules, &rooms));
         let mut changed = new_leaders(&view, &mut leaders);
+        changed.extend(of_deletions(&node));
         if let Some(alarms) = alarms {
             let region = node.params().region.as_str();
             let before = if view.regions.len() > 1 { format!("{region}:") } else { String::new() };
@@ -73,6 +74,16 @@ pub async fn watch(node: NodeHandle, fuser: Fuser, events: Events) {
 
 fn event(level: &str, kind: &str, region: &RegionId, text: String) -> Event {
     Event { level: level.into(), kind: kind.into(), region: Some(region.to_string()), text, ..Event::default() }
+}
+
+fn of_deletions(node: &NodeHandle) -> Option<Event> {
+    if !node.history().take_has_deleted() {
+        return None;
+    }
+    let since = crate::api::rfc3339(node.history().usage().earliest?);
+    let name = &node.params().node;
+    let text = format!("the history of {name} is full and has deleted old data; it has all readings since {since}");
+    Some(Event { gateway: Some(name.to_string()), ..event("info", "history_full", &node.params().region, text) })
 }
 
 /// What people call a region.

@@ -7,11 +7,12 @@ use crate::client::Client;
 use crate::error::CliError;
 use sensorctl_core::id::Voter;
 use sensorctl_core::message::history::HistoryReturn;
-use sensorctl_shell::api::model::{Status, Tails};
+use sensorctl_core::spelling::encode;
+use sensorctl_shell::api::model::{HistoryPage, Status, Tails};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The pieces of each chain, and the gateways that have not answered if so many have not that some may be missing.
+/// The pieces of each chain, and the gateways that have not answered if some of theirs may be missing.
 pub async fn tails(client: &Client) -> Result<(Vec<HistoryReturn>, Vec<String>), CliError> {
     let status: Status = client.get("/v1/status", TIMEOUT).await?;
     let home = status.nodes.iter().find(|node| node.id == status.answered_by).map(|node| &node.region);
@@ -27,9 +28,15 @@ pub async fn tails(client: &Client) -> Result<(Vec<HistoryReturn>, Vec<String>),
             Err(_) => silent.push(node.id.clone()),
         }
     }
-    // Two others keep the readings of each gateway.
+    // Two others keep the readings of each gateway, as far as it could send them. A query tells.
     if silent.len() <= 2 && !silent.contains(&status.answered_by) {
-        silent.clear();
+        for node in std::mem::take(&mut silent) {
+            let path = format!("/v1/history?pattern={}&since=1s&limit=1", encode(&format!("{node}:**")));
+            let page = client.get::<HistoryPage>(&path, TIMEOUT).await;
+            if page.is_ok_and(|page| page.silent.contains(&node)) {
+                silent.push(node);
+            }
+        }
     }
     Ok((
         all.into_iter()

@@ -195,7 +195,7 @@ fn summary(status: &Status) -> String {
     if let Some((history, since)) = status.history.as_ref().and_then(|history| Some((history, history.since.as_ref()?)))
     {
         let full = history.full_in_days.map(|days| format!(", full {}", until_full(days))).unwrap_or_default();
-        let _ = write!(text, "\nhistory since {}, {}{full}", time::date_time(since), size(history.bytes));
+        let _ = write!(text, "\nhistory complete since {}, {}{full}", time::date_time(since), size(history.bytes));
     }
     text
 }

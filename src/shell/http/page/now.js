@@ -18,6 +18,7 @@ export function now({ overview, alarms, wanted, place }) {
       make('div', {},
         wanted.length > 0 && make('ul', { class: 'needs' }, wanted.map(need)),
         rooms(overview, alarms),
+        overview.history_missing && make('p', { class: 'soft' }, `Past readings of ${overview.history_missing.join(', ')} may be missing.`),
         overview.more_rooms > 0 && make('p', { class: 'soft' }, `and ${overview.more_rooms} more: `, make('code', {}, 'sensorctl fuse'), ' lists all'),
         overview.rooms.length === 0 && nothing(overview)),
       make('aside', {},
