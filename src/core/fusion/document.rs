@@ -265,7 +265,8 @@ impl Part {
     fn key(&self, rules: &Rules) -> GroupKey {
         let ruled = || self.rule.as_deref().and_then(|name| rules.rule_of(name)).and_then(|rule| rule.kind);
         // A leader of edition 1 does not say the kind.
-        let kind = self.kind.or_else(ruled).or_else(|| Kind::told(&self.quantity, self.unit.as_deref()));
+        let kind =
+            self.kind.or_else(ruled).map(Kind::fused).or_else(|| Kind::told(&self.quantity, self.unit.as_deref()));
         let measures = self.unit.as_deref().map(|unit| measures(unit).to_owned());
         GroupKey { quantity: self.quantity.clone(), measures, rule: self.rule.clone(), kind }
     }

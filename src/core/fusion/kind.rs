@@ -98,7 +98,7 @@ impl Measure {
         let unit = unit.and_then(units::find);
         let least_sigma = unit.and_then(|unit| unit.kelvin()).map_or(0.0, |kelvin| LEAST_KELVIN * kelvin);
         let turn = unit.and_then(|unit| unit.turn()).or_else(|| (kind == Some(Kind::Direction)).then_some(360.0));
-        Self { kind: kind.map(Kind::fused), least_sigma, turn }
+        Self { kind, least_sigma, turn }
     }
 
     pub(super) fn is_alarm(&self) -> bool {

@@ -87,7 +87,8 @@ pub(super) fn places<'a>(
 ) -> impl Iterator<Item = (GroupRef<'a>, Option<&'a GroupRule>)> {
     let unit = reading.unit.as_deref();
     let is_first = rules.params().edition == Edition::FIRST;
-    let given = if is_first { None } else { rules.sensor(region, node, channel).and_then(|rule| rule.kind) };
+    let given =
+        if is_first { None } else { rules.sensor(region, node, channel).and_then(|rule| rule.kind).map(Kind::fused) };
     let measures = move |unit: &'a str| if is_first { unit } else { measures(unit) };
     let kind = move |name: &str, unit: Option<&str>| match is_first {
         true => None,
@@ -104,7 +105,10 @@ pub(super) fn places<'a>(
             quantity: rule.quantity.as_deref().unwrap_or_else(|| quantity(channel)),
             measures: unit.map(measures),
             rule: Some(name),
-            kind: rule.kind.or_else(|| kind(rule.quantity.as_deref().unwrap_or(channel.as_str()), unit)),
+            kind: rule
+                .kind
+                .map(Kind::fused)
+                .or_else(|| kind(rule.quantity.as_deref().unwrap_or(channel.as_str()), unit)),
         };
         (group, Some(rule))
     };

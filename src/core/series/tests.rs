@@ -165,7 +165,11 @@ fn history_that_was_stored_still_opens() {
     let (new, stored_details) = (pack_rows(&table), include_str!("stored_details.txt").trim());
     assert!(has_details(&new) && !has_details(&unhex(stored[1])));
     assert_eq!(totals(&payload::unpack(&new, |_, _| true).unwrap()), totals(&table));
-    assert_eq!(hex(&new), stored_details);
+    assert_eq!(hex(&new), include_str!("stored_tallies.txt").trim());
+    assert!(has_tallies(&new) && !has_tallies(&unhex(stored_details)));
+    assert_eq!(unpack_rows(&new, |_, _| true).as_ref(), Ok(&table));
+    let mut table = table;
+    table.values_mut().flatten().for_each(|row| row.detail.as_mut().unwrap().tally = None);
     assert_eq!(unpack_rows(&unhex(stored_details), |_, _| true), Ok(table));
 }
 

@@ -19,7 +19,7 @@ pub fn to_csv(report: impl Read) -> io::Result<Vec<u8>> {
     }
     let text = String::from_utf8_lossy(&bytes);
     let mut csv = csv::Writer::from_writer(Vec::new());
-    csv.write_record(["time", "sensor", "value (°C)"])?;
+    csv.write_record(["time", "sensor", "value", "unit"])?;
     let mut date = "";
     for line in text.lines().skip(1) {
         let mut pairs = line.trim().split(", ").filter_map(|pair| pair.split_once(": "));
@@ -30,12 +30,12 @@ pub fn to_csv(report: impl Read) -> io::Result<Vec<u8>> {
             }
             Some((name @ ("Min T" | "Max T" | "Avrg T"), value)) if value.contains(|c: char| c.is_ascii_digit()) => {
                 let clock = pairs.next().map_or("12:00", |(_, clock)| clock);
-                csv.write_record([&format!("{date} {clock}"), name, value])?;
+                csv.write_record([&format!("{date} {clock}"), name, value, "°C"])?;
                 continue;
             }
             _ => {}
         }
-        csv.write_record([""; 3])?;
+        csv.write_record([""; 4])?;
     }
     csv.into_inner().map_err(csv::IntoInnerError::into_error)
 }
