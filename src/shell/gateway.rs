@@ -1,5 +1,6 @@
 //! A gateway: one node with its store, ports, sources and API, as a process or as one of many in a process.
 
+use std::io::ErrorKind;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -29,6 +30,7 @@ use crate::sensors::Positions;
 use crate::status::health::{Health, SourcesStatus};
 use crate::status::reasons;
 use crate::status::troubles::Troubles;
+use crate::text::chain;
 use crate::{events, new_regions, ports, rekey};
 use sensorctl_core::effect::StopReason;
 use sensorctl_core::id::Voter;
@@ -70,6 +72,18 @@ pub enum StartError {
     Seed { dir: PathBuf, source: std::io::Error },
 }
 
+impl StartError {
+    /// Whether the disk has failed, and not the person who starts the gateway.
+    fn is_disk_failure(&self) -> bool {
+        match self {
+            Self::Open(OpenError::Io { source, .. }) => {
+                !matches!(source.kind(), ErrorKind::PermissionDenied | ErrorKind::NotFound | ErrorKind::NotADirectory)
+            }
+            other => matches!(other, Self::Open(OpenError::Store { .. })),
+        }
+    }
+}
+
 /// What the gateways of one process have in common.
 pub struct SharedProcess {
     /// Links those of its nodes that are on it; others are linked over TCP.
@@ -98,6 +112,8 @@ pub struct Gateway {
     intake: Intake,
     tasks: Arc<Tasks>,
     task: JoinHandle<Result<StopReason, StopError>>,
+    /// What that task has returned, so that [`Gateway::run`] may be cancelled and called again.
+    outcome: Option<Result<StopReason, StopError>>,
     stop: CancellationToken,
     /// The port of its API, which is open as long as this.
     port: Option<OwnedFd>,
@@ -118,7 +134,17 @@ impl Gateway {
     ///
     /// The future is boxed so that it is compiled here, and not again in each crate that awaits it.
     pub fn start_in(config: NodeConfig, host: Host<'_>) -> BoxFuture<'_, Result<Self, StartError>> {
-        Box::pin(Self::open(config, host))
+        Box::pin(async move {
+            let notifier = Notifier::new(config.sends.clone(), Names::of(&config.params), None);
+            let name = config.params.node.clone();
+            let dir = config.data_dir.clone();
+            let started = Self::open(config, host).await;
+            if let Some(why) = started.as_ref().err().filter(|error| error.is_disk_failure()).map(|error| chain(error))
+            {
+                notifier.notify_stop(name.as_str(), &why, dir.as_deref()).await;
+            }
+            started
+        })
     }
 
     async fn open(mut config: NodeConfig, host: Host<'_>) -> Result<Self, StartError> {
@@ -177,7 +203,7 @@ impl Gateway {
         let settings = config.clone();
         let scheme = if closed.api { "https" } else { "http" };
         let page = config.params.api.as_ref().map(|api| format!("{scheme}://{api}/"));
-        let receivers = Receivers::new(Notifier::new(config.sends, Names::of(&config.params), page.clone()));
+        let receivers = Receivers::new(Notifier::of(&config, page, keyring.identity()));
         let (node, task) = runner::start(Start {
             params: config.params,
             clock,
@@ -204,7 +230,6 @@ impl Gateway {
             fuser: fuser.clone(),
             troubles: troubles.clone(),
             receivers,
-            page,
             admission,
             positions,
             sensed: out,
@@ -246,7 +271,18 @@ impl Gateway {
             stopped.run_until_cancelled(running.run(sensed)).await;
             owned.stop().await;
         });
-        Ok(Self { node, set_aside: set_aside.map(|(path, _)| path), intake, tasks, task, stop, port, door, serving })
+        Ok(Self {
+            node,
+            set_aside: set_aside.map(|(path, _)| path),
+            intake,
+            tasks,
+            task,
+            outcome: None,
+            stop,
+            port,
+            door,
+            serving,
+        })
     }
 
     /// Reads its file again in the background, and logs the outcome.
@@ -290,10 +326,16 @@ impl Gateway {
     /// # Errors
     /// [`StopError`] if it had to.
     pub async fn run(&mut self) -> Result<StopReason, StopError> {
-        let outcome = (&mut self.task).await;
+        if self.outcome.is_none() {
+            self.outcome = Some((&mut self.task).await.unwrap_or(Ok(StopReason::Left)));
+        }
         self.stop.cancel();
+        if let Some(Err(error)) = &self.outcome {
+            let why = chain(error);
+            self.tasks.notifier().notify_stop(self.node.params().node.as_str(), &why, self.node.storage().dir()).await;
+        }
         self.intake.save_learned().await;
-        outcome.unwrap_or(Ok(StopReason::Left))
+        self.outcome.take().unwrap_or(Ok(StopReason::Left))
     }
 
     /// Stops, and waits until its data directory is free: its tasks hold the store until they notice the end.

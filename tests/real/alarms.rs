@@ -7,7 +7,7 @@ use std::thread;
 
 use serde_json::{Value, json};
 
-use crate::alone::Alone;
+use crate::alone::{Alone, ask};
 use crate::harness::Cluster;
 
 /// Takes messages on a port of its own for as long as the test runs.
@@ -103,6 +103,27 @@ fn without_a_majority_somebody_is_told_all_the_same_and_again_when_all_agree() {
     assert_eq!(told("one gateway tells alone", 1), [json!("ringing"), json!(true), Value::Null]);
     c.ok(&["cluster", "restart", "gw-2"]);
     assert_eq!(told("two agree on it", 2), [json!("ringing"), Value::Null, json!(1)]);
+}
+
+#[test]
+fn a_link_acknowledges_its_alarm_at_any_gateway_and_opening_it_does_not() {
+    let (url, heard) = webhook();
+    let c = watched_with(&url, "[defaults.node]\npublic_url = 'https://sensors.example.org'\n");
+    c.ok(&["put", "cold/temp", "6.5", "--node", "gw-1"]);
+    let link = c.until("a link is sent", || {
+        heard.lock().unwrap().iter().find_map(|it| it["acknowledge"].as_str().map(str::to_owned))
+    });
+    let path = link.strip_prefix("https://sensors.example.org").unwrap();
+    let answers = |api: &str, method: &str, path: &str, status| {
+        c.until("the link answers", || ask(api, method, path, &[], "").filter(|answer| answer.0 == status)).1
+    };
+    for api in &c.apis {
+        assert!(answers(api, "GET", path, 200).contains("<button>"));
+        answers(api, "POST", &path.replace("main.1.", "main.2."), 404);
+    }
+    c.fails(3, &["alarms"]);
+    assert!(answers(&c.apis[2], "POST", path, 200).contains("Acknowledged"));
+    c.until("it was seen", || c.run(&["alarms"]).status.success().then_some(()));
 }
 
 #[test]

@@ -8,25 +8,25 @@ use crate::alarms::services::line;
 use crate::config::SendConfig;
 use crate::config::receivers::Service;
 
-/// The places of the next messages. `failures` says how often one was refused before.
+/// Sorts the waiting messages, the next one first. `failures` says how often one was refused before.
 ///
 /// Urgent ones go first, and then those of rules with few messages, so that a storm does not hold back a single alarm. One that
 /// was refused goes last. The node lets only one message about a thing wait at a time, so their order is free.
-pub(super) fn next(send: &SendConfig, waiting: &[&Message], failures: impl Fn(&Message) -> u32) -> Vec<usize> {
-    let mut of_rule: BTreeMap<&str, usize> = BTreeMap::new();
-    waiting.iter().for_each(|message| *of_rule.entry(&message.rule).or_default() += 1);
-    let mut places: Vec<usize> = (0..waiting.len()).collect();
-    places.sort_by_key(|at| {
-        (failures(waiting[*at]), Reverse(waiting[*at].severity), of_rule[waiting[*at].rule.as_str()])
+pub(super) fn sort<T>(waiting: &mut [(Message, T)], failures: impl Fn(&Message) -> u32) {
+    let mut of_rule: BTreeMap<String, usize> = BTreeMap::new();
+    waiting.iter().for_each(|(message, _)| *of_rule.entry(message.rule.clone()).or_default() += 1);
+    waiting.sort_by_cached_key(|(message, _)| (failures(message), Reverse(message.severity), of_rule[&message.rule]));
+}
+
+/// How many of these messages go into one request: at least one, unless there is none.
+pub(super) fn count_fitting<'a>(send: &SendConfig, mut waiting: impl Iterator<Item = &'a Message>) -> usize {
+    let Some(first) = waiting.next() else { return 0 };
+    let mut bytes = line(send.kind, first).len();
+    let further = waiting.take_while(|message| {
+        bytes += 1 + line(send.kind, message).len();
+        bytes <= bytes_max(send) && (send.body_resolved.is_empty() || message.kind == first.kind)
     });
-    let mut bytes = 0;
-    let fitting = places.iter().take_while(|at| {
-        bytes += line(send.kind, waiting[**at]).len() + 1;
-        bytes <= bytes_max(send)
-    });
-    let count = fitting.count().max(1);
-    places.truncate(count);
-    places
+    1 + further.count()
 }
 
 /// Whether a receiver takes several messages as one.
@@ -43,6 +43,7 @@ fn bytes_max(send: &SendConfig) -> usize {
         Some(Service::Ntfy | Service::Slack | Service::Telegram | Service::Teams) => 4000,
         Some(Service::Email) => 100_000,
         None if send.bundle => 20_000,
-        None => 0,
+        Some(Service::Alertmanager) => 20_000,
+        Some(Service::PagerDuty) | None => 0,
     }
 }

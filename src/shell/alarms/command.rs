@@ -1,19 +1,21 @@
 //! Gives a message to a program.
 
 use std::process::Stdio;
+use std::time::Duration;
 
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::process::Command;
 use tokio::time::timeout;
 
-use crate::alarms::TIMEOUT;
 use crate::alarms::message::one_line;
 
 /// Bytes at the end of a program's standard error that are repeated.
 const SHOWN_MAX: usize = 200;
+/// How long those are waited for after the program has ended.
+const STDERR_WAIT: Duration = Duration::from_secs(3);
 
 /// Gives a program the message on its standard input, and waits until it has ended well.
-pub(super) async fn run(program: &str, args: &[String], body: &str) -> Result<(), String> {
+pub(super) async fn run(program: &str, args: &[String], body: &str, limit: Duration) -> Result<(), String> {
     let mut command = Command::new(program);
     command.args(args).stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped()).kill_on_drop(true);
     let mut child = command.spawn().map_err(|error| format!("{program} cannot be started: {error}"))?;
@@ -36,12 +38,15 @@ pub(super) async fn run(program: &str, args: &[String], body: &str) -> Result<()
             });
         }
     });
-    match timeout(TIMEOUT, ended).await {
-        Err(_) => Err(format!("{program} took longer than {} s", TIMEOUT.as_secs())),
+    match timeout(limit, ended).await {
+        Err(_) => Err(format!(
+            "{program} took longer than {} s; raise `timeout` of the [[send]] if it needs more",
+            limit.as_secs()
+        )),
         Ok(Err(error)) => Err(error.to_string()),
         Ok(Ok(status)) if status.success() => Ok(()),
         Ok(Ok(status)) => {
-            let _ = timeout(TIMEOUT / 10, async { while said.changed().await.is_ok() {} }).await;
+            let _ = timeout(STDERR_WAIT, async { while said.changed().await.is_ok() {} }).await;
             let said = one_line(String::from_utf8_lossy(&said.borrow()).trim());
             Err(format!("{program} ended with {status}{}{said}", if said.is_empty() { "" } else { ": " }))
         }

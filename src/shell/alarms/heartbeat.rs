@@ -1,6 +1,7 @@
 //! Requests to an outside watcher, which raises an alarm of its own when they stop.
 //!
-//! They are sent only while alarms can be agreed on: the region has a leader and a recent checkpoint.
+//! They are sent only while alarms work: the region has a leader and a recent checkpoint, and no firing alarm of any region
+//! waits in vain for a receiver.
 
 use std::time::Duration;
 
@@ -17,18 +18,13 @@ const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 /// A checkpoint may be this much later than its interval says.
 const GRACE: Duration = Duration::from_secs(30);
 
-/// Runs until the node stops. `report` gets the watcher's name and the outcome of each request.
-pub(super) async fn run(
-    node: NodeHandle,
-    send: SendConfig,
-    every: Duration,
-    report: impl Fn(&str, Result<(), String>),
-) {
+/// Runs until the node stops. `report` gets the outcome of each request.
+pub(super) async fn run(node: NodeHandle, send: SendConfig, every: Duration, report: impl Fn(Result<(), String>)) {
     let (client, mut due) = (WebClient::default(), Instant::now());
     while let Ok(is_working) = node.inspect(is_working).await {
         if is_working && due <= Instant::now() {
             due = Instant::now() + every;
-            report(&send.name, client.get(&send).await.map_err(|refusal| refusal.why));
+            report(client.get(&send).await.map_err(|refusal| refusal.why));
         }
         sleep(LOOK_INTERVAL).await;
     }
@@ -39,5 +35,5 @@ fn is_working(node: &Node, now: Now) -> bool {
     let oldest = now.wall - (node.params().consensus.checkpoint_interval + GRACE);
     let is_recent = group.committed().is_some_and(|newest| newest.header().taken_at.time.wall() > oldest);
     // Observers hear of a leader by its checkpoints alone.
-    is_recent && (group.leader().is_some() || !group.is_voter())
+    is_recent && (group.leader().is_some() || !group.is_voter()) && !node.has_undelivered_alarm(now.wall)
 }

@@ -1,44 +1,153 @@
-//! Sends messages as e-mail.
+//! Sends messages as e-mail, to each address in a transaction of its own.
+//!
+//! Invariant: an address that is refused keeps the mail from no other, and makes no other get it twice.
 
-use lettre::message::header::ContentType;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use lettre::address::Envelope;
+use lettre::message::{Mailbox, SinglePart};
 use lettre::transport::smtp::authentication::Credentials;
 use lettre::transport::smtp::client::{Certificate, CertificateStore, Tls, TlsParameters};
+use lettre::transport::smtp::extension::ClientId;
 use lettre::{SmtpTransport, Transport as _};
 use reqwest::Url;
+use tokio::sync::Mutex;
+use tokio::time::Instant;
 
-use crate::alarms::TIMEOUT;
 use crate::alarms::message::{Message, one_line};
+use crate::alarms::services::{and_more, line};
 use crate::config::SendConfig;
 use crate::config::receivers::read_secret;
 use crate::tls::ca_file;
-use sensorctl_runtime::task;
+use sensorctl_runtime::{entropy, task};
 
-/// Sends one mail with these messages.
-///
-/// # Errors
-/// Why the server did not take it.
-pub(super) async fn send(send: &SendConfig, messages: &[&Message]) -> Result<(), String> {
-    let (mail, send) = (mail(send, messages)?, send.clone());
-    let sending = task::spawn_blocking(move || {
-        let sent = transport(&send)?.send(&mail);
-        sent.map(drop).map_err(|error| one_line(&format!("the mail server {}: {error}", send.server)))
-    });
-    sending.await.map_err(|error| error.to_string())?
+/// Once another address has a message, one that is refused for now is tried this long, which outlasts greylisting. The end of
+/// the alarm waits meanwhile.
+const DEFERRED_MAX: Duration = Duration::from_secs(15 * 60);
+/// Replies that are about the server or the login, and not about an address (RFC 5321, 4.2.3; RFC 4954, 6).
+const SERVER_REPLIES: [&str; 5] = ["421", "454", "530", "534", "535"];
+
+/// The mail of one receiver.
+#[derive(Default)]
+pub(super) struct Mailer(Mutex<Progress>);
+
+#[derive(Default)]
+struct Progress {
+    /// The messages that some addresses have and others lack: since when, and who has them.
+    partial: BTreeMap<String, (Instant, BTreeSet<String>)>,
+    /// The addresses whose last mail was refused, and why.
+    refused: BTreeMap<String, String>,
 }
 
-fn mail(send: &SendConfig, messages: &[&Message]) -> Result<lettre::Message, String> {
-    let address = |text: &String| text.parse().map_err(|error| format!("{text:?} is no e-mail address: {error}"));
-    let subject = match messages.len() {
-        1 => messages[0].text.clone(),
-        count => format!("{} (and {} more)", messages[0].text, count - 1),
-    };
-    let mut mail = lettre::Message::builder().from(address(&send.from)?).subject(subject).message_id(None);
-    for to in &send.to {
-        mail = mail.to(address(to)?);
+enum Failure {
+    /// No address would get the mail.
+    Server(String),
+    Address {
+        why: String,
+        is_permanent: bool,
+    },
+}
+
+impl Mailer {
+    /// Sends each address one mail with those of the messages that it lacks.
+    ///
+    /// # Errors
+    /// If nobody has them, or an address is worth another attempt.
+    pub async fn send(&self, send: &SendConfig, messages: &[&Message]) -> Result<(), String> {
+        let Progress { partial, refused } = &mut *self.0.lock().await;
+        partial.retain(|_, (since, _)| since.elapsed() < 4 * DEFERRED_MAX);
+        let mut is_deferred = false;
+        for to in &send.to {
+            let lacks =
+                |message: &&Message| partial.get(&message.identity()).is_none_or(|(_, done)| !done.contains(to));
+            let lacking: Vec<&Message> = messages.iter().copied().filter(lacks).collect();
+            if lacking.is_empty() {
+                continue;
+            }
+            match submit(send, mail(send, to, &lacking)?).await {
+                Ok(()) => {
+                    refused.remove(to);
+                    for message in lacking {
+                        partial
+                            .entry(message.identity())
+                            .or_insert((Instant::now(), BTreeSet::new()))
+                            .1
+                            .insert(to.clone());
+                    }
+                }
+                Err(Failure::Server(why)) => return Err(why),
+                Err(Failure::Address { why, is_permanent }) => {
+                    is_deferred |= !is_permanent;
+                    refused.insert(to.clone(), why);
+                }
+            }
+        }
+        let ages: Option<Vec<Duration>> =
+            messages.iter().map(|it| Some(partial.get(&it.identity())?.0.elapsed())).collect();
+        if ages.is_none_or(|ages| is_deferred && ages.iter().all(|age| *age < DEFERRED_MAX)) {
+            return Err(describe(refused));
+        }
+        for message in messages {
+            partial.remove(&message.identity());
+        }
+        Ok(())
     }
-    let lines = messages.iter().map(|message| message.text.as_str()).chain(messages[0].fields["page"].as_str());
-    let body: String = lines.flat_map(|line| [line, "\n"]).collect();
-    mail.header(ContentType::TEXT_PLAIN).body(body).map_err(|error| error.to_string())
+
+    /// Checks that all addresses got their last mail.
+    ///
+    /// # Errors
+    /// Those that did not, and why.
+    pub async fn check_addresses(&self) -> Result<(), String> {
+        let refused = &self.0.lock().await.refused;
+        if refused.is_empty() { Ok(()) } else { Err(describe(refused)) }
+    }
+}
+
+fn describe(refused: &BTreeMap<String, String>) -> String {
+    refused.iter().map(|(to, why)| format!("{to}: {why}")).collect::<Vec<_>>().join("; ")
+}
+
+async fn submit(send: &SendConfig, mail: lettre::Message) -> Result<(), Failure> {
+    let send = send.clone();
+    let sending = task::spawn_blocking(move || {
+        let Err(error) = transport(&send).map_err(Failure::Server)?.send(&mail) else { return Ok(()) };
+        let why = one_line(&format!("the mail server {}: {error}", send.server));
+        if error.status().is_none_or(|code| SERVER_REPLIES.contains(&code.to_string().as_str())) {
+            return Err(Failure::Server(why));
+        }
+        Err(Failure::Address { why, is_permanent: error.is_permanent() })
+    });
+    sending.await.map_err(|error| Failure::Server(error.to_string()))?
+}
+
+/// The mail for one address. Its header names all, so that people see who else knows.
+fn mail(send: &SendConfig, to: &str, messages: &[&Message]) -> Result<lettre::Message, String> {
+    let from = mailbox(&send.from)?;
+    let envelope =
+        Envelope::new(Some(from.email.clone()), vec![mailbox(to)?.email]).map_err(|error| error.to_string())?;
+    let id = format!("<{:032x}@{}>", entropy::bits(), own_domain(send)?);
+    let subject = and_more(&messages[0].text, messages);
+    let mut mail = lettre::Message::builder().envelope(envelope).from(from).subject(subject).message_id(Some(id));
+    for to in &send.to {
+        mail = mail.to(mailbox(to)?);
+    }
+    let mut lines: Vec<String> = messages.iter().map(|message| line(send.kind, message)).collect();
+    if messages[0].link.is_none() {
+        lines.extend(messages[0].fields["page"].as_str().map(str::to_owned));
+    }
+    mail.singlepart(SinglePart::plain(lines.join("\n"))).map_err(|error| error.to_string())
+}
+
+fn mailbox(text: &str) -> Result<Mailbox, String> {
+    text.parse().map_err(|error| format!("{text:?} is no e-mail address: {error}"))
+}
+
+/// The sender's domain in ASCII, for the greeting and the `Message-ID`. A gateway seldom has a name that others can resolve.
+fn own_domain(send: &SendConfig) -> Result<String, String> {
+    let address = mailbox(&send.from)?.email;
+    let url = format!("http://{}", address.domain()).parse::<Url>().ok();
+    Ok(url.as_ref().and_then(Url::domain).unwrap_or(address.domain()).to_owned())
 }
 
 fn transport(send: &SendConfig) -> Result<SmtpTransport, String> {
@@ -54,7 +163,7 @@ fn transport(send: &SendConfig) -> Result<SmtpTransport, String> {
     if !send.user.is_empty() {
         builder = builder.credentials(Credentials::new(send.user.clone(), read_secret(&send.password_file)?));
     }
-    Ok(builder.timeout(Some(TIMEOUT)).build())
+    Ok(builder.hello_name(ClientId::Domain(own_domain(send)?)).timeout(Some(send.attempt_timeout())).build())
 }
 
 /// Trusts the authorities of a file, or without one those of this machine.

@@ -1,5 +1,7 @@
 //! What a message about an alarm says: its fields, and all of it in a sentence.
 
+use jiff::Timestamp;
+use jiff::tz::TimeZone;
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -9,6 +11,8 @@ use sensorctl_core::alarm::about::{About, Cause, Sight};
 use sensorctl_core::alarm::judge::{Alarm, Ending, State};
 use sensorctl_core::alarm::post::Notification;
 use sensorctl_core::alarm::rule::Severity;
+use sensorctl_core::id::Hash;
+use sensorctl_core::time::Wall;
 
 const SCHEMA: &str = "sensorctl/alarm/v1";
 
@@ -17,11 +21,43 @@ const SCHEMA: &str = "sensorctl/alarm/v1";
 pub(super) struct Message {
     /// The sentence: one line of plain text.
     pub text: String,
+    pub title: String,
+    /// When it happened, for people.
+    pub when: String,
+    /// Where people acknowledge it, or else the page, if that has a public address.
+    pub link: Option<String>,
+    /// The same for all messages about one rule and subject.
+    pub key: String,
     pub rule: String,
     pub severity: Severity,
-    pub is_over: bool,
+    pub kind: Kind,
     /// What plain webhooks and commands get.
     pub fields: Value,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Kind {
+    Firing,
+    /// The end of an alarm.
+    Resolved,
+    /// No end follows: an excursion in the past, a gateway that stops, or a test.
+    Single,
+}
+
+/// What a message needs of the gateway that sends it, and of its receiver.
+pub(super) struct Context<'a> {
+    pub names: Names,
+    pub page: Option<&'a str>,
+    /// The page, if people reach it from anywhere.
+    pub public_page: Option<&'a str>,
+    pub zone: TimeZone,
+}
+
+impl Context<'_> {
+    fn clock(&self, time: Wall) -> String {
+        let time = i64::try_from(time.as_millis()).ok().and_then(|millis| Timestamp::from_millisecond(millis).ok());
+        time.unwrap_or_default().to_zoned(self.zone.clone()).strftime("%Y-%m-%d %H:%M %Z").to_string()
+    }
 }
 
 /// Fields are added and never taken away.
@@ -43,6 +79,9 @@ struct Fields<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     ended: Option<Ending>,
     text: &'a str,
+    title: &'a str,
+    key: &'a str,
+    cluster: &'a str,
     region: &'a str,
     /// What people call the region, and the group.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -60,16 +99,34 @@ struct Fields<'a> {
     rang: Option<String>,
     over: Option<String>,
     page: Option<&'a str>,
+    /// When this message became due.
+    time: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    detail: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    acknowledge: Option<&'a str>,
 }
 
 impl Message {
-    pub fn of(notification: &Notification, names: &Names, page: Option<&str>) -> Self {
+    /// `acknowledge` is the link that does so.
+    pub fn of(notification: &Notification, context: &Context<'_>, acknowledge: Option<&str>) -> Self {
+        let names = &context.names;
         let (alarm, sight) = (&notification.alarm, &notification.alarm.sight);
         let id = (!notification.id.is_empty()).then_some(notification.id.as_str());
         let region = notification.region.as_ref().map_or(names.own_region(), |region| region.as_str());
         let text = sentence(&notification.id, region, alarm, names);
         let text = if notification.unconfirmed { format!("unconfirmed: {text}") } else { text };
         let severity = alarm.severity.unwrap_or_default();
+        let (kind, prefix) = match (alarm.state, alarm.ended) {
+            (State::Over, None) => (Kind::Resolved, "Over: "),
+            (State::Over, Some(Ending::Past)) => (Kind::Single, "In the past: "),
+            (State::Over, Some(_)) => (Kind::Resolved, "Ended: "),
+            _ => (Kind::Firing, ""),
+        };
+        let title = one_line(&format!("{prefix}{}, {}", alarm.rule, names.place(region, &alarm.about)));
+        let occasion = (kind == Kind::Single).then_some(alarm.since);
+        let key = key_of(&json!([names.cluster(), region, alarm.rule, alarm.about.to_string(), occasion]));
+        let time = if alarm.news <= 1 { alarm.rang } else { alarm.news_at };
         let fields = Fields {
             schema: SCHEMA,
             id,
@@ -81,6 +138,9 @@ impl Message {
             severity,
             ended: alarm.ended,
             text: &text,
+            title: &title,
+            key: &key,
+            cluster: names.cluster(),
             region,
             region_label: names.region(region),
             label: names.group(region, &alarm.about),
@@ -93,22 +153,81 @@ impl Message {
             since: rfc3339(alarm.since),
             rang: alarm.rang.map(rfc3339),
             over: alarm.over.map(rfc3339),
-            page,
+            page: context.page,
+            time: rfc3339(alarm.over.or(time).unwrap_or(alarm.since)),
+            detail: sight.detail.as_deref().map(one_line),
+            acknowledge,
         };
         let fields = serde_json::to_value(fields).expect("a message is JSON");
-        Self { text, rule: alarm.rule.clone(), severity, is_over: alarm.state == State::Over, fields }
+        let when = match alarm.over {
+            Some(over) => format!("{} to {}", context.clock(alarm.since), context.clock(over)),
+            None => format!("since {}", context.clock(alarm.since)),
+        };
+        let link = acknowledge.or(context.public_page).map(str::to_owned);
+        Self { text, title, when, link, key, rule: alarm.rule.clone(), severity, kind, fields }
     }
 
     /// A message that shows whether a receiver works. Its state is neither `ringing` nor `over`.
-    pub fn test(receiver: &str, gateway: &str, region: &str, page: Option<&str>) -> Self {
-        let text = one_line(&format!("test: {gateway} can send alarms to {receiver}"));
-        let severity = Severity::default();
-        let fields = json!({
-            "schema": SCHEMA, "id": null, "number": null, "message": 1, "name": "test", "state": "test",
-            "severity": severity, "text": text, "region": region, "gateway": gateway, "page": page,
-        });
-        Self { text, rule: "test".into(), severity, is_over: false, fields }
+    pub fn test(receiver: &str, gateway: &str, context: &Context<'_>) -> Self {
+        let text = format!("test: {gateway} can send alarms to {receiver}");
+        Self::of_gateway("test", "test", Severity::default(), &text, gateway, context)
     }
+
+    /// The last message of a gateway that cannot go on.
+    pub fn stop(why: &str, gateway: &str, context: &Context<'_>) -> Self {
+        let text = format!("gateway {gateway} has to stop, and sends no alarms until it runs again: {why}");
+        let mut message = Self::of_gateway("gateway stops", "ringing", Severity::Critical, &text, gateway, context);
+        message.fields["cause"] = json!(Cause::Unhealthy);
+        message.fields["detail"] = one_line(why).into();
+        message
+    }
+
+    fn of_gateway(
+        name: &str,
+        state: &str,
+        severity: Severity,
+        text: &str,
+        gateway: &str,
+        context: &Context<'_>,
+    ) -> Self {
+        let now = Wall::from_millis(Timestamp::now().as_millisecond().unsigned_abs());
+        let time = rfc3339(now);
+        let text = one_line(text);
+        let title = format!("{name}, {gateway}");
+        let key = key_of(&json!([context.names.cluster(), gateway, name]));
+        let fields = json!({
+            "schema": SCHEMA, "id": null, "number": null, "message": 1, "name": name, "state": state, "severity": severity,
+            "text": text, "title": title, "key": key, "cluster": context.names.cluster(), "gateway": gateway,
+            "region": context.names.own_region(), "cause": null, "value": null, "sigma": null, "unit": null, "limit": null,
+            "since": time, "rang": time, "over": null, "time": time, "page": context.page,
+        });
+        let link = context.public_page.map(str::to_owned);
+        Self {
+            text,
+            title,
+            when: context.clock(now),
+            link,
+            key,
+            rule: name.to_owned(),
+            severity,
+            kind: Kind::Single,
+            fields,
+        }
+    }
+
+    /// The same for each attempt to send it, although its value may change.
+    pub fn identity(&self) -> String {
+        format!("{} {} {}", self.key, self.fields["rang"], self.fields["message"])
+    }
+
+    /// What its link is for.
+    pub fn link_label(&self) -> &'static str {
+        if self.fields["acknowledge"].is_string() { "Acknowledge" } else { "Page" }
+    }
+}
+
+fn key_of(parts: &Value) -> String {
+    Hash::of(parts.to_string().as_bytes()).to_string().chars().take(32).collect()
 }
 
 /// `alarm 17 rings: cold store too warm, hamburg cold-store temp, 5.31 °C above 5`.
@@ -120,6 +239,8 @@ pub fn sentence(id: &str, region: &str, alarm: &Alarm, names: &Names) -> String 
         (State::Over, Some(Ending::RuleRemoved)) => {
             ("is no longer watched, since its rule was removed".to_owned(), "last ")
         }
+        (State::Over, Some(Ending::Replaced)) => ("is replaced by one with a value".to_owned(), "last "),
+        (State::Over, Some(Ending::Past)) => (format!("is about the past{severity}"), ""),
         (State::Over, Some(_)) => ("is no longer watched, since its subject is gone".to_owned(), "last "),
         _ => (format!("rings{severity}"), ""),
     };
@@ -130,12 +251,14 @@ pub fn sentence(id: &str, region: &str, alarm: &Alarm, names: &Names) -> String 
 /// What is known: `5.31 °C above 5`.
 fn because(sight: &Sight) -> Option<String> {
     // Devices choose units, and a plain webhook may lead to a chat that reads `<…>` as a mention or a link.
-    let unit =
-        sight.unit.iter().map(|unit| format!(" {}", unit.replace('<', "‹").replace('>', "›"))).collect::<String>();
+    let plain = |text: &str| text.replace('<', "‹").replace('>', "›");
+    let unit = sight.unit.as_deref().map(|unit| format!(" {}", plain(unit))).unwrap_or_default();
     let value = sight.value.map(|value| format!("{}{unit}", number(value, sight.limit)));
     let limit = sight.limit.map(|limit| format!(" {limit}")).unwrap_or_default();
     let cause = sight.cause.map(|cause| format!("{}{limit}", cause.as_str()));
-    value.into_iter().chain(cause).reduce(|value, cause| format!("{value} {cause}"))
+    let cause = cause.or_else(|| sight.limit.map(|limit| format!("(limit {limit})")));
+    let detail = sight.detail.as_deref().map(|detail| format!("({})", plain(detail)));
+    value.into_iter().chain(cause).chain(detail).reduce(|first, next| format!("{first} {next}"))
 }
 
 /// A value with three decimals or three digits, and with more if it would not stay on its side of the limit.

@@ -6,11 +6,14 @@ mod bundle;
 mod command;
 mod heartbeat;
 mod hours;
+mod incidents;
+pub(crate) mod links;
 mod mail;
 mod message;
 mod names;
 mod queue;
 mod services;
+mod stop;
 #[cfg(test)]
 mod tests;
 mod web;
@@ -19,21 +22,28 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use jiff::tz::TimeZone;
+use tokio::task::JoinHandle;
 use tracing::{info, warn};
 
-use crate::config::SendConfig;
+use crate::config::{NodeConfig, SendConfig};
+use sensorctl_core::alarm::judge::State;
 use sensorctl_core::alarm::post::Notification;
+use sensorctl_core::id::RegionId;
+use sensorctl_runtime::access::Identity;
 use sensorctl_runtime::runner::{LiveRules, NodeHandle, Notify};
 use sensorctl_runtime::task;
 
-use message::Message;
+use links::{LinkSigner, LinkedAlarm};
+use message::{Context, Kind, Message};
 use queue::Receiver;
 
 pub use message::sentence;
 pub use names::Names;
 
-/// How long one attempt may take.
-const TIMEOUT: Duration = Duration::from_secs(30);
+/// The names of what a notifier reports begin with one of these.
+const WATCHER: &str = "the heartbeat watcher";
+const RECEIVER: &str = "the receiver";
 
 /// Why a receiver did not take a message.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -61,33 +71,79 @@ struct Shared {
     /// The rules in effect, for the labels of groups.
     rules: OnceLock<LiveRules>,
     page: Option<String>,
+    /// The public address of the page, and who signs links to it.
+    public: Option<(String, LinkSigner)>,
+    report: OnceLock<Box<Report>>,
 }
+
+/// Takes the name of something that the node does not supervise, and whether it could be reached.
+type Report = dyn Fn(&str, Result<(), String>) + Send + Sync;
 
 impl Notifier {
     /// For a gateway whose page people find at `page`.
     pub fn new(receivers: Vec<SendConfig>, names: Names, page: Option<String>) -> Self {
         let receivers = receivers.into_iter().map(Receiver::new).collect();
-        Self(Arc::new(Shared { receivers, names, rules: OnceLock::new(), page }))
+        Self(Arc::new(Shared { receivers, names, page, ..Shared::default() }))
     }
 
-    /// Follows a node until it stops: takes labels from its rules, tells it the hours of receivers, and sends heartbeats.
-    /// `on_heartbeat` gets the name of the watcher and the outcome of each.
+    /// Like [`Notifier::new`]. Messages get links if the configuration has a public address, signed by `identity`.
+    pub(crate) fn of(config: &NodeConfig, page: Option<String>, identity: &Identity) -> Self {
+        let receivers = config.sends.iter().cloned().map(Receiver::new).collect();
+        let public = config.public_url.clone().map(|url| (url, LinkSigner::new(identity)));
+        Self(Arc::new(Shared { receivers, names: Names::of(&config.params), page, public, ..Shared::default() }))
+    }
+
+    /// The same gateway's notifier for other receivers.
+    pub(crate) fn with_receivers(&self, receivers: &[SendConfig]) -> Self {
+        let Shared { names, page, public, .. } = &*self.0;
+        let receivers = receivers.iter().cloned().map(Receiver::new).collect();
+        Self(Arc::new(Shared {
+            receivers,
+            names: names.clone(),
+            page: page.clone(),
+            public: public.clone(),
+            ..Shared::default()
+        }))
+    }
+
+    /// Follows a node until it stops: takes labels from its rules, tells it the hours of receivers, and sends heartbeats and
+    /// regular test messages. `report` gets their outcomes, and those of single mail addresses.
     pub(crate) fn follow(
         &self,
         node: &NodeHandle,
-        on_heartbeat: impl Fn(&str, Result<(), String>) + Clone + Send + Sync + 'static,
-    ) -> Vec<tokio::task::JoinHandle<()>> {
-        let mut tasks = Vec::new();
+        report: impl Fn(&str, Result<(), String>) + Send + Sync + 'static,
+    ) -> Vec<JoinHandle<()>> {
         self.0.rules.get_or_init(|| node.rules().clone());
+        self.0.report.get_or_init(|| Box::new(report));
+        let mut tasks = Vec::new();
         let sends = || self.0.receivers.iter().map(|receiver| &receiver.send);
         let limited: Vec<_> = sends().filter_map(|send| Some((send.name.clone(), send.active_hours()?))).collect();
         if !limited.is_empty() {
             tasks.push(task::spawn(hours::follow(node.clone(), limited)));
         }
-        for (send, every) in sends().filter_map(|send| Some((send, send.heartbeat?))) {
-            tasks.push(task::spawn(heartbeat::run(node.clone(), send.clone(), every.0, on_heartbeat.clone())));
+        for send in sends() {
+            let notifier = self.clone();
+            let node = node.clone();
+            let name = send.name.clone();
+            if let Some(every) = send.heartbeat {
+                let report = move |outcome| notifier.report(&format!("{WATCHER} {name:?}"), outcome);
+                tasks.push(task::spawn(heartbeat::run(node, send.clone(), every.0, report)));
+            } else if let Some(minute) = send.test_minute() {
+                tasks.push(task::spawn(async move {
+                    while hours::next_start(&node, &minute).await {
+                        if let Some(outcome) = notifier.test(&name, node.params().node.as_str()).await {
+                            notifier.report(&format!("{RECEIVER} {name:?}"), outcome);
+                        }
+                    }
+                }));
+            }
         }
         tasks
+    }
+
+    /// Whether a name is one that [`Notifier::follow`] reports.
+    pub(crate) fn reports(name: &str) -> bool {
+        name.starts_with(WATCHER) || name.starts_with(RECEIVER)
     }
 
     /// Sends a notification once, after those that wait for the same receiver or together with them.
@@ -97,19 +153,64 @@ impl Notifier {
     pub async fn send(&self, notification: &Notification) -> Result<(), String> {
         let (alarm, to) = (notification.id.as_str(), notification.to.as_str());
         let receiver = self.receiver(to).ok_or_else(|| format!("this gateway has no [[send]] called {to:?}"))?;
-        let Shared { names, rules, page, .. } = &*self.0;
-        let names = rules.get().map_or_else(|| names.clone(), |rules| names.with_rules(rules.get()));
-        let message = Message::of(notification, &names, page.as_deref());
+        let link = self.acknowledgement_link(notification);
+        let message = Message::of(notification, &self.context(&receiver.send), link.as_deref());
+        if message.kind == Kind::Resolved && receiver.send.send_resolved == Some(false) {
+            return Ok(());
+        }
         let text = message.text.clone();
-        receiver.send(message).await.inspect(|()| info!(alarm, to, "{text}"))
+        receiver.send(message).await?;
+        info!(alarm, to, "{text}");
+        self.report_reached(receiver).await;
+        Ok(())
     }
 
     /// Sends a test message to a receiver, or a heartbeat to a watcher. `None` if this gateway has none of that name.
     pub(crate) async fn test(&self, name: &str, gateway: &str) -> Option<Result<(), String>> {
         let receiver = self.receiver(name)?;
-        let message = Message::test(name, gateway, self.0.names.own_region(), self.0.page.as_deref());
-        let outcome = receiver.attempt(&[&message]).await.map_err(|refusal| refusal.why);
-        Some(outcome.inspect_err(|why| warn!(to = name, err = %why, "a test message could not be sent")))
+        let message = Message::test(name, gateway, &self.context(&receiver.send));
+        if let Err(Refusal { why, .. }) = receiver.attempt(&[&message]).await {
+            warn!(to = name, err = %why, "a test message could not be sent");
+            return Some(Err(why));
+        }
+        self.report_reached(receiver).await;
+        Some(receiver.mailer.check_addresses().await)
+    }
+
+    /// A receiver has taken a message, though perhaps not for all its addresses.
+    async fn report_reached(&self, receiver: &Receiver) {
+        let name = &receiver.send.name;
+        self.report(&format!("{RECEIVER} {name:?}"), Ok(()));
+        self.report(&format!("{RECEIVER} {name:?} has an address that"), receiver.mailer.check_addresses().await);
+    }
+
+    fn report(&self, what: &str, outcome: Result<(), String>) {
+        if let Some(report) = self.0.report.get() {
+            report(what, outcome);
+        }
+    }
+
+    fn context(&self, send: &SendConfig) -> Context<'_> {
+        let Shared { names, rules, page, public, .. } = &*self.0;
+        let public_page = public.as_ref().map(|(url, _)| url.as_str());
+        let zone = if send.time_zone.is_empty() { TimeZone::try_system() } else { TimeZone::get(&send.time_zone) };
+        Context {
+            names: rules.get().map_or_else(|| names.clone(), |rules| names.with_rules(rules.get())),
+            page: public_page.or(page.as_deref()),
+            public_page,
+            zone: zone.unwrap_or(TimeZone::UTC),
+        }
+    }
+
+    /// The link for an alarm that fires and that documents know.
+    fn acknowledgement_link(&self, notification: &Notification) -> Option<String> {
+        let (url, signer) = self.0.public.as_ref()?;
+        let alarm = &notification.alarm;
+        if alarm.state != State::Ringing || notification.id.is_empty() {
+            return None;
+        }
+        let region = notification.region.clone().or_else(|| RegionId::new(self.0.names.own_region()).ok())?;
+        Some(signer.link(url, &notification.by, &LinkedAlarm { region, number: alarm.number?, fired: alarm.rang? }))
     }
 
     fn receiver(&self, name: &str) -> Option<&Receiver> {

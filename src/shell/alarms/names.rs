@@ -10,6 +10,7 @@ use sensorctl_core::spelling::written;
 /// The labels of a gateway's own region and of the groups that its rules make.
 #[derive(Clone, Debug, Default)]
 pub struct Names {
+    cluster: String,
     own_region: String,
     region_label: Option<String>,
     rules: Arc<Rules>,
@@ -19,12 +20,16 @@ impl Names {
     /// The labels that a gateway's configuration says.
     pub fn of(params: &Params) -> Self {
         let (own_region, region_label) = (params.region.to_string(), params.region_label.clone());
-        Self { own_region, region_label, rules: Arc::new(params.fusion.clone()) }
+        Self { cluster: params.cluster.clone(), own_region, region_label, rules: Arc::new(params.fusion.clone()) }
     }
 
     /// The same with the labels of other rules.
     pub(crate) fn with_rules(&self, rules: Arc<Rules>) -> Self {
         Self { rules, ..self.clone() }
+    }
+
+    pub(super) fn cluster(&self) -> &str {
+        &self.cluster
     }
 
     /// The name of the gateway's own region.
@@ -75,7 +80,12 @@ mod tests {
             ..GroupRule::default()
         };
         let rules = Rules::new(FusionParams { groups: vec![group], ..FusionParams::default() }).unwrap();
-        let names = Names { own_region: "hh".into(), region_label: Some("Hamburg".into()), rules: rules.into() };
+        let names = Names {
+            own_region: "hh".into(),
+            region_label: Some("Hamburg".into()),
+            rules: rules.into(),
+            ..Names::default()
+        };
         let group =
             |group: &str| About { group: Some(group.into()), quantity: Some("temp".into()), ..About::default() };
         assert_eq!(names.place("hh", &group("cold-store")), "Hamburg Kühlhaus temp");

@@ -2,7 +2,7 @@
 //!
 //! Invariant: one request is under way at a time, and none is made before a `Retry-After` has passed.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -10,9 +10,10 @@ use tokio::sync::{Mutex as AsyncMutex, oneshot};
 use tokio::time::{Instant, sleep, sleep_until};
 use tracing::warn;
 
+use crate::alarms::mail::Mailer;
 use crate::alarms::message::Message;
 use crate::alarms::web::WebClient;
-use crate::alarms::{Refusal, bundle, command, mail, services};
+use crate::alarms::{Refusal, bundle, command, services};
 use crate::config::SendConfig;
 use crate::config::receivers::Service;
 
@@ -34,9 +35,17 @@ type Waiting = (Message, oneshot::Sender<Result<(), String>>);
 pub(super) struct Receiver {
     pub send: SendConfig,
     client: WebClient,
-    waiting: Mutex<Vec<Waiting>>,
+    pub mailer: Mailer,
+    waiting: Mutex<Queue>,
     /// Held by whoever makes the next request.
     pace: AsyncMutex<Pace>,
+}
+
+#[derive(Default)]
+struct Queue {
+    messages: VecDeque<Waiting>,
+    /// Whether they are in the order in which they are sent.
+    is_sorted: bool,
 }
 
 #[derive(Default)]
@@ -47,19 +56,25 @@ struct Pace {
     why: String,
     /// Whether there was a rate limit since the queue was last empty.
     is_slowed: bool,
-    /// How often each message was refused, by its text.
+    /// How often each message was refused, by its identity.
     failures: BTreeMap<String, u32>,
 }
 
 impl Receiver {
     pub fn new(send: SendConfig) -> Self {
-        Self { send, client: WebClient::default(), waiting: Mutex::default(), pace: AsyncMutex::default() }
+        Self {
+            send,
+            client: WebClient::default(),
+            mailer: Mailer::default(),
+            waiting: Mutex::default(),
+            pace: AsyncMutex::default(),
+        }
     }
 
     /// Queues a message, and makes requests until it is sent or has failed, unless another caller does.
     pub async fn send(&self, message: Message) -> Result<(), String> {
         let (done, mut outcome) = oneshot::channel();
-        self.waiting().push((message, done));
+        self.enqueue([(message, done)]);
         loop {
             tokio::select! {
                 biased;
@@ -84,10 +99,10 @@ impl Receiver {
         }
         let outcome = self.attempt(&batch.iter().map(|(message, _)| message).collect::<Vec<_>>()).await;
         let Err(Refusal { why, retry_after }) = outcome else {
-            (pace.limited, pace.is_slowed) = (0, pace.is_slowed && !self.waiting().is_empty());
+            (pace.limited, pace.is_slowed) = (0, pace.is_slowed && !self.waiting().messages.is_empty());
             pace.not_before = (pace.is_slowed || self.send.kind.is_some()).then(|| Instant::now() + PACE);
             for (message, done) in batch {
-                pace.failures.remove(&message.text);
+                pace.failures.remove(&message.identity());
                 let _ = done.send(Ok(()));
             }
             return;
@@ -97,46 +112,56 @@ impl Receiver {
         if retry_after.is_some() {
             (pace.limited, pace.is_slowed, pace.why) = (pace.limited.saturating_add(1), true, why.clone());
             if pace.limited <= WAITS_MAX {
-                return drop(self.waiting().splice(..0, batch));
+                return self.enqueue(batch);
             }
         }
         if pace.failures.len() > FAILURES_MAX {
             pace.failures.clear();
         }
-        batch.iter().for_each(|(message, _)| *pace.failures.entry(message.text.clone()).or_default() += 1);
+        batch.iter().for_each(|(message, _)| *pace.failures.entry(message.identity()).or_default() += 1);
         self.fail_all(batch, &why);
     }
 
+    fn enqueue(&self, messages: impl IntoIterator<Item = Waiting>) {
+        let mut queue = self.waiting();
+        queue.messages.extend(messages);
+        queue.is_sorted = false;
+    }
+
     fn take_batch(&self, pace: &Pace) -> Vec<Waiting> {
-        let mut waiting = self.waiting();
-        let failures = |message: &Message| pace.failures.get(&message.text).copied().unwrap_or_default();
-        let places =
-            bundle::next(&self.send, &waiting.iter().map(|(message, _)| message).collect::<Vec<_>>(), failures);
-        let mut all: Vec<Option<Waiting>> = waiting.drain(..).map(Some).collect();
-        let batch = places.into_iter().filter_map(|at| all[at].take()).collect();
-        waiting.extend(all.into_iter().flatten());
-        batch
+        let mut queue = self.waiting();
+        if !queue.is_sorted {
+            let failures = |message: &Message| pace.failures.get(&message.identity()).copied().unwrap_or_default();
+            bundle::sort(queue.messages.make_contiguous(), failures);
+            queue.is_sorted = true;
+        }
+        let count = bundle::count_fitting(&self.send, queue.messages.iter().map(|(message, _)| message));
+        queue.messages.drain(..count).collect()
     }
 
     /// One failed request stands for all that wait: a receiver that is away gets one request for each round of retries.
     fn fail_all(&self, batch: Vec<Waiting>, why: &str) {
-        batch.into_iter().chain(self.waiting().drain(..)).for_each(|(_, done)| drop(done.send(Err(why.to_owned()))));
+        batch
+            .into_iter()
+            .chain(self.waiting().messages.drain(..))
+            .for_each(|(_, done)| drop(done.send(Err(why.to_owned()))));
     }
 
     /// Makes one request with these messages, of which there is at least one.
     pub async fn attempt(&self, messages: &[&Message]) -> Result<(), Refusal> {
         let send = &self.send;
         match (send.kind, send.command.split_first()) {
-            (Some(Service::Email), _) => Ok(mail::send(send, messages).await?),
+            (Some(Service::Email), _) => Ok(self.mailer.send(send, messages).await?),
             (_, Some((program, args))) => {
-                Ok(command::run(program, args, &services::fields(send, messages).to_string()).await?)
+                Ok(command::run(program, args, &services::fields(send, messages).to_string(), send.attempt_timeout())
+                    .await?)
             }
             _ if send.heartbeat.is_some() => self.client.get(send).await,
             _ => self.client.post(send, messages).await,
         }
     }
 
-    fn waiting(&self) -> MutexGuard<'_, Vec<Waiting>> {
+    fn waiting(&self) -> MutexGuard<'_, Queue> {
         self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

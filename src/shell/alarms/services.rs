@@ -2,9 +2,11 @@
 //!
 //! Invariant: names and units are plain text in each: no markup, mention or link is made of them.
 
+use base64::prelude::{BASE64_STANDARD, Engine as _};
 use serde_json::{Value, json};
 
-use crate::alarms::message::Message;
+use crate::alarms::incidents;
+use crate::alarms::message::{Kind, Message};
 use crate::config::SendConfig;
 use crate::config::receivers::Service;
 use crate::formats::body_template;
@@ -13,6 +15,7 @@ use sensorctl_core::alarm::rule::Severity;
 const JSON: &str = "application/json";
 /// A longer sentence is cut, so that it fits each service after escaping.
 const LINE_BYTES_MAX: usize = 780;
+const TITLE_CHARS_MAX: usize = 200;
 /// Discord's flag that shows no previews of links.
 const SUPPRESS_EMBEDS: u32 = 1 << 2;
 
@@ -20,7 +23,7 @@ const SUPPRESS_EMBEDS: u32 = 1 << 2;
 pub(super) struct Body {
     pub text: String,
     /// The content type, and what else the service reads from headers.
-    pub headers: Vec<(&'static str, &'static str)>,
+    pub headers: Vec<(&'static str, String)>,
 }
 
 /// The body with these messages. `token` is for a template that names it.
@@ -28,12 +31,9 @@ pub(super) fn body(send: &SendConfig, messages: &[&Message], token: Option<&str>
     let lines: Vec<String> = messages.iter().map(|message| line(send.kind, message)).collect();
     let text = lines.join("\n");
     let json = match send.kind {
-        Some(Service::Ntfy) => {
-            return Body {
-                text,
-                headers: vec![("content-type", "text/plain; charset=utf-8"), ("priority", priority(messages))],
-            };
-        }
+        Some(Service::Ntfy) => return Body { text, headers: ntfy_headers(messages) },
+        Some(Service::PagerDuty) => incidents::pagerduty(messages[0], token),
+        Some(Service::Alertmanager) => messages.iter().copied().map(incidents::alertmanager).collect(),
         Some(Service::Slack) => json!({ "text": text, "mrkdwn": false, "unfurl_links": false }),
         Some(Service::Discord) => {
             json!({ "content": text, "allowed_mentions": { "parse": [] }, "flags": SUPPRESS_EMBEDS })
@@ -42,17 +42,20 @@ pub(super) fn body(send: &SendConfig, messages: &[&Message], token: Option<&str>
         Some(Service::Telegram) => {
             json!({ "chat_id": send.chat, "text": text, "link_preview_options": { "is_disabled": true } })
         }
-        Some(Service::Teams) => card(&lines),
+        Some(Service::Teams) => card(messages),
         Some(Service::Email) | None if send.body.is_empty() => fields(send, messages),
         Some(Service::Email) | None => {
             let mut fields = messages[0].fields.clone();
-            (fields["text"], fields["token"]) = (text.into(), token.into());
+            fields["text"] = text.into();
+            fields["token"] = token.into();
+            let is_resolved = messages[0].kind == Kind::Resolved && !send.body_resolved.is_empty();
+            let template = if is_resolved { &send.body_resolved } else { &send.body };
             let given = send.headers.iter().find(|(name, _)| name.eq_ignore_ascii_case("content-type"));
-            let text = body_template::fill(&send.body, &fields, given.map_or(JSON, |(_, value)| value));
-            return Body { text, headers: vec![("content-type", JSON)] };
+            let text = body_template::fill(template, &fields, given.map_or(JSON, |(_, value)| value));
+            return Body { text, headers: vec![("content-type", JSON.to_owned())] };
         }
     };
-    Body { text: json.to_string(), headers: vec![("content-type", JSON)] }
+    Body { text: json.to_string(), headers: vec![("content-type", JSON.to_owned())] }
 }
 
 /// What a plain webhook or a command gets.
@@ -65,21 +68,51 @@ pub(super) fn fields(send: &SendConfig, messages: &[&Message]) -> Value {
     json!({ "schema": "sensorctl/alarm-bundle/v1", "text": texts.join("\n"), "alarms": alarms })
 }
 
-/// The sentence of a message, escaped for a service.
+/// The sentence of a message, escaped for a service, with its time and link. Templates have fields for those.
 pub(super) fn line(service: Option<Service>, message: &Message) -> String {
     let text: String = message.text.char_indices().take_while(|(at, _)| *at < LINE_BYTES_MAX).map(|(_, c)| c).collect();
-    match service {
+    let text = match service {
+        None => return text,
         Some(Service::Slack) => text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;"),
         Some(Service::Discord) => {
             text.chars().flat_map(|c| "\\*_~`|<>[]@".contains(c).then_some('\\').into_iter().chain([c])).collect()
         }
         _ => text,
+    };
+    match &message.link {
+        Some(link) => format!("{text}, {}\n{}: {link}", message.when, message.link_label()),
+        None => format!("{text}, {}", message.when),
     }
+}
+
+/// `first`, and how many other messages come with it.
+pub(super) fn and_more(first: &str, messages: &[&Message]) -> String {
+    match messages.len() {
+        1 => first.to_owned(),
+        count => format!("{first} (and {} more)", count - 1),
+    }
+}
+
+fn ntfy_headers(messages: &[&Message]) -> Vec<(&'static str, String)> {
+    let mut title = and_more(&messages[0].title.chars().take(TITLE_CHARS_MAX).collect::<String>(), messages);
+    if !title.is_ascii() || title.contains("=?") {
+        // ntfy decodes headers by RFC 2047.
+        title = format!("=?UTF-8?B?{}?=", BASE64_STANDARD.encode(title));
+    }
+    let mut headers = vec![
+        ("content-type", "text/plain; charset=utf-8".to_owned()),
+        ("priority", priority(messages).to_owned()),
+        ("title", title),
+    ];
+    if let [Message { link: Some(link), .. }] = messages {
+        headers.push(("click", link.clone()));
+    }
+    headers
 }
 
 /// The priority of ntfy, from 1 to 5, of the most urgent message that rings.
 fn priority(messages: &[&Message]) -> &'static str {
-    match messages.iter().filter(|message| !message.is_over).map(|message| message.severity).max() {
+    match messages.iter().filter(|message| message.kind != Kind::Resolved).map(|message| message.severity).max() {
         Some(Severity::Critical) => "5",
         Some(Severity::Warning) => "4",
         Some(Severity::Info) | None => "3",
@@ -87,9 +120,17 @@ fn priority(messages: &[&Message]) -> &'static str {
 }
 
 /// An Adaptive Card for a workflow of Teams. A `TextRun` reads no Markdown, unlike a `TextBlock`.
-fn card(lines: &[String]) -> Value {
-    let block = |line| json!({ "type": "RichTextBlock", "inlines": [{ "type": "TextRun", "text": line }] });
-    let card = json!({ "type": "AdaptiveCard", "version": "1.2", "body": lines.iter().map(block).collect::<Vec<_>>() });
+fn card(messages: &[&Message]) -> Value {
+    let block = |message: &&Message| {
+        let mut runs = vec![json!({ "type": "TextRun", "text": format!("{}, {}", line(None, message), message.when) })];
+        runs.extend(message.link.iter().map(|link| {
+            let open = json!({ "type": "Action.OpenUrl", "url": link });
+            json!({ "type": "TextRun", "text": format!(" {}", message.link_label()), "selectAction": open })
+        }));
+        json!({ "type": "RichTextBlock", "inlines": runs })
+    };
+    let card =
+        json!({ "type": "AdaptiveCard", "version": "1.2", "body": messages.iter().map(block).collect::<Vec<_>>() });
     json!({
         "type": "message",
         "attachments": [{ "contentType": "application/vnd.microsoft.card.adaptive", "contentUrl": null, "content": card }],

@@ -48,7 +48,11 @@ fn ok(_: &Request, _: usize) -> Answer {
 }
 
 fn notifier(settings: &str) -> Notifier {
-    Notifier::new(vec![toml::from_str(&format!("name = 'duty'\n{settings}")).unwrap()], Names::default(), None)
+    Notifier::new(
+        vec![toml::from_str(&format!("name = 'duty'\ntime_zone = 'UTC'\n{settings}")).unwrap()],
+        Names::default(),
+        None,
+    )
 }
 
 fn notification(number: usize, rule: &str) -> Notification {
@@ -73,7 +77,7 @@ async fn sent(settings: &str) -> (Request, Value) {
 
 #[tokio::test]
 async fn each_service_gets_its_format_and_names_stay_text() {
-    let text = format!("alarm 1 rings (critical): {NAME}, , 9 above 5");
+    let text = format!("alarm 1 rings (critical): {NAME}, , 9 above 5, since 1970-01-01 00:00 UTC");
     let (ntfy, _) = sent("kind = 'ntfy'\ntoken_file = TOKEN").await;
     assert_eq!(ntfy.body, text);
     assert_eq!([&ntfy.headers["priority"], &ntfy.headers["authorization"]], ["5", "Bearer 12:secret"]);
@@ -125,7 +129,7 @@ async fn a_storm_is_bundled_within_the_limit_and_sent_again_after_a_rate_limit()
         (0..100).map(|number| notification(number, if number < 99 { "shelf" } else { "boiler" })).collect();
     assert!(join_all(storm.iter().map(|one| notifier.send(one))).await.iter().all(Result::is_ok));
     let requests = requests.lock().unwrap();
-    assert_eq!(requests.len(), 3);
+    assert_eq!(requests.len(), 5);
     assert!(requests[1].body.contains(r#""content":"alarm 99 rings: boiler"#), "the single alarm goes first");
     assert_eq!(requests[1..].iter().map(|request| request.body.matches("rings").count()).sum::<usize>(), 100);
 }
@@ -160,29 +164,116 @@ async fn a_command_that_fails_is_quoted() {
     assert_eq!(failed, Err("sh ended with exit status: 3: no modem".to_owned()));
 }
 
-/// A mock mail server without TLS. Returns its port, and all lines of one connection.
-async fn mail_server() -> (u16, tokio::task::JoinHandle<Vec<String>>) {
+fn resolved(mut notification: Notification) -> Notification {
+    notification.alarm.state = State::Over;
+    notification
+}
+
+/// The path and the bodies that a receiver gets for an alarm and its end.
+async fn firing_and_resolved(settings: &str) -> (String, Vec<Value>) {
+    let (url, requests) = mock(ok).await;
+    let notifier = notifier(&format!("webhook = '{url}'\n{settings}"));
+    notifier.send(&notification(1, "warm")).await.unwrap();
+    notifier.send(&resolved(notification(1, "warm"))).await.unwrap();
+    let requests = requests.lock().unwrap();
+    (requests[0].uri.clone(), requests.iter().map(|request| serde_json::from_str(&request.body).unwrap()).collect())
+}
+
+#[tokio::test]
+async fn pagerduty_gets_a_trigger_and_a_resolve_with_one_key() {
+    let (request, trigger) = sent("kind = 'pagerduty'\ntoken_file = TOKEN").await;
+    assert_eq!([&trigger["routing_key"], &trigger["payload"]["severity"]], ["12:secret", "critical"]);
+    assert_eq!(request.headers.get("authorization"), None);
+    let (path, events) = firing_and_resolved("kind = 'pagerduty'").await;
+    assert_eq!(path, "/v2/enqueue");
+    assert_eq!([&events[0]["event_action"], &events[1]["event_action"]], ["trigger", "resolve"]);
+    assert!(events[0]["dedup_key"] == events[1]["dedup_key"] && events[0]["dedup_key"] != trigger["dedup_key"]);
+}
+
+#[tokio::test]
+async fn an_alert_for_alertmanager_ends_only_when_it_is_resolved() {
+    let (path, posts) = firing_and_resolved("kind = 'alertmanager'").await;
+    let ends = |post: &Value| post[0]["endsAt"].as_str().unwrap().parse::<jiff::Timestamp>().unwrap();
+    assert_eq!((path.as_str(), &posts[0][0]["labels"]), ("/api/v2/alerts", &posts[1][0]["labels"]));
+    assert!((ends(&posts[1])..ends(&posts[0])).contains(&jiff::Timestamp::now()));
+}
+
+#[tokio::test]
+async fn the_end_of_an_alarm_has_its_own_body_or_is_left_out() {
+    assert_eq!(firing_and_resolved("body = '1'\nbody_resolved = '2'").await.1, [1, 2]);
+    assert_eq!(firing_and_resolved("body = '1'\nsend_resolved = false").await.1, [1]);
+}
+
+#[tokio::test]
+async fn a_proxy_gets_the_requests_with_its_login_but_none_for_this_machine() {
+    let (proxy, proxied) = mock(ok).await;
+    let (local, direct) = mock(ok).await;
+    let proxy = proxy.replace("//", "//user:password@");
+    for url in ["http://chat.invalid/hook", &local] {
+        notifier(&format!("webhook = '{url}'\nproxy = '{proxy}'")).send(&notification(1, "warm")).await.unwrap();
+    }
+    let proxied = proxied.lock().unwrap();
+    assert_eq!((proxied.len(), proxied[0].uri.as_str()), (1, "http://chat.invalid/hook"));
+    assert!(proxied[0].headers.contains_key("proxy-authorization"));
+    assert!(!direct.lock().unwrap()[0].headers.contains_key("proxy-authorization"));
+}
+
+#[tokio::test]
+async fn a_command_is_ended_after_its_timeout() {
+    let failed = notifier("command = ['sleep', '20']\ntimeout = '1s'").send(&notification(1, "warm")).await;
+    assert!(failed.unwrap_err().contains("longer than 1 s"));
+}
+
+#[tokio::test]
+async fn a_gateway_that_stops_again_and_again_notifies_once() {
+    let (url, requests) = mock(ok).await;
+    let dir = tempfile::tempdir().unwrap();
+    for _ in 0..3 {
+        notifier(&format!("webhook = '{url}'")).notify_stop("gw-1", "the disk is full", Some(dir.path())).await;
+    }
+    let requests = requests.lock().unwrap();
+    assert!(requests.len() == 1 && requests[0].body.contains("the disk is full"));
+}
+
+/// A mock mail server without TLS. It refuses `closed@`, and `grey@` the first time. Returns its port, and all lines it gets.
+async fn mail_server() -> (u16, Arc<Mutex<Vec<String>>>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = listener.local_addr().unwrap().port();
-    let serve = async move {
-        let (read, mut write) = listener.accept().await.unwrap().0.into_split();
-        let (mut lines, mut heard, mut in_data) = (BufReader::new(read).lines(), Vec::new(), false);
-        write.write_all(b"220 mock\r\n").await.unwrap();
-        while let Ok(Some(line)) = lines.next_line().await {
-            in_data = (in_data || line == "DATA") && line != ".";
-            let answer = if line == "DATA" {
-                "354 go on\r\n"
-            } else if in_data {
-                ""
-            } else {
-                "250 ok\r\n"
-            };
-            let _ = write.write_all(answer.as_bytes()).await;
-            heard.push(line);
+    let all: Arc<Mutex<Vec<String>>> = Arc::default();
+    let heard = all.clone();
+    task::spawn(async move {
+        while let Ok((stream, _)) = listener.accept().await {
+            let (read, mut write) = stream.into_split();
+            let (mut lines, mut in_data) = (BufReader::new(read).lines(), false);
+            write.write_all(b"220 mock\r\n").await.unwrap();
+            while let Ok(Some(line)) = lines.next_line().await {
+                in_data = (in_data || line == "DATA") && line != ".";
+                let answer = match line.as_str() {
+                    "DATA" => "354 go on\r\n",
+                    _ if in_data => "",
+                    "RCPT TO:<closed@example.org>" => "550 no such user\r\n",
+                    "RCPT TO:<grey@example.org>" if !heard.lock().unwrap().contains(&line) => "450 later\r\n",
+                    _ => "250 ok\r\n",
+                };
+                heard.lock().unwrap().push(line);
+                let _ = write.write_all(answer.as_bytes()).await;
+            }
         }
-        heard
-    };
-    (port, task::spawn(serve))
+    });
+    (port, all)
+}
+
+#[tokio::test]
+async fn each_address_gets_a_mail_once_whatever_happens_to_the_others() {
+    let (port, heard) = mail_server().await;
+    let to = ["closed@example.org", "grey@example.org", "b@example.org"];
+    let notifier = notifier(&format!(
+        "kind = 'email'\nserver = 'smtp+plain://127.0.0.1:{port}'\nfrom = 'a@example.org'\nto = {to:?}"
+    ));
+    let mails = || heard.lock().unwrap().iter().filter(|line| *line == "DATA").count();
+    assert_eq!((notifier.send(&notification(1, "warm")).await.is_ok(), mails()), (false, 1));
+    assert_eq!((notifier.send(&notification(1, "warm")).await.is_ok(), mails()), (true, 2));
+    assert!(notifier.test("duty", "gw-1").await.unwrap().unwrap_err().starts_with("closed@example.org: "));
 }
 
 #[tokio::test]
@@ -194,10 +285,17 @@ async fn mail_is_plain_text_and_never_sent_in_the_clear_unless_that_is_asked_for
     };
     let (port, heard) = mail_server().await;
     mail("smtp+plain", port).send(&notification(1, "warm\r\nBcc: c@example.org")).await.unwrap();
-    let heard = heard.await.unwrap();
+    let heard = heard.lock().unwrap().clone();
     let starting = |start: &str| heard.iter().filter(|line| line.starts_with(start)).count();
-    let starts = ["RCPT TO:<b@example.org>", "Subject: alarm 1 rings: warm", "Content-Type: text/plain", "Bcc"];
-    assert_eq!(starts.map(starting), [1, 1, 1, 0], "{heard:?}");
+    let starts = [
+        "RCPT TO:<b@example.org>",
+        "Subject: alarm 1 rings: warm",
+        "Content-Type: text/plain",
+        "MIME-Version: 1.0",
+        "EHLO example.org",
+        "Bcc",
+    ];
+    assert_eq!(starts.map(starting), [1, 1, 1, 1, 1, 0], "{heard:?}");
 
     let (port, _) = mail_server().await;
     assert!(mail("smtp", port).send(&notification(1, "warm")).await.is_err(), "the mock offers no STARTTLS");

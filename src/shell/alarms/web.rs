@@ -10,7 +10,7 @@ use serde_json::Value;
 use tokio::sync::Mutex;
 
 use crate::alarms::message::{Message, one_line};
-use crate::alarms::{Refusal, TIMEOUT, services};
+use crate::alarms::{Refusal, services};
 use crate::config::SendConfig;
 use crate::config::receivers::{Service, is_web_address, read_secret};
 use crate::connect::http;
@@ -19,6 +19,7 @@ use crate::formats::body_template;
 use crate::tls::ca_file::explain;
 
 const TELEGRAM: &str = "https://api.telegram.org";
+const PAGERDUTY: &str = "https://events.pagerduty.com";
 /// Bytes of a refusal that are read, and characters that are repeated.
 const READ_MAX: usize = 4096;
 const SHOWN_MAX: usize = 200;
@@ -58,7 +59,8 @@ impl WebClient {
             request = request.basic_auth(&send.user, Some(&password));
             secrets.push(password);
         }
-        let is_elsewhere = send.kind == Some(Service::Telegram) || body_template::has_token(&send.body);
+        let is_elsewhere =
+            matches!(send.kind, Some(Service::Telegram | Service::PagerDuty)) || body_template::has_token(&send.body);
         if let Some(token) = token.as_ref().filter(|_| !is_elsewhere) {
             request = request.bearer_auth(token);
         }
@@ -76,7 +78,8 @@ impl WebClient {
         if let Some((_, client)) = held.as_ref().filter(|(was_secure, _)| *was_secure == is_secure) {
             return Ok(client.clone());
         }
-        Ok(held.insert((is_secure, http::client(url.as_str(), &send.ca_file, TIMEOUT)?)).1.clone())
+        let client = http::client_through(&send.proxy, url.as_str(), &send.ca_file, send.attempt_timeout())?;
+        Ok(held.insert((is_secure, client)).1.clone())
     }
 }
 
@@ -87,11 +90,19 @@ fn address(send: &SendConfig, token: Option<&str>) -> Result<Url, String> {
             let server = if given.is_empty() { TELEGRAM } else { given.trim_end_matches('/') };
             format!("{server}/bot{}/sendMessage", token.unwrap_or_default())
         }
+        Some(Service::PagerDuty) if given.is_empty() => PAGERDUTY.to_owned(),
         _ => given,
     };
     let url = text.parse::<Url>().ok().filter(|_| is_web_address(&text));
     let mut url =
         url.ok_or_else(|| format!("{} holds no address; write https://HOST/PATH into it", send.webhook_file))?;
+    match send.kind {
+        Some(Service::PagerDuty) if url.path() == "/" => url.set_path("/v2/enqueue"),
+        Some(Service::Alertmanager) if !url.path().ends_with("/alerts") => {
+            url.set_path(&format!("{}/api/v2/alerts", url.path().trim_end_matches('/')));
+        }
+        _ => {}
+    }
     if send.kind == Some(Service::Discord) {
         // Otherwise Discord answers before it has stored the message, and tells of no error.
         url.query_pairs_mut().append_pair("wait", "true");

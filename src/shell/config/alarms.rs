@@ -143,6 +143,11 @@ pub(super) fn doubts(raw: &RawNode, sends: &[SendConfig], mut add: impl FnMut(&[
         for why in alarm.escalate.iter().filter_map(|name| receivers::unknown(name, sends)) {
             add(&["alarm", &place.to_string(), "escalate"], why);
         }
+        if let Some(time) = receivers::time_without(&alarm.send, sends) {
+            let why =
+                format!("has no receiver in this file on {time}: an alarm then waits until the hours of one begin");
+            add(&["alarm", &place.to_string(), "send"], why);
+        }
         if let Some(why) = alarm.group.as_deref().and_then(|group| unknown_group(group, raw)) {
             add(&["alarm", &place.to_string(), "group"], why);
         }

@@ -106,7 +106,10 @@ pub(super) fn node(mut raw: RawNode, at: &Locator<'_>, folders: Folders<'_>) -> 
     }
     let voters = voters(&raw, &mut f);
     addresses(&mut raw, &mut f);
-    let api_hosts = api_hosts(&raw, &mut f);
+    let mut api_hosts = api_hosts(&raw, &mut f);
+    let public_url = super::receivers::public_url(&raw.node.public_url);
+    let public_url = public_url.map_err(|why| f.add("node", "public_url", why)).ok().flatten();
+    api_hosts.extend(public_url.as_ref().and_then(|url| Pattern::new(&Pattern::escape(url.domain()?)).ok()));
     let access = access(&raw, folders.sources, &mut f);
     let gossip = gossip(&raw, &mut f);
     let liveness = liveness(&raw, &mut f);
@@ -192,6 +195,7 @@ pub(super) fn node(mut raw: RawNode, at: &Locator<'_>, folders: Folders<'_>) -> 
         listen: raw.node.listen.clone(),
         api_listen: (!raw.node.api.is_empty()).then(|| raw.node.api.clone()),
         api_hosts,
+        public_url: public_url.map(String::from),
         access,
         data_dir,
         history_bytes_max: raw.history.keep.then_some(history_bytes_max),

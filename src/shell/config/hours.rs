@@ -44,6 +44,12 @@ impl Hours {
         Ok(Self { from, until, days: DAYS.map(|day| days.is_empty() || days.iter().any(|named| named == day)), zone })
     }
 
+    /// One minute of the same days. `None` if `time` is no time of day.
+    pub fn minute_at(self, time: &str) -> Option<Self> {
+        let from = minutes(time).filter(|minute| *minute < DAY_MINUTES)?;
+        Some(Self { from, until: from + 1, ..self })
+    }
+
     /// Whether a moment lies within them.
     pub fn contains(&self, moment: Timestamp) -> bool {
         let local = self.zone.to_datetime(moment);
@@ -54,6 +60,15 @@ impl Hours {
             false => (self.days[today] && minute >= self.from) || (self.days[(today + 6) % 7] && minute < self.until),
         }
     }
+}
+
+/// A time of the week that none of these contains, as the first one's zone has it: `Sat 00:00`.
+pub(super) fn first_gap(all: &[Hours], from: Timestamp) -> Option<String> {
+    let zone = all.first()?.zone.clone();
+    let midnight = from.to_zoned(zone.clone()).start_of_day().ok()?.timestamp();
+    let mut week = midnight.series(jiff::Span::new().minutes(1)).take(7 * DAY_MINUTES as usize);
+    let gap = week.find(|moment| !all.iter().any(|hours| hours.contains(*moment)))?;
+    Some(gap.to_zoned(zone).strftime("%a %H:%M").to_string())
 }
 
 /// `08:30` in minutes since midnight.
@@ -74,6 +89,15 @@ mod tests {
         let moments = ["01T05:00", "01T21:59", "01T22:00", "02T05:59", "02T06:00", "02T23:00"];
         let within = moments.map(|time| night.contains(format!("2026-05-{time}:00Z").parse().unwrap()));
         assert_eq!(within, [false, false, true, true, false, false]);
+    }
+
+    #[test]
+    fn a_time_that_no_shift_covers_is_found() {
+        let gap = |night| {
+            let shifts = ["06:00-22:00", night].map(|hours| Hours::parse(hours, &[], "UTC").unwrap());
+            first_gap(&shifts, "2026-05-01T12:00:00Z".parse().unwrap())
+        };
+        assert_eq!((gap("22:00-06:00"), gap("22:00-05:30")), (None, Some("Fri 05:30".to_owned())));
     }
 
     #[test]

@@ -25,6 +25,7 @@ mod duration;
 mod error;
 pub mod fusion;
 pub(crate) mod hours;
+mod proxy;
 mod level;
 mod overrides;
 mod origin;
@@ -73,6 +74,8 @@ pub struct NodeConfig {
     pub api_listen: Option<String>,
     /// Further host names by which browsers may call the API, in lower case.
     pub api_hosts: Vec<Pattern>,
+    /// Where people reach the page, with a slash at its end.
+    pub public_url: Option<String>,
     /// Who may use the API of a closed cluster.
     pub access: AccessConfig,
     /// The data directory; `None` keeps everything in memory.

@@ -137,7 +137,10 @@ fn value(text: &str) -> Value {
 
 /// Sections with the names of their settings, as the defaults have them.
 fn known() -> Vec<(String, Vec<String>)> {
-    let table: Table = RawNode::default().to_toml().parse().expect("what we write we can read");
+    let mut all = RawNode::default();
+    // Files leave it out while it is empty, so that older versions can read them.
+    all.node.public_url.push('/');
+    let table: Table = all.to_toml().parse().expect("what we write we can read");
     let sections = table.into_iter().filter_map(|(section, value)| match value {
         Value::Table(keys) => Some((section, keys.into_iter().map(|(key, _)| key).collect())),
         _ => None,

@@ -73,6 +73,8 @@ pub struct RawIdentity {
     pub advertise: String,
     pub api: String,
     pub api_hosts: Vec<String>,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub public_url: String,
     pub uplink: RawUplink,
     pub data_dir: String,
     pub clock_offset: SignedSpan,
@@ -97,6 +99,7 @@ impl Default for RawIdentity {
             advertise: String::new(),
             api: "127.0.0.1:7501".into(),
             api_hosts: Vec::new(),
+            public_url: String::new(),
             uplink: RawUplink::Unmetered,
             data_dir: "data".into(),
             clock_offset: SignedSpan::default(),

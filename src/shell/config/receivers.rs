@@ -10,16 +10,21 @@ use reqwest::header::{HeaderName, HeaderValue};
 use serde::{Deserialize, Serialize};
 
 use crate::config::duration::Span;
-use crate::config::hours::Hours;
-use crate::config::{did_you_mean, paths};
+use crate::config::hours::{Hours, first_gap};
+use crate::config::{did_you_mean, paths, proxy};
 use crate::formats::body_template;
 use crate::tls::ca_file;
 use sensorctl_core::alarm::rule::NAME_BYTES_MAX;
 
 /// What `config show` prints in place of a secret.
 const HIDDEN: &str = "(hidden)";
+/// With a longer public address, a message and its link would not fit each service.
+const PUBLIC_URL_BYTES_MAX: usize = 128;
 const HEARTBEAT_MIN: Duration = Duration::from_secs(1);
 const HEARTBEAT_MAX: Duration = Duration::from_secs(24 * 3600);
+const TIMEOUT_MIN: Duration = Duration::from_secs(1);
+const TIMEOUT_DEFAULT: Duration = Duration::from_secs(30);
+const TIMEOUT_MAX: Duration = Duration::from_secs(3600);
 
 /// Somebody who is notified of alarms, and how. Secrets are read from their files for each message.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -39,6 +44,12 @@ pub struct SendConfig {
     /// Authorities that know its server, as a PEM file; without it, those that the machine trusts.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub ca_file: String,
+    /// The HTTP proxy through which its server is reached.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub proxy: String,
+    /// How long one attempt may take.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub timeout: Option<Span>,
     /// Or this program gets it on its standard input.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub command: Vec<String>,
@@ -51,6 +62,12 @@ pub struct SendConfig {
     /// The body of a plain webhook, with `{{field}}` for the fields of a message.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub body: String,
+    /// The body for the end of an alarm, if that is another.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub body_resolved: String,
+    /// False if it gets no ends of alarms.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub send_resolved: Option<bool>,
     /// Whether a plain webhook or a command gets messages that are due together as one.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub bundle: bool,
@@ -74,6 +91,9 @@ pub struct SendConfig {
     pub days: Vec<String>,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub time_zone: String,
+    /// It gets a test message at this time of day, on its days.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub test_at: String,
     /// It gets no alarms, but a request this often while alarms are judged.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub heartbeat: Option<Span>,
@@ -94,6 +114,8 @@ pub enum Service {
     Telegram,
     Teams,
     Email,
+    PagerDuty,
+    Alertmanager,
 }
 
 impl SendConfig {
@@ -101,6 +123,15 @@ impl SendConfig {
     pub(crate) fn active_hours(&self) -> Option<Hours> {
         let is_limited = !self.hours.is_empty() || !self.days.is_empty();
         is_limited.then(|| Hours::parse(&self.hours, &self.days, &self.time_zone).ok()).flatten()
+    }
+
+    /// The minute in which it gets a test message, if it does.
+    pub(crate) fn test_minute(&self) -> Option<Hours> {
+        Hours::parse("", &self.days, &self.time_zone).ok()?.minute_at(&self.test_at)
+    }
+
+    pub(crate) fn attempt_timeout(&self) -> Duration {
+        self.timeout.map_or(TIMEOUT_DEFAULT, |timeout| timeout.0)
     }
 
     /// The same without what may be a secret: the values of headers, and all of an address but its server.
@@ -111,6 +142,7 @@ impl SendConfig {
                 self.webhook = format!("{server}/{HIDDEN}");
             }
         }
+        self.proxy = proxy::without_login(&self.proxy);
         let secret = self.headers.iter_mut().filter(|(name, _)| !name.eq_ignore_ascii_case("content-type"));
         secret.for_each(|(_, value)| HIDDEN.clone_into(value));
         self
@@ -119,21 +151,35 @@ impl SendConfig {
     /// The settings that it has, beside those that every receiver may have.
     fn given(&self) -> impl Iterator<Item = String> {
         let table = toml::Table::try_from(self).unwrap_or_default();
-        table.into_iter().map(|(key, _)| key).filter(|key| !["name", "kind"].contains(&key.as_str()))
+        table.into_iter().map(|(key, _)| key).filter(|key| !["name", "kind", "timeout"].contains(&key.as_str()))
     }
 
     /// What kind of receiver it is, in words, and the settings that such a one may have.
     fn allowed(&self) -> (&'static str, Vec<&'static str>) {
-        const WEB: &[&str] =
-            &["webhook", "webhook_file", "ca_file", "token_file", "user", "password_file", "headers", "header_files"];
-        const HOURS: &[&str] = &["hours", "days", "time_zone"];
+        const WEB: &[&str] = &[
+            "webhook",
+            "webhook_file",
+            "ca_file",
+            "token_file",
+            "user",
+            "password_file",
+            "headers",
+            "header_files",
+            "proxy",
+        ];
+        const SCHEDULE: &[&str] = &["hours", "days", "time_zone", "test_at", "send_resolved"];
         let (what, keys): (_, &[&[&str]]) = match self.kind {
-            Some(Service::Email) => ("e-mail", &[HOURS, &["server", "from", "to", "user", "password_file", "ca_file"]]),
-            Some(Service::Telegram) => ("Telegram", &[HOURS, &["webhook", "ca_file", "token_file", "chat"]]),
-            Some(_) => ("this service", &[WEB, HOURS]),
+            Some(Service::Email) => {
+                ("e-mail", &[SCHEDULE, &["server", "from", "to", "user", "password_file", "ca_file"]])
+            }
+            Some(Service::Telegram) => {
+                ("Telegram", &[SCHEDULE, &["webhook", "ca_file", "token_file", "chat", "proxy"]])
+            }
+            Some(Service::PagerDuty) => ("PagerDuty", &[SCHEDULE, &["webhook", "ca_file", "token_file", "proxy"]]),
+            Some(_) => ("this service", &[WEB, SCHEDULE]),
             None if self.heartbeat.is_some() => ("a heartbeat", &[WEB, &["heartbeat"]]),
-            None if !self.command.is_empty() => ("a command", &[HOURS, &["command", "bundle"]]),
-            None => ("a plain webhook", &[WEB, HOURS, &["body", "bundle"]]),
+            None if !self.command.is_empty() => ("a command", &[SCHEDULE, &["command", "bundle"]]),
+            None => ("a plain webhook", &[WEB, SCHEDULE, &["body", "body_resolved", "bundle"]]),
         };
         (what, keys.concat())
     }
@@ -142,6 +188,20 @@ impl SendConfig {
 /// Whether an address is one that messages can be posted to.
 pub(crate) fn is_web_address(text: &str) -> bool {
     text.parse().is_ok_and(|url: Url| matches!(url.scheme(), "http" | "https") && url.has_host())
+}
+
+/// Reads `node.public_url`, for the links in notifications. The result ends with a slash.
+pub(super) fn public_url(text: &str) -> Result<Option<Url>, String> {
+    if text.is_empty() {
+        return Ok(None);
+    }
+    let is_plain = is_web_address(text) && !text.contains(['?', '#', '@', '&']);
+    match format!("{}/", text.trim_end_matches('/')).parse::<Url>() {
+        Ok(url) if is_plain && url.as_str().len() <= PUBLIC_URL_BYTES_MAX => Ok(Some(url)),
+        _ => Err(format!(
+            "must be like https://sensors.example.org, without login or query, in at most {PUBLIC_URL_BYTES_MAX} bytes"
+        )),
+    }
 }
 
 /// Checks all receivers, with paths that lead on from `folder`. What is wrong is given to `add` with the way to it.
@@ -182,6 +242,11 @@ pub(super) fn check(sends: &[SendConfig], folder: &Path, mut add: impl FnMut(&[&
         }
         if let Err((key, why)) = Hours::parse(&send.hours, &send.days, &send.time_zone) {
             add(key, &why);
+        } else if !send.test_at.is_empty() && send.test_minute().is_none() {
+            add("test_at", "is no time of day; write one like \"09:00\"");
+        }
+        if !(TIMEOUT_MIN..=TIMEOUT_MAX).contains(&send.attempt_timeout()) {
+            add("timeout", &format!("must lie between {} and {}", Span(TIMEOUT_MIN), Span(TIMEOUT_MAX)));
         }
         find_files(send, folder, &mut add);
     }
@@ -190,8 +255,11 @@ pub(super) fn check(sends: &[SendConfig], folder: &Path, mut add: impl FnMut(&[&
 
 fn check_web(send: &SendConfig, add: &mut impl FnMut(&str, &str)) {
     let is_telegram = send.kind == Some(Service::Telegram);
+    let is_pagerduty = send.kind == Some(Service::PagerDuty);
     match (send.webhook.as_str(), send.webhook_file.as_str()) {
-        ("", "") if !is_telegram => add("webhook", "is missing; write an address, a webhook_file, or a command"),
+        ("", "") if !is_telegram && !is_pagerduty => {
+            add("webhook", "is missing; write an address, a webhook_file, or a command")
+        }
         ("", _) => {}
         (url, "") if !is_web_address(url) => {
             add("webhook", "is no address; write http://HOST/PATH or https://HOST/PATH")
@@ -214,11 +282,25 @@ fn check_web(send: &SendConfig, add: &mut impl FnMut(&str, &str)) {
             }
         }
     }
-    if let Err(why) = body_template::check(&send.body) {
-        add("body", &why);
+    for (key, body) in [("body", &send.body), ("body_resolved", &send.body_resolved)] {
+        if let Err(why) = body_template::check(body) {
+            add(key, &why);
+        }
+        if body_template::has_token(body) && send.token_file.is_empty() {
+            add(key, "has {{token}}, which needs a token_file");
+        }
     }
-    if body_template::has_token(&send.body) && send.token_file.is_empty() {
-        add("body", "has {{token}}, which needs a token_file");
+    if send.body.is_empty() && !send.body_resolved.is_empty() {
+        add("body_resolved", "needs body, for alarms that ring");
+    }
+    if is_pagerduty && send.token_file.is_empty() {
+        add("token_file", "is missing; PagerDuty needs the integration key of a service in a file");
+    }
+    if send.kind == Some(Service::Alertmanager) && send.send_resolved == Some(false) {
+        add("send_resolved", "would leave alerts firing in Alertmanager; set it on the receivers there");
+    }
+    if let Err(why) = proxy::check(&send.proxy) {
+        add("proxy", &why);
     }
     if send.heartbeat.is_some_and(|every| !(HEARTBEAT_MIN..=HEARTBEAT_MAX).contains(&every.0)) {
         add("heartbeat", &format!("must lie between {} and {}", Span(HEARTBEAT_MIN), Span(HEARTBEAT_MAX)));
@@ -313,6 +395,14 @@ pub(super) fn unknown(name: &str, sends: &[SendConfig]) -> Option<String> {
     })
 }
 
+/// A time of the week at which none of the receivers with these names gets alarms. No names stand for all.
+pub(super) fn time_without(names: &[String], sends: &[SendConfig]) -> Option<String> {
+    let named =
+        sends.iter().filter(|send| send.heartbeat.is_none() && (names.is_empty() || names.contains(&send.name)));
+    let hours: Vec<Hours> = named.map(SendConfig::active_hours).collect::<Option<_>>()?;
+    first_gap(&hours, jiff::Timestamp::now())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -331,6 +421,11 @@ mod tests {
             ("webhook = 'http://h'\nbody = '{{txet}}'".to_owned(), "body"),
             ("webhook = 'http://h'\nheaders = { 'a b' = 'c' }".to_owned(), "headers"),
             ("webhook = 'http://h'\nheartbeat = '0s'".to_owned(), "heartbeat"),
+            ("kind = 'pagerduty'".to_owned(), "token_file"),
+            ("webhook = 'http://h'\nproxy = 'h:3128'".to_owned(), "proxy"),
+            ("webhook = 'http://h'\nbody_resolved = 'x'".to_owned(), "body_resolved"),
+            ("command = ['sh']\ntimeout = '0s'".to_owned(), "timeout"),
+            ("command = ['sh']\ntimeout = '5m'\ntest_at = '9'".to_owned(), "test_at"),
             (format!("{mail}server = 'smtps://h'"), ""),
             (format!("{mail}server = 'smtps://u:p@h'"), "server"),
             (format!("{mail}server = 'smtp+plain://h'\nuser = 'u'\npassword_file = 'p'"), "server"),

@@ -1,10 +1,11 @@
 //! The HTTP client for webhooks, databases and exporters.
 
+use std::net::IpAddr;
 use std::path::Path;
 use std::time::Duration;
 
-use reqwest::Client;
 use reqwest::redirect::Policy;
+use reqwest::{Client, Proxy, Url};
 use rustls::RootCertStore;
 
 use crate::text::chain;
@@ -20,12 +21,31 @@ const SECURE: &str = "https:";
 /// # Errors
 /// What is wrong with the authorities.
 pub fn client(url: &str, ca_file: &str, timeout: Duration) -> Result<Client, String> {
+    client_through("", url, ca_file, timeout)
+}
+
+/// Like [`client`], through an HTTP proxy unless that is empty. Requests to this machine or its link never go there.
+pub(crate) fn client_through(proxy: &str, url: &str, ca_file: &str, timeout: Duration) -> Result<Client, String> {
     let tls = match url.trim_start().get(..SECURE.len()).is_some_and(|start| start.eq_ignore_ascii_case(SECURE)) {
         true => ca_file::client_config((!ca_file.is_empty()).then_some(Path::new(ca_file)))?,
         // A machine may have no authorities at all, and needs none for plain HTTP.
         false => ca_file::trusting(RootCertStore::empty()),
     };
     let client = Client::builder().timeout(timeout).redirect(Policy::none()).no_proxy().tls_backend_preconfigured(tls);
-    let client = client.user_agent(concat!("sensorctl/", env!("CARGO_PKG_VERSION")));
+    let mut client = client.user_agent(concat!("sensorctl/", env!("CARGO_PKG_VERSION")));
+    if !proxy.is_empty() {
+        let proxy: Url = proxy.parse().map_err(|error| format!("the proxy is no address: {error}"))?;
+        client = client.proxy(Proxy::custom(move |target| (!is_local(target)).then(|| proxy.clone())));
+    }
     client.build().map_err(|error| chain(&error))
+}
+
+/// Whether an address would lead elsewhere from a proxy.
+fn is_local(url: &Url) -> bool {
+    let host = url.host_str().unwrap_or_default().trim_matches(['[', ']', '.']);
+    match host.parse::<IpAddr>().map(|ip| ip.to_canonical()) {
+        Ok(IpAddr::V4(ip)) => ip.is_loopback() || ip.is_unspecified() || ip.is_link_local(),
+        Ok(IpAddr::V6(ip)) => ip.is_loopback() || ip.is_unspecified() || ip.is_unicast_link_local(),
+        Err(_) => host == "localhost" || host.ends_with(".localhost"),
+    }
 }

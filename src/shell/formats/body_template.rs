@@ -8,7 +8,7 @@ use sensorctl_core::spelling::encode;
 
 /// The fields of a message, and the secret of `token_file`.
 const FIELDS: &str = "text id number message name state severity ended region region_label label group quantity sensor gateway \
-                      other_region cause value sigma unit limit since rang over page token";
+                      other_region cause value sigma unit limit since rang over page token title time detail key acknowledge";
 
 /// The parts of a template: text, and the field that follows it.
 fn parts(template: &str) -> impl Iterator<Item = (&str, Option<&str>)> {
@@ -52,7 +52,8 @@ pub fn fill(template: &str, fields: &Value, content_type: &str) -> String {
     filled.collect()
 }
 
-fn escaped(text: &str, content_type: &str) -> String {
+/// A text as it stands in a body of this content type.
+pub(crate) fn escaped(text: &str, content_type: &str) -> String {
     if content_type.contains("json") {
         let quoted = Value::from(text).to_string();
         quoted[1..quoted.len() - 1].to_owned()

@@ -42,12 +42,12 @@ struct Guard {
 }
 
 impl Routes {
-    /// A `GET` for everybody, which tells nothing but that the gateway runs.
+    /// A `GET` for everybody, which shows only that the gateway runs, or what a signed link is for.
     pub fn open<H: Handler<T, Api> + Signature<T>, T: 'static>(self, path: &'static str, handler: H) -> Self {
         self.add(Method::GET, path, None, Streaming::Neither, handler)
     }
 
-    /// The `POST` by which a client without a role logs in.
+    /// A `POST` by a client without a role, whose handler checks its secret.
     pub fn enter<H: Handler<T, Api> + Signature<T>, T: 'static>(self, path: &'static str, handler: H) -> Self {
         self.add(Method::POST, path, None, Streaming::Neither, handler)
     }

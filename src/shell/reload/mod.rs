@@ -12,7 +12,7 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tracing::info;
 
-use crate::alarms::{Names, Notifier};
+use crate::alarms::Notifier;
 use crate::api::fleet::Reloaded;
 use crate::api::model::SourceStatus;
 use crate::config::{ConfigError, NodeConfig, Origin, SourceConfig};
@@ -27,17 +27,12 @@ use sensorctl_runtime::runner::NodeHandle;
 
 pub(crate) use receivers::Receivers;
 
-/// The problems of heartbeat watchers have names that begin with this.
-const WATCHER: &str = "the heartbeat watcher";
-
 /// What the tasks need of their gateway.
 pub(crate) struct Wiring {
     pub node: NodeHandle,
     pub fuser: Fuser,
     pub troubles: Troubles,
     pub receivers: Receivers,
-    /// The address of the gateway's page, for notifications.
-    pub page: Option<String>,
     pub admission: PendingAdmission,
     pub positions: Positions,
     pub sensed: mpsc::Sender<Sensed>,
@@ -170,10 +165,10 @@ impl Tasks {
     }
 
     async fn replace_receivers(&self, config: &NodeConfig) {
-        let Wiring { node, receivers, troubles, page, .. } = &self.wiring;
+        let Wiring { node, receivers, troubles, .. } = &self.wiring;
         self.running().receiver_tasks.drain(..).for_each(|task| task.abort());
-        troubles.clear_ongoing(|name| name.starts_with(WATCHER));
-        receivers.replace(Notifier::new(config.sends.clone(), Names::of(node.params()), page.clone()));
+        troubles.clear_ongoing(Notifier::reports);
+        receivers.replace(receivers.current().with_receivers(&config.sends));
         // The task that follows the hours of receivers runs only if one has any. A node that has stopped needs no update.
         if config.sends.iter().all(|send| send.active_hours().is_none()) {
             let _ = node.order(Command::OffHours { receivers: BTreeSet::new() }).await;
@@ -186,7 +181,7 @@ impl Tasks {
         self.running().outputs = None;
         // Lets the aborted tasks close their connections.
         tokio::task::yield_now().await;
-        self.wiring.troubles.clear_ongoing(|name| !name.starts_with(WATCHER));
+        self.wiring.troubles.clear_ongoing(|name| !Notifier::reports(name));
         self.running().outputs = Some(self.wiring.start_outputs(config));
     }
 
@@ -212,12 +207,9 @@ impl Wiring {
     fn start_receivers(&self) -> Vec<JoinHandle<()>> {
         let troubles = self.troubles.clone();
         let clock = self.node.clock();
-        self.receivers.current().follow(&self.node, move |watcher, outcome| {
-            let watcher = format!("{WATCHER} {watcher:?}");
-            match outcome {
-                Ok(()) => troubles.end(&watcher),
-                Err(why) => troubles.begin(&watcher, &why, clock.now().mono),
-            }
+        self.receivers.current().follow(&self.node, move |name, outcome| match outcome {
+            Ok(()) => troubles.end(name),
+            Err(why) => troubles.begin(name, &why, clock.now().mono),
         })
     }
 }

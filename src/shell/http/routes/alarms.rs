@@ -82,6 +82,15 @@ pub(super) async fn list(
     Ok(Json(list))
 }
 
+/// The alarms of one region as its leader has them. `None` if it has none that answers.
+pub(super) async fn of_region(api: &Api, region: &RegionId) -> Option<Vec<AlarmRow>> {
+    let leader = leader_of(&api.node.view().await.ok()?, region)?;
+    if leader == api.node.params().node {
+        return Some(list(State(api.clone()), Ok(Query(AlarmsQuery { here: true }))).await.ok()?.0.alarms);
+    }
+    Some(remote::json::<AlarmList>(api, &leader, HERE, TIMEOUT).await.ok()?.alarms)
+}
+
 fn leader_of(view: &View, region: &RegionId) -> Option<NodeId> {
     view.regions.iter().find(|known| known.id == *region)?.leader.clone()
 }

@@ -1,6 +1,7 @@
 //! The routes of the API with their roles, and a handler file for each topic.
 
 mod access_mode;
+mod acknowledge;
 mod alarms;
 mod blocks;
 mod calibrations;
@@ -86,6 +87,8 @@ pub(super) fn all() -> Routes {
         .admin(Method::PUT, "/v1/access", access_mode::set)
         .admin(Method::PUT, "/v1/access/admin", access_mode::set_admin)
         .enter("/v1/sessions", login::enter)
+        .open("/ack/{gateway}/{token}", acknowledge::show)
+        .enter("/ack/{gateway}/{token}", acknowledge::confirm)
         .admin(Method::POST, "/v1/invitations", login::make)
         .admin(Method::POST, "/v1/tokens", tokens::make)
         .admin(Method::DELETE, "/v1/tokens/{*name}", tokens::remove)
@@ -127,14 +130,16 @@ mod tests {
     use crate::http::openapi::Route;
     use sensorctl_core::roster::Role;
 
+    const LINK: &str = "/ack/{gateway}/{token}";
+
     #[test]
     fn who_may_read_changes_nothing_and_who_may_write_writes_readings_and_acknowledges_alarms() {
         let routes = all().into_listed();
         let open: Vec<&str> = routes.iter().filter(|route| route.role.is_none()).map(|route| route.path).collect();
-        assert_eq!(open, ["/livez", "/readyz", "/ping", "/health", "/v1/sessions"]);
+        assert_eq!(open, ["/livez", "/readyz", "/ping", "/health", "/v1/sessions", LINK, LINK]);
         for Route { method, path, role, .. } in routes {
             let expected = match (method.as_str(), path) {
-                (_, "/livez" | "/readyz" | "/ping" | "/health" | "/v1/sessions") => None,
+                (_, "/livez" | "/readyz" | "/ping" | "/health" | "/v1/sessions" | LINK) => None,
                 ("GET", "/v1/config" | "/v1/roster/backup") => Some(Role::Admin),
                 ("GET", _) => Some(Role::Read),
                 (

@@ -1,0 +1,75 @@
+//! The formats of services that keep an incident from its trigger until it is resolved.
+//!
+//! Sources: PagerDuty's Events API v2, "Send an Alert Event"; Alertmanager's Alerts API, version 2.
+
+use jiff::{SignedDuration, Timestamp};
+use serde_json::{Map, Value, json};
+
+use crate::alarms::message::{Kind, Message};
+
+/// PagerDuty's limit for a summary, in characters.
+const SUMMARY_CHARS_MAX: usize = 1024;
+/// Alertmanager resolves an alert at its `endsAt`. That must not happen because the gateways have gone silent.
+const FIRING_FOR: SignedDuration = SignedDuration::from_hours(365 * 24);
+/// The same for a message that no end follows.
+const SINGLE_FOR: SignedDuration = SignedDuration::from_mins(15);
+
+/// An event for the service that has `routing_key`.
+pub(super) fn pagerduty(message: &Message, routing_key: Option<&str>) -> Value {
+    let mut event = json!({ "routing_key": routing_key, "dedup_key": message.key, "event_action": "resolve" });
+    if message.kind == Kind::Resolved {
+        return event;
+    }
+    let fields = &message.fields;
+    let source =
+        ["sensor", "gateway", "other_region", "group", "region"].into_iter().find_map(|key| fields[key].as_str());
+    event["event_action"] = "trigger".into();
+    event["client"] = "sensorctl".into();
+    event["payload"] = json!({
+        "summary": message.text.chars().take(SUMMARY_CHARS_MAX).collect::<String>(),
+        "source": source,
+        "severity": message.severity,
+        "timestamp": fields["time"],
+        "group": fields["region"],
+        "class": message.rule,
+        "custom_details": fields,
+    });
+    if let Some(link) = &message.link {
+        event["links"] = json!([{ "href": link, "text": message.link_label() }]);
+    }
+    event
+}
+
+/// One alert. Its labels identify it, so they hold nothing that changes while it fires.
+pub(super) fn alertmanager(message: &Message) -> Value {
+    let fields = &message.fields;
+    let texts = |keys: &[&str]| -> Map<String, Value> {
+        let present = keys.iter().map(|key| (*key, &fields[*key])).filter(|(_, value)| !value.is_null());
+        present
+            .map(|(key, value)| {
+                (key.to_owned(), value.as_str().map_or_else(|| value.to_string(), str::to_owned).into())
+            })
+            .collect()
+    };
+    let mut alert = json!({
+        "labels": texts(&["cluster", "region", "group", "quantity", "sensor", "gateway", "other_region", "severity", "key"]),
+        "annotations": texts(&["id", "cause", "value", "unit", "limit", "acknowledge"]),
+    });
+    alert["labels"]["alertname"] = message.rule.clone().into();
+    alert["annotations"]["summary"] = message.title.clone().into();
+    alert["annotations"]["description"] = format!("{}, {}", message.text, message.when).into();
+    let now = Timestamp::now();
+    let ends = match message.kind {
+        Kind::Firing => now + FIRING_FOR,
+        Kind::Single => now + SINGLE_FOR,
+        Kind::Resolved => now,
+    };
+    // It refuses an alert that ends before it starts, as one from a site with a fast clock could.
+    let since = fields["since"].as_str().and_then(|since| since.parse().ok()).unwrap_or(now);
+    alert["startsAt"] = since.min(now).to_string().into();
+    alert["endsAt"] = ends.to_string().into();
+    if let Some(link) = &message.link {
+        alert["generatorURL"] = link.clone().into();
+    }
+    alert
+}

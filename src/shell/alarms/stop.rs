@@ -1,0 +1,67 @@
+//! The last notification of a gateway that has to stop, as on a full disk.
+//!
+//! A service manager starts such a gateway again and again. An empty file, which needs no room, keeps the time of the last
+//! notification.
+
+use std::fs::{self, File};
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use jiff::Timestamp;
+use tokio::time::timeout;
+use tracing::warn;
+
+use crate::alarms::Notifier;
+use crate::alarms::message::Message;
+use sensorctl_core::id::Hash;
+
+const REPEAT_AFTER: Duration = Duration::from_secs(3600);
+
+impl Notifier {
+    /// Notifies each receiver that is within its hours and was not notified in the last hour. `dir` is the data directory.
+    pub(crate) async fn notify_stop(&self, gateway: &str, why: &str, dir: Option<&Path>) {
+        let on_duty = self.0.receivers.iter().filter(|receiver| {
+            receiver.send.heartbeat.is_none()
+                && receiver.send.active_hours().is_none_or(|hours| hours.contains(Timestamp::now()))
+        });
+        join_all(on_duty.map(|receiver| async move {
+            let send = &receiver.send;
+            let markers = dir.map(|dir| markers(dir, &send.name)).unwrap_or_default();
+            if markers.iter().any(|marker| is_recent(marker)) {
+                return;
+            }
+            let message = Message::stop(why, gateway, &self.context(send));
+            match timeout(send.attempt_timeout(), receiver.attempt(&[&message])).await {
+                Ok(Ok(())) => touch_first(&markers),
+                Ok(Err(refusal)) => {
+                    warn!(to = send.name, err = %refusal.why, "the notification of the stop was refused")
+                }
+                Err(_) => warn!(to = send.name, "the notification of the stop timed out"),
+            }
+        }))
+        .await;
+    }
+}
+
+/// Where the time is kept: in the data directory, or in the temporary one if that has become read-only.
+fn markers(dir: &Path, receiver: &str) -> Vec<PathBuf> {
+    let absolute = std::path::absolute(dir).unwrap_or_default();
+    let name = format!("sensorctl-stop-{}", Hash::of(format!("{} {receiver}", absolute.display()).as_bytes()).short());
+    vec![dir.join(&name), std::env::temp_dir().join(name)]
+}
+
+fn is_recent(marker: &Path) -> bool {
+    let own = fs::symlink_metadata(marker).ok().filter(|found| found.uid() == rustix::process::geteuid().as_raw());
+    own.and_then(|found| found.modified().ok()?.elapsed().ok()).is_some_and(|age| age < REPEAT_AFTER)
+}
+
+fn touch_first(markers: &[PathBuf]) {
+    for marker in markers {
+        let _ = fs::remove_file(marker);
+        if File::create_new(marker).is_ok() {
+            return;
+        }
+    }
+}

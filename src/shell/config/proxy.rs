@@ -1,0 +1,20 @@
+//! The setting `proxy` of receivers and outputs.
+
+use reqwest::Url;
+
+/// Checks the address of a proxy. An empty one means none.
+///
+/// # Errors
+/// What to write instead.
+pub(crate) fn check(proxy: &str) -> Result<(), String> {
+    let is_valid = |url: Url| url.scheme() == "http" && url.has_host() && url.path() == "/";
+    if proxy.is_empty() || proxy.parse().is_ok_and(is_valid) {
+        return Ok(());
+    }
+    Err("is no address of a proxy; write http://HOST:PORT, or http://USER:PASSWORD@HOST:PORT".to_owned())
+}
+
+/// The address without its user and password.
+pub(crate) fn without_login(proxy: &str) -> String {
+    proxy.parse::<Url>().map(|url| url.origin().ascii_serialization()).unwrap_or_default()
+}

@@ -1,0 +1,135 @@
+//! `/ack/{gateway}/{token}`: the signed link in a notification. `GET` shows its alarm and a button, and `POST` acknowledges.
+//!
+//! Invariants: a `GET` changes nothing, since chats and mail filters open links. A link shows nothing but its own alarm.
+
+use std::time::Duration;
+
+use axum::body::{Bytes, to_bytes};
+use axum::extract::{Extension, Path, State};
+use axum::http::header::{CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, REFERRER_POLICY};
+use axum::http::{Method, StatusCode};
+use axum::response::{IntoResponse, Response};
+
+use crate::alarms::links::{LinkSigner, LinkedAlarm};
+use crate::alarms::{Names, sentence};
+use crate::api::rfc3339;
+use crate::formats::body_template::escaped;
+use crate::http::auth::access::Caller;
+use crate::http::routes::alarms;
+use crate::http::state::Api;
+use crate::http::{relay, remote};
+use sensorctl_core::alarm::judge::{self, Alarm};
+use sensorctl_core::id::NodeId;
+use sensorctl_core::roster::Role;
+
+const HTML: &str = "text/html; charset=utf-8";
+const POLICY: &str =
+    "default-src 'none'; style-src 'unsafe-inline'; form-action 'self'; base-uri 'none'; frame-ancestors 'none'";
+const STYLE: &str = ":root{color-scheme:light dark}body{font:1.1rem/1.5 system-ui;max-width:30rem;margin:2rem auto;\
+                     padding:0 1rem;overflow-wrap:anywhere}button{font:inherit;width:100%;padding:1rem}";
+const BUTTON: &str = "<form method=\"post\"><button>Acknowledge</button></form>";
+const TIMEOUT: Duration = Duration::from_secs(20);
+const PAGE_BYTES_MAX: usize = 16 * 1024;
+
+pub(super) async fn show(
+    State(api): State<Api>,
+    Extension(caller): Extension<Caller>,
+    Path((gateway, token)): Path<(String, String)>,
+) -> Response {
+    answer(&api, &caller, Method::GET, &gateway, &token).await
+}
+
+pub(super) async fn confirm(
+    State(api): State<Api>,
+    Extension(caller): Extension<Caller>,
+    Path((gateway, token)): Path<(String, String)>,
+) -> Response {
+    answer(&api, &caller, Method::POST, &gateway, &token).await
+}
+
+async fn answer(api: &Api, caller: &Caller, method: Method, gateway: &str, token: &str) -> Response {
+    if gateway != api.node.params().node.as_str() {
+        return ask_signer(api, caller, method, gateway, token).await.unwrap_or_else(invalid);
+    }
+    let Some(linked) = LinkSigner::new(api.keyring.identity()).verify(token) else { return invalid() };
+    let Some(rows) = alarms::of_region(api, &linked.region).await else { return unavailable() };
+    let row = rows.into_iter().find(|row| row.number == Some(linked.number) && row.rang == Some(rfc3339(linked.fired)));
+    let Some(row) = row.filter(|row| row.state == judge::State::Ringing) else {
+        return page(StatusCode::GONE, "This alarm no longer rings", "There is nothing to acknowledge.", "");
+    };
+    let alarm = Alarm { rule: row.name, about: row.about, sight: row.sight, state: row.state, ..Alarm::default() };
+    let names = Names::of(api.node.params()).with_rules(api.node.rules().get());
+    let text = sentence(&row.id.unwrap_or_default(), &row.region, &alarm, &names);
+    if row.seen.is_none() {
+        if method == Method::GET {
+            return page(StatusCode::OK, &alarm.rule, &text, BUTTON);
+        }
+        if !acknowledge(api, &linked).await {
+            return unavailable();
+        }
+    }
+    page(StatusCode::OK, "Acknowledged", &text, "")
+}
+
+async fn acknowledge(api: &Api, alarm: &LinkedAlarm) -> bool {
+    let id = format!("{}:{}", alarm.region, alarm.number);
+    let request = remote::Request {
+        method: Method::POST,
+        path: format!("/v1/alarms/{id}/seen"),
+        body: Bytes::new(),
+        role: Role::Write,
+    };
+    let here = alarms::seen(State(api.clone()), Path(id)).await.into_response();
+    relay::to_leader(api, request, here).await.status().is_success()
+}
+
+/// The answer of the gateway that has signed a link: several gateways may share one public address.
+async fn ask_signer(api: &Api, caller: &Caller, method: Method, gateway: &str, token: &str) -> Option<Response> {
+    let signer = NodeId::new(gateway).ok()?;
+    LinkedAlarm::claimed_by(token)?;
+    // The link is not verified yet, so it counts as an attempt. Otherwise anybody could fill a metered uplink.
+    if caller.asker.is_some() || !caller.may_try_again() {
+        return Some(unavailable());
+    }
+    let request =
+        remote::Request { method, path: format!("/ack/{signer}/{token}"), body: Bytes::new(), role: Role::Read };
+    let response = remote::send(api, &signer, &request, TIMEOUT).await.ok()?;
+    let status = response.status();
+    let body = to_bytes(response.into_body(), PAGE_BYTES_MAX).await.ok()?;
+    (status != StatusCode::NOT_FOUND).then(|| html(status, body))
+}
+
+fn invalid() -> Response {
+    let text =
+        "It is incomplete, or the gateway that sent it does not answer. Use the page, or `sensorctl alarms seen`.";
+    page(StatusCode::NOT_FOUND, "This link does not work", text, "")
+}
+
+fn unavailable() -> Response {
+    page(
+        StatusCode::SERVICE_UNAVAILABLE,
+        "Not acknowledged",
+        "The alarm's region cannot be asked now. Try again in a minute.",
+        BUTTON,
+    )
+}
+
+fn page(status: StatusCode, title: &str, text: &str, form: &str) -> Response {
+    let [title, text] = [title, text].map(|text| escaped(text, HTML));
+    let page = format!(
+        "<!doctype html><html lang=\"en\"><meta name=\"viewport\" content=\"width=device-width\"><title>{title}</title>\
+         <style>{STYLE}</style><h1>{title}</h1><p>{text}</p>{form}</html>"
+    );
+    html(status, page.into())
+}
+
+fn html(status: StatusCode, body: Bytes) -> Response {
+    // With `no-referrer` the form would be sent with `Origin: null`, which is refused.
+    let headers = [
+        (CONTENT_TYPE, HTML),
+        (CONTENT_SECURITY_POLICY, POLICY),
+        (REFERRER_POLICY, "same-origin"),
+        (CACHE_CONTROL, "no-store"),
+    ];
+    (status, headers, body).into_response()
+}
