@@ -64,7 +64,9 @@ def until(what: str, probe: Callable[[], Any]) -> Any:
 
 def installed_servers(folder: Path) -> dict[str, list[str]]:
     servers = {}
-    if program := shutil.which("prometheus-alertmanager"):
+    # Debian's build does not start without its templates in this folder.
+    is_of_debian = Path("/usr/share/prometheus/alertmanager").exists()
+    if program := shutil.which("prometheus-alertmanager" if is_of_debian else "alertmanager"):
         (folder / "am.yml").write_text("route: {receiver: nobody}\nreceivers: [{name: nobody}]\n")
         addresses = [f"--web.listen-address={ALERTMANAGER}", "--cluster.listen-address="]
         servers["alertmanager"] = [program, "--config.file=am.yml", "--storage.path=am", *addresses]
