@@ -214,37 +214,38 @@ impl Alarms {
     pub fn letters<'a>(&'a self, before: &'a str) -> impl Iterator<Item = Notification> + 'a {
         let rung = self.alarms.iter().filter(|alarm| !(alarm.silenced && alarm.is_on()));
         let rung = rung.filter_map(|alarm| Some((alarm, alarm.number?)));
-        let due = rung.flat_map(|(alarm, number)| {
-            alarm
-                .told
-                .iter()
-                .filter(|(_, told)| told.news < alarm.news)
-                .map(move |(to, told)| (alarm, number, to, told))
-        });
         // Alarms stand in the order in which they began.
-        let mut busy = BTreeSet::new();
-        due.filter(move |(alarm, _, to, _)| busy.insert((&alarm.rule, &alarm.about, *to))).filter_map(
-            move |(alarm, number, to, told)| {
-                Some(Notification {
-                    by: told.by.clone()?,
-                    region: None,
-                    id: format!("{before}{number}"),
-                    to: to.clone(),
-                    unconfirmed: false,
-                    alarm: next_message(alarm, told.news),
-                })
-            },
-        )
+        let mut busy: BTreeMap<_, BTreeSet<&String>> = BTreeMap::new();
+        let unsent = rung.filter(|(alarm, _)| alarm.told.values().any(|delivery| delivery.news < alarm.news));
+        unsent.flat_map(move |(alarm, number)| {
+            let busy = busy.entry((&alarm.rule, &alarm.about)).or_default();
+            let without_receivers = Alarm { told: BTreeMap::new(), ..alarm.clone() };
+            let mut notifications = Vec::new();
+            for (to, delivery) in alarm.told.iter().filter(|(_, delivery)| delivery.news < alarm.news) {
+                if busy.insert(to)
+                    && let Some(by) = &delivery.by
+                {
+                    notifications.push(Notification {
+                        by: by.clone(),
+                        region: None,
+                        id: format!("{before}{number}"),
+                        to: to.clone(),
+                        unconfirmed: false,
+                        alarm: next_message(without_receivers.clone(), delivery.news),
+                    });
+                }
+            }
+            notifications
+        })
     }
 
     /// Whether a document that says this lacks something for which others wait: who is to be told what, or was.
     pub fn is_news_to(&self, document: &Self) -> bool {
-        let rung = |alarms: &Self| {
-            let rung = alarms.alarms.iter().filter(|alarm| alarm.number.is_some());
-            rung.map(|alarm| (alarm.number, alarm.news, alarm.told.clone(), alarm.seen, alarm.silenced))
-                .collect::<Vec<_>>()
-        };
-        rung(self) != rung(document)
+        let [ours, theirs] = [self, document].map(|alarms| {
+            let fired = alarms.alarms.iter().filter(|alarm| alarm.number.is_some());
+            fired.map(|alarm| (alarm.number, alarm.news, &alarm.told, alarm.seen, alarm.silenced))
+        });
+        ours.ne(theirs)
     }
 
     /// Whether something waits of which a document that says this knows nothing.
@@ -267,13 +268,12 @@ impl Alarms {
 }
 
 /// An alarm as its next message has it, for a receiver that has had the message `told`.
-fn next_message(alarm: &Alarm, told: u64) -> Alarm {
-    let mut next = Alarm { told: BTreeMap::new(), ..alarm.clone() };
-    match next.last_wrong.take() {
+fn next_message(mut alarm: Alarm, told: u64) -> Alarm {
+    match alarm.last_wrong.take() {
         Some(sight) if told + 1 < alarm.news => {
-            Alarm { state: State::Ringing, sight, news: alarm.news - 1, over: None, ended: None, ..next }
+            Alarm { state: State::Ringing, sight, news: alarm.news - 1, over: None, ended: None, ..alarm }
         }
-        _ => next,
+        _ => alarm,
     }
 }
 

@@ -142,7 +142,8 @@ impl Dispatcher {
         if self.receipts.is_empty() {
             return;
         }
-        let due: BTreeSet<DeliveryId> = due.iter().map(DeliveryId::of).collect();
+        let undocumented = due.iter().filter(|it| it.unconfirmed || it.region.is_some());
+        let due: BTreeSet<DeliveryId> = undocumented.map(DeliveryId::of).collect();
         let alarms: BTreeMap<_, _> = inputs.committed.alarms.iter().map(|alarm| (alarm.number, alarm)).collect();
         let has_room = self.receipts.len() <= RETAINED_MAX;
         self.receipts.retain(|id, receipt| {
@@ -199,7 +200,9 @@ fn due(
 ) -> (Vec<Notification>, Vec<Notification>) {
     let mut own = Vec::new();
     let mut remote = Vec::new();
-    if inputs.committed.alarms.is_empty() && unconfirmed.is_none() {
+    let requests = inputs.has_other_regions && inputs.leadership == Leadership::Own;
+    let mut deliveries = inputs.committed.alarms.iter().flat_map(|alarm| alarm.told.values());
+    if unconfirmed.is_none() && !deliveries.any(|delivery| requests || delivery.by.as_ref() == Some(inputs.me())) {
         return (own, remote);
     }
     let prefix = if inputs.has_other_regions { format!("{}:", inputs.params.region) } else { String::new() };
@@ -212,7 +215,9 @@ fn due(
                 remote.push(notification);
             }
         } else if inputs.is_alive(&notification.by) && (is_current || !is_own) {
-            agreed.insert(DeliveryId::of(&notification), notification.alarm.news);
+            if unconfirmed.is_some() {
+                agreed.insert(DeliveryId::of(&notification), notification.alarm.news);
+            }
             if is_own {
                 own.push(notification);
             }
