@@ -78,6 +78,9 @@ impl Head<'_> {
                 continue;
             }
             let first = (at + 1..self.rows.len()).find(|i| self.rows[*i].iter().any(|cell| times::is_date(cell)));
+            // A time in parts, or a day number, is no date by itself.
+            let first = first
+                .or_else(|| (at + 1..self.rows.len()).find(|i| self.rows[*i].iter().any(|cell| cell::is_value(cell))));
             let sample = first.map_or(&[][..], |first| &self.rows[first]);
             let mut times = columns::find_times(row, asked, sample)?;
             if let Some(pair) = date_columns(sample).filter(|pair| asked.is_empty() && pair.len() > times.len())

@@ -215,7 +215,10 @@ pub(super) fn has_digit(text: &str) -> bool {
 pub(super) fn time_text<'a>(columns: &Columns, cells: &'a Cells<'_>) -> Cow<'a, str> {
     let text = |column: &usize| cells.text(*column);
     if columns.has_date_parts {
-        let part = |at: usize, usual: &'a str| columns.times.get(at).map_or(usual.into(), text);
+        let part = |at: usize, usual: &'a str| -> Cow<'a, str> {
+            let cell = columns.times.get(at).map_or(usual.into(), text);
+            cell.trim_end_matches(".0").to_owned().into()
+        };
         if !has_digit(&part(0, "")) {
             return part(0, "");
         }

@@ -247,6 +247,7 @@ fn times_may_be_day_numbers_or_have_a_column_for_each_part() {
     ] {
         assert_eq!(all_of(table), ["a 01 10:00 4.5"], "{table}");
     }
+    assert_eq!(all_of("year,month,a\n,,°C\n2024.0,3.0,4.5\n"), ["a 01 00:00 4.5°C"]);
     assert_eq!(all_of("year,month,a\n2024,3,4.5\n"), ["a 01 00:00 4.5"]);
     assert!(told("Time,a\n45352.5,1\n", utc()).unwrap().refused[0].contains("--time COLUMN"));
 }
