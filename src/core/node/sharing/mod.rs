@@ -375,6 +375,8 @@ impl Sharing {
                 Ok(Meaning::Alarms(_) | Meaning::Upgrade(_)) => {
                     self.publish_scoped(cx, channel, entry.value, entry.scope)
                 }
+                // Without it a gateway is nobody's keeper, however long it has had nothing to seal.
+                Ok(Meaning::History(_)) => self.publish_scoped(cx, channel, entry.value, entry.scope),
                 // Nodes of older versions may publish what it hides again.
                 Ok(Meaning::ForgetChannel(forget)) if self.replica.is_hiding(&forget) => {
                     self.publish_scoped(cx, channel, entry.value, entry.scope);

@@ -275,3 +275,12 @@ fn the_past_of_a_gateway_that_is_gone_returns_to_three_copies() {
     world.kill("gw-1");
     world.run_until(SECONDS(700), |w| copies(w) == 3);
 }
+
+#[test]
+fn gateways_that_seal_nothing_stay_keepers_beyond_retain() {
+    let mut world = began();
+    world.configure = Box::new(|params| params.retain = SECONDS(20));
+    THREE.iter().for_each(|node| restart(&mut world, node));
+    wait(&mut world, 70);
+    assert!(world.nodes.values().all(|node| node.history().unwrap().keepers().count() == 2));
+}

@@ -84,7 +84,9 @@ pub(super) fn sources(node: &Node, regions: &Regions, pattern: &Pattern) -> Vec<
     for (holder, chain) in coverage::held(node) {
         held.entry(chain.node.clone()).or_default().push((holder, chain));
     }
-    let origins: BTreeSet<NodeId> = members.iter().chain(held.keys()).cloned().collect();
+    // A released gateway lets its `@history` expire while it seals nothing.
+    let known = node.replica().of_channel(system::NODE).map(|(origin, _)| origin);
+    let origins: BTreeSet<NodeId> = members.iter().chain(known).chain(held.keys()).cloned().collect();
     let origins: Vec<NodeId> =
         origins.into_iter().filter(|it| is_near(it) && pattern.matches_node(home.as_str(), it.as_str())).collect();
     let usual_keepers = keepers_among(members.iter().cloned(), &origins);
