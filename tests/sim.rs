@@ -63,6 +63,14 @@ fn rules_hold_under_a_storm_of_faults() {
 }
 
 #[test]
+fn a_new_leader_waits_for_an_observer_that_restarts_in_turn() {
+    let scenario: Scenario = toml::from_str(include_str!("../configs/scenarios/turns.toml")).unwrap();
+    for seed in [339_511_652, 339_511_657] {
+        assert_eq!(go(&Scenario { name: "turns".into(), ..scenario.clone() }, seed).violation, None, "seed {seed}");
+    }
+}
+
+#[test]
 fn every_death_is_noticed_in_time() {
     let expect = Expect { warm_up_s: 2.0, dead_within_ms: Some(2000.0), no_false_death: true, ..Expect::default() };
     let faults = BTreeMap::from([(Fault::Crash, 0.3)]);

@@ -16,7 +16,7 @@ use crate::node::Node;
 use crate::node::clients::{refuse, reply};
 use crate::state::entry::{Key, Value};
 use crate::system;
-use crate::system::Turn;
+use crate::system::{NodeInfo, Turn};
 use crate::time::Mono;
 
 /// A turn ends after this time, also if its gateway has not come back. So long is a missing voter waited for.
@@ -51,7 +51,7 @@ struct Lead {
     since: Mono,
     /// Who has the turn, under which number, and since when.
     given: Option<(NodeId, u32, Mono)>,
-    /// The voters that are not there, and since when.
+    /// Since when each voter is offline, and each other gateway that went offline while it asked for a turn.
     missing: BTreeMap<NodeId, Mono>,
 }
 
@@ -81,6 +81,17 @@ impl Node {
     fn turn_of(&self, node: &NodeId) -> Turn {
         let entry = self.replica().get(&Key::new(node.clone(), system::channel(system::TURN)));
         entry.and_then(|entry| entry.value.read().ok()).unwrap_or_default()
+    }
+
+    /// The gateways of this region that wait for a turn or have one.
+    fn turn_requesters(&self) -> Vec<NodeId> {
+        let is_in_region = |node: &NodeId| {
+            let entry = self.replica().get(&Key::new(node.clone(), system::node_channel()));
+            let info = entry.and_then(|entry| entry.value.read::<NodeInfo>().ok());
+            info.is_some_and(|info| info.region == self.params.region)
+        };
+        let writers = self.replica().of_channel(system::TURN).map(|(node, _)| node);
+        writers.filter(|node| self.turn_of(node).asks.is_some() && is_in_region(node)).cloned().collect()
     }
 
     fn say_turn(&mut self, cx: &mut Cx<'_>, turn: &Turn) {
@@ -137,15 +148,17 @@ impl Node {
     fn give_turns(&mut self, cx: &mut Cx<'_>) {
         let now = cx.now.mono;
         let members = self.sharing.members_of_region(now);
+        let requesters = self.turn_requesters();
         let Some(voters) = self.region.group().map(Group::voters) else { return };
         let lead = self.turns.lead.get_or_insert_with(|| Lead { since: now, given: None, missing: BTreeMap::new() });
         let is_there = |node: &NodeId| members.iter().any(|member| member.alive && member.voter.node == *node);
-        let away = voters.iter().map(|voter| &voter.node).filter(|node| !is_there(node));
+        // A requester that is offline may have got its turn from an earlier leader.
+        let away = voters.iter().map(|voter| &voter.node).chain(&requesters).filter(|node| !is_there(node));
         let away = away.map(|node| (node.clone(), lead.missing.get(node).copied().unwrap_or(now)));
         lead.missing = away.collect();
         let (since, given) = (lead.since, lead.given.clone());
         let is_awaited = lead.missing.values().any(|since| now < *since + TURN_MAX);
-        let missing = lead.missing.len();
+        let missing = voters.iter().filter(|voter| !is_there(&voter.node)).count();
         let own = self.turn_of(&self.me.node);
         if let Some((to, number, at)) = given {
             // It may have asked again before it heard of its turn, and can take that while the first number is valid.
