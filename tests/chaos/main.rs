@@ -21,7 +21,10 @@ fn clients_of_a_cluster_under_faults_see_one_ledger_and_lose_nothing() {
     let kept = ground.home.path().join("history.jsonl").display().to_string();
     let faults = "--faults=kill,storm,pause,restart,clock,disk,cut,one-way,stop-all,outage,wipe";
     let database = format!("--database={}", ground.database);
-    let output = ground.run(&["chaos", "--duration", &duration, faults, &database, "--history", &kept, "-o", "json"]);
+    let seed = format!("--seed={}", std::env::var("CHAOS_SEED").unwrap_or_else(|_| "1".to_owned()));
+    eprintln!("chaos {seed}");
+    let output =
+        ground.run(&["chaos", &seed, "--duration", &duration, faults, &database, "--history", &kept, "-o", "json"]);
     let said = String::from_utf8_lossy(&output.stderr).into_owned();
     eprintln!("{said}");
     let found: Value = serde_json::from_slice(&output.stdout).unwrap_or_else(|_| panic!("no JSON: {said}"));
