@@ -1,5 +1,7 @@
 //! The values of the system's own channels, which begin with `@`. They spread like readings (S3).
 
+mod output;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -9,13 +11,17 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use crate::alarm::post::{AlarmConfig, Letters, Marks};
 use crate::fusion::document::Summary;
 use crate::hlc::Hlc;
-use crate::id::{Channel, ClusterId, Hash, Index, NodeId, RegionId, StoreId, Term, Voter};
+use crate::id::{Channel, Hash, Index, NodeId, RegionId, StoreId, Term, Voter};
 pub use crate::ledger::document::Chain;
 use crate::ledger::document::{Counts, Document};
 use crate::reading::Reading;
 use crate::reading::usual::RawReading;
 use crate::state::entry::{Key, VALUE_BYTES_MAX, Value, ValueError};
 use crate::time::Wall;
+
+pub use output::{ChainProgress, Serving};
+#[doc(hidden)]
+pub use output::{OutputSettings, ProgressStep, SenderState};
 
 /// An address, `host:port`. Cheap to clone.
 pub type Addr = Arc<str>;
@@ -277,57 +283,6 @@ pub struct Health {
 pub struct Chains {
     /// Each chain and how far it goes.
     pub chains: Vec<Chain>,
-}
-
-/// `@output/<target>`: the writer's part in telling a program of others what the cluster knows.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Serving {
-    /// Whether the writer can send there now.
-    pub reaches: bool,
-    /// The cluster whose checkpoints these are. One that was recovered counts them anew.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub cluster: Option<ClusterId>,
-    /// The newest checkpoint of its region when the writer began.
-    pub began: Index,
-    /// The last checkpoint that the target has confirmed, as far as the writer knows.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub taken: Option<Index>,
-    /// How far the target has the readings of each chain that the writer sends.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub readings: Vec<ChainProgress>,
-    /// The start of the first gateway that was told to send there. The target gets all readings of later starts.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub since: Option<Hlc>,
-    /// True once the target has acknowledged something. One that then stops to do so is down.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub acknowledges: bool,
-}
-
-/// How much of a chain of readings a program of others has.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ChainProgress {
-    /// The gateway that has measured them.
-    pub node: NodeId,
-    /// The store in which they are.
-    pub store: StoreId,
-    /// The last block that need not be sent any more.
-    pub block: u64,
-    /// The last piece of the tail that need not be: in which life of its gateway, and its number.
-    pub life: Hlc,
-    pub piece: u64,
-}
-
-impl ChainProgress {
-    /// The chain that this is of.
-    pub fn chain(&self) -> Voter {
-        Voter { node: self.node.clone(), store: self.store }
-    }
-
-    /// Adds what another one says of the same chain.
-    pub fn join(&mut self, other: &Self) {
-        self.block = self.block.max(other.block);
-        (self.life, self.piece) = (self.life, self.piece).max((other.life, other.piece));
-    }
 }
 
 /// `@turn`: who may restart. Those of a region do it one after another.

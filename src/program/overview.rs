@@ -31,6 +31,7 @@ const GROUPS: &[(&str, &[Example])] = &[
             ("sensors", "--all"),
             ("calibrate", "lobby --against lab/reference/temp --since 2d"),
             ("source", "try node.toml"),
+            ("outputs", "resend influx --since 2d"),
             ("import", "logger.csv --dry-run"),
             ("forget", "'gw-1:old/**'"),
             ("history", "verify"),

@@ -318,7 +318,7 @@ impl Gateway {
             let _ = tokio::time::timeout(ANSWERED_WITHIN, serving).await;
         }
         self.serving = None;
-        self.node.leave().await;
+        self.tasks.leave().await;
     }
 
     /// Runs until the node stops by itself.

@@ -17,6 +17,8 @@ pub mod history;
 pub mod import;
 pub mod leader;
 pub mod node;
+#[doc(hidden)]
+pub mod outputs;
 pub mod plot;
 pub mod put;
 pub mod regions;
@@ -93,6 +95,8 @@ pub enum Verb {
     Calibrate(calibrate::CalibrateArgs),
     /// Show the sources of one gateway, and what fails
     Sensors(sensors::SensorsArgs),
+    /// List the outputs with their lag and errors, test one, or send a time span again
+    Outputs(outputs::OutputsArgs),
     /// Try sources without starting a gateway
     Source(source::SourceArgs),
     /// Look at the ledger of checkpoints
@@ -150,6 +154,7 @@ pub fn run(cx: Context, verb: Verb) -> Result<(), CliError> {
         Verb::Fuse(args) => wait_for(fuse::run(&cx, args)),
         Verb::Calibrate(args) => wait_for(calibrate::run(&cx, args)),
         Verb::Sensors(args) => wait_for(sensors::run(&cx, args)),
+        Verb::Outputs(args) => wait_for(outputs::run(&cx, args)),
         Verb::Source(args) => wait_for(source::run(&cx, args)),
         Verb::Checkpoint(args) => wait_for(checkpoint::run(&cx, args)),
         Verb::Regions(args) => wait_for(regions::run(&cx, args)),

@@ -1,105 +1,153 @@
-//! Which readings a gateway sends, chain by chain: blocks whole, and what is in none yet piece by piece.
+//! Which chains of readings a gateway sends. Each gateway sends its own, and a replica of its history does if it cannot.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
-use crate::delivery::Table;
+use crate::delivery::{CLAIM_TIMEOUT, HANDOVER_DELAY, Table};
 use crate::history::History;
+use crate::hlc::Hlc;
 use crate::id::{NodeId, Voter};
 use crate::keeping::{Piece, TailPosition};
 use crate::node::Node;
 use crate::pattern::Pattern;
-use crate::series::Kind;
 use crate::state::entry::KeyRef;
-use crate::system::ChainProgress;
+use crate::system::{ChainProgress, SenderState};
+use crate::time::Mono;
+use crate::view::Liveness;
 
-/// A chain that this gateway sends, and what of it is still to be sent: first its blocks, then its pieces.
-#[derive(Debug)]
-pub struct ChainTask {
-    /// Everything up to here is with the target.
-    pub passed: ChainProgress,
-    /// The newest block.
-    head: u64,
-    pieces: Vec<Arc<Piece>>,
+/// A gateway that may be restarting keeps its chains for this long: its disk has the most exact progress.
+const RESTART_GRACE: Duration = Duration::from_secs(30);
+/// The pieces of this many recent seals are kept in any case, since progress within them may still arrive.
+const RECENT_SEALS: usize = 2;
+
+/// A position in a tail, as [`ChainProgress`] has it.
+pub(super) type Position = (Hlc, u64);
+
+pub(super) fn position(place: TailPosition) -> Position {
+    (place.life, place.number)
 }
 
-/// Blocks that were sealed together.
-#[derive(Debug, PartialEq, Eq)]
-pub struct BlockGroup {
-    /// The numbers of those with readings.
-    pub blocks: Vec<u64>,
-    /// False if the target has had all their readings piece by piece.
-    pub is_new: bool,
-    /// The last piece that is in them.
-    covers: TailPosition,
-    last: u64,
+/// A chain that this gateway sends.
+#[derive(Clone, Debug)]
+pub struct ChainTask {
+    /// What the target has.
+    pub progress: ChainProgress,
+    /// The pattern that the chain's own gateway has for this output, which counts before the sender's.
+    pub sensors: Option<String>,
+    /// The newest block.
+    pub(super) head: u64,
+    /// The pieces after all blocks that the target may lack.
+    pub(super) pieces: Vec<Arc<Piece>>,
+    /// Pieces that were sealed while the target had only some of them. Blocks do not record which piece a reading was in.
+    pub(super) sealed: Vec<Arc<Piece>>,
 }
 
 impl ChainTask {
-    fn place(&self) -> TailPosition {
-        TailPosition { life: self.passed.life, number: self.passed.piece }
+    /// The task of sending all that follows `progress`.
+    pub fn after(history: &History, progress: ChainProgress) -> Self {
+        let chain = progress.chain();
+        let (head, covers) = history.heads().get(&chain).map(|head| (head.number, head.covers)).unwrap_or_default();
+        let sent = TailPosition { life: progress.life, number: progress.piece };
+        let pieces = history.pieces_following(&chain, covers.max(sent));
+        Self { progress, sensors: None, head, pieces, sealed: Vec::new() }
+    }
+
+    /// The task of sending a chain from its beginning.
+    pub fn whole(history: &History, chain: &Voter) -> Self {
+        Self::after(history, ChainProgress::at(chain, Position::default()))
     }
 
     /// True if the chain has blocks after those that the target has.
     pub fn has_blocks(&self) -> bool {
-        self.passed.block < self.head
+        self.progress.block < self.head
     }
 
-    /// The next blocks to send. `covers` says of a block what it holds and the last piece in it.
-    ///
-    /// A tail with readings of several days becomes several blocks, and only the last one says which pieces are in them.
-    pub fn next_blocks(&self, covers: impl Fn(u64) -> Option<(Kind, TailPosition)>) -> Option<BlockGroup> {
-        let after = self.passed.block;
-        let before = covers(after).map(|(_, covers)| covers).unwrap_or_default();
-        let mut group = BlockGroup { blocks: Vec::new(), is_new: false, covers: before, last: after };
-        for number in after + 1..=self.head {
-            let Some((kind, covers)) = covers(number) else { continue };
-            if kind == Kind::Raw {
-                group.blocks.push(number);
-            }
-            group.last = number;
-            if covers > before {
-                return Some(BlockGroup { covers, is_new: covers > self.place(), ..group });
-            }
-        }
-        // The last block of an incomplete group is still to come.
-        (group.blocks.is_empty() && group.last > after).then_some(group)
-    }
-
-    /// The target has these blocks.
-    pub fn pass_blocks(&mut self, group: &BlockGroup) {
-        self.passed.block = group.last;
-        self.pass(group.covers);
-    }
-
-    /// The pieces to send after all blocks.
-    pub fn pieces(&self) -> Vec<Arc<Piece>> {
-        self.pieces.iter().filter(|piece| piece.place > self.place()).cloned().collect()
-    }
-
-    /// The target has the pieces up to this one.
-    pub fn pass(&mut self, place: TailPosition) {
-        let place = place.max(self.place());
-        (self.passed.life, self.passed.piece) = (place.life, place.number);
+    /// True if the target has the whole chain.
+    pub fn is_done(&self) -> bool {
+        !self.has_blocks() && self.pieces.is_empty()
     }
 }
 
-/// What this gateway is to send. A gateway sends what it has measured itself, and one of its keepers does if it cannot.
-pub(super) fn tasks(node: &Node, table: &Table) -> Vec<ChainTask> {
-    let Some(history) = node.history() else { return Vec::new() };
-    let me = &node.params().node;
-    let is_mine = |chain: &&Voter| {
-        let mut candidates = [&chain.node].into_iter().chain(history.keepers_of(&chain.node));
-        candidates.find(|candidate| table.reaching.contains(*candidate)) == Some(me)
-    };
-    let task = |chain: &Voter| {
-        let passed = table.readings.get(chain).cloned().unwrap_or_else(|| begin(history, table, chain));
-        let (head, covers) = history.heads().get(chain).map(|head| (head.number, head.covers)).unwrap_or_default();
-        let pieces =
-            history.pieces_following(chain, covers.max(TailPosition { life: passed.life, number: passed.piece }));
-        ChainTask { passed, head, pieces }
-    };
-    history.held().into_iter().filter(is_mine).map(task).collect()
+/// What a gateway remembers of the chains that it holds, from one plan to the next.
+#[derive(Debug, Default)]
+pub(super) struct Chains(BTreeMap<Voter, ChainState>);
+
+#[derive(Debug, Default)]
+struct ChainState {
+    claimed: Option<Mono>,
+    /// Since when the chain's gateway seems to restart.
+    restarting: Option<Mono>,
+    unsealed: Vec<Arc<Piece>>,
+    /// Sealed pieces, by the position that their blocks cover.
+    seals: Vec<(Position, Vec<Arc<Piece>>)>,
+}
+
+impl Chains {
+    /// Updates the claims, and returns what this gateway is to send.
+    pub fn tasks(&mut self, node: &Node, table: &Table, reaches: bool, now: Mono) -> Vec<ChainTask> {
+        let Some(history) = node.history() else { return Vec::new() };
+        let me = &node.params().node;
+        let held = history.held();
+        self.0.retain(|chain, _| held.contains(chain));
+        let mut tasks = Vec::new();
+        for chain in held {
+            let owner = &chain.node;
+            let state = self.0.entry(chain.clone()).or_default();
+            let progress = table.readings.get(chain).cloned().unwrap_or_else(|| begin(history, table, chain));
+            state.remember_pieces(history, &progress);
+            state.restarting = may_be_restarting(node, table, owner).then(|| state.restarting.unwrap_or(now));
+            let is_reserved = state.restarting.is_some_and(|since| now.since(since) < RESTART_GRACE);
+            let mut candidates = [owner].into_iter().chain(history.keepers_of(owner));
+            let is_first = owner == me || candidates.find(|it| table.reaching.contains(*it)) == Some(me);
+            state.claimed = (reaches && is_first && !is_reserved).then(|| state.claimed.unwrap_or(now));
+            let has_waited = state.claimed.is_some_and(|since| owner == me || now.since(since) >= HANDOVER_DELAY);
+            // Gateways may disagree on who is first. Duplicates are better than two senders that wait for each other.
+            let is_contested = table.other_senders(me).any(|other| other.claims.contains(owner))
+                && state.claimed.is_some_and(|since| now.since(since) < CLAIM_TIMEOUT);
+            if has_waited && !is_contested {
+                let settings = table.entries.get(owner).and_then(|entry| entry.settings.as_ref());
+                tasks.push(ChainTask {
+                    sensors: if owner == me { None } else { settings.map(|settings| settings.sensors.clone()) },
+                    sealed: state.seals.iter().flat_map(|(_, pieces)| pieces).cloned().collect(),
+                    ..ChainTask::after(history, progress)
+                });
+            }
+        }
+        tasks
+    }
+
+    /// The gateways whose chains are claimed.
+    pub fn claims(&self) -> BTreeSet<NodeId> {
+        self.0.iter().filter(|(_, state)| state.claimed.is_some()).map(|(chain, _)| chain.node.clone()).collect()
+    }
+}
+
+impl ChainState {
+    fn remember_pieces(&mut self, history: &History, progress: &ChainProgress) {
+        let chain = progress.chain();
+        let covers = history.heads().get(&chain).map(|head| head.covers).unwrap_or_default();
+        let sealed = self.unsealed.partition_point(|piece| piece.place <= covers);
+        if sealed > 0 {
+            self.seals.push((position(covers), self.unsealed.drain(..sealed).collect()));
+        }
+        let last = self.unsealed.last().map_or(covers, |piece| piece.place);
+        self.unsealed.extend(history.pieces_after(&chain, last));
+        let recent = self.seals.iter().rev().take(RECENT_SEALS).map(|(end, _)| *end).min().unwrap_or_default();
+        self.seals.retain(|(end, pieces)| {
+            let is_recent_and_unsent = *end >= recent && (progress.life, progress.piece) < *end;
+            is_recent_and_unsent || progress.has_position_in(position(pieces[0].place)..*end)
+        });
+    }
+}
+
+/// Whether another gateway has stopped in order, is starting, or has not been seen since our own start.
+fn may_be_restarting(node: &Node, table: &Table, gateway: &NodeId) -> bool {
+    *gateway != node.params().node
+        && match table.entries.get(gateway) {
+            Some(entry) => entry.state != SenderState::Running,
+            None => node.life_of(gateway) != Some(Liveness::Alive),
+        }
 }
 
 /// Where a chain begins of which the target has nothing: with the first start of its gateway since the target was named,
@@ -108,7 +156,7 @@ fn begin(history: &History, table: &Table, chain: &Voter) -> ChainProgress {
     let covered = history.heads().get(chain).map(|head| head.covers).unwrap_or_default();
     let newest = history.pieces_after(chain, covered).last().map_or(covered, |piece| piece.place);
     let place = table.since.map_or(newest, |life| newest.min(TailPosition { life, number: 0 }));
-    ChainProgress { node: chain.node.clone(), store: chain.store, block: 0, life: place.life, piece: place.number }
+    ChainProgress::at(chain, position(place))
 }
 
 /// The gateways of the region whose sensors are wanted, and whose readings nobody was told to send.
@@ -121,36 +169,7 @@ pub fn unsent(node: &Node, table: &Table, wanted: &Pattern) -> Vec<NodeId> {
     let origins: BTreeSet<&NodeId> =
         node.replica().iter().filter(|(key, _)| is_wanted(key)).map(|(key, _)| key.origin).collect();
     let is_sent =
-        |of: &&NodeId| [*of].into_iter().chain(history.keepers_of(of)).any(|node| table.configured.contains(node));
+        |of: &&NodeId| [*of].into_iter().chain(history.keepers_of(of)).any(|node| table.entries.contains_key(node));
     let members = history.members().filter(|member| origins.contains(member));
     members.filter(|member| !is_sent(member)).cloned().collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::hlc::Hlc;
-    use crate::id::StoreId;
-
-    #[test]
-    fn blocks_that_were_sealed_together_are_sent_together() {
-        let life = Hlc::from_bits(1);
-        // The tail of each midnight has readings of two days, and the day before is summed up afterwards.
-        let blocks = [(Kind::Raw, 10), (Kind::Raw, 10), (Kind::Raw, 20), (Kind::Minute, 20), (Kind::Raw, 20)];
-        let covers = |number: u64| {
-            let (kind, number) = *blocks.get((number as usize).checked_sub(1)?)?;
-            Some((kind, TailPosition { life, number }))
-        };
-        let next = |block, head| {
-            let passed =
-                ChainProgress { node: NodeId::new("gw-1").unwrap(), store: StoreId(1), block, life, piece: 10 };
-            let group = ChainTask { passed, head, pieces: Vec::new() }.next_blocks(covers)?;
-            Some((group.blocks, group.is_new, group.last))
-        };
-        assert_eq!(next(0, 5), Some((vec![1], false, 1)));
-        assert_eq!(next(1, 5), Some((vec![2, 3], true, 3)));
-        assert_eq!(next(3, 4), Some((vec![], false, 4)));
-        assert_eq!(next(3, 5), None, "the last block of the tail is still to come");
-        assert_eq!(next(5, 5), None);
-    }
 }

@@ -1,132 +1,196 @@
 //! Delivery: which gateway sends what to the target of an output, and how far the target has got.
 //!
-//! The ledger and the history keep what is to be sent, so nothing is put aside while a target is down. Each gateway
-//! publishes its progress in an `@output` entry, which is also on its disk, and the next sender goes on from there. Speaking
-//! to targets is left to the driver.
+//! The ledger and the history keep what is to be sent, so nothing is put aside while a target is down. Each gateway publishes
+//! its progress in an `@output` entry, which is also on its disk. A sender claims its work in that entry, and ends the claim
+//! together with its final progress, so the next sender repeats nothing. Requests to targets are left to the driver.
 //!
-//! Invariant: progress never passes a piece that the target has neither taken nor refused.
+//! Invariant: progress never passes a reading that the target has neither accepted nor refused.
 
-mod chains;
 mod table;
+mod chains;
+mod blocks;
+mod batch;
+mod queue;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::id::{Channel, Index, Voter};
+use crate::id::{Channel, Index, NodeId, Voter};
 use crate::node::Node;
-use crate::system::{ChainProgress, Serving};
+use crate::system::{ChainProgress, OutputSettings, SenderState, Serving};
 use crate::time::{Mono, Now};
+use chains::Chains;
 
-pub use chains::{BlockGroup, ChainTask, unsent};
-pub use table::{Table, channel};
+pub use batch::Selection;
+pub use blocks::{BlockInfo, BlockStore, PendingBlocks, Unavailable};
+pub use chains::{ChainTask, unsent};
+pub use queue::{ChainQueue, Lane};
+pub use table::{Table, channel, differing_settings};
 
-/// Time between two calls of [`Delivery::plan`].
+/// Time between two calls of [`Delivery::plan`] while nothing waits.
 pub const PLAN_INTERVAL: Duration = Duration::from_secs(1);
-/// Whoever is to send estimates begins after this time: the one before may still be sending.
+/// A gateway begins this long after its claim, so that a concurrent claim arrives first.
 const HANDOVER_DELAY: Duration = Duration::from_secs(2);
-/// A gateway that starts hears within this time what the others have sent, or is alone.
+/// A gateway waits no longer than this for the claim of another to end.
+const CLAIM_TIMEOUT: Duration = Duration::from_secs(40);
+/// A gateway that starts receives the progress of the others within this time, or is alone.
 const ALONE_AFTER: Duration = Duration::from_secs(10);
 
 /// One gateway's part in the delivery to one target.
 #[derive(Debug)]
 pub struct Delivery {
     channel: Channel,
-    has_readings: bool,
+    settings: OutputSettings,
+    /// The channel of the output's previous address, until its progress has been taken over.
+    predecessor: Option<Channel>,
     started: Mono,
-    /// Whether the other gateways' progress has arrived.
-    is_heard: bool,
+    state: SenderState,
     /// Until when the target counts as down.
     down_until: Mono,
     acknowledges: bool,
-    /// The progress that was published last, and when.
+    /// The entry that was published last, and when.
     published: Option<(Serving, Mono)>,
-    /// The last checkpoint that the target has taken from this gateway.
+    /// The last checkpoint that the target has accepted from this gateway.
     taken: Option<Index>,
-    /// How far the target has the chains that this gateway has sent.
-    passed: BTreeMap<Voter, ChainProgress>,
-    /// Since when this gateway is to send the estimates.
-    chosen: Option<Mono>,
+    /// How far the target has the chains that this gateway holds.
+    progress: BTreeMap<Voter, ChainProgress>,
+    chains: Chains,
+    /// Since when this gateway claims the estimates.
+    estimates_claimed: Option<Mono>,
 }
 
 /// What a gateway is to do for a target now.
 #[derive(Debug, Default)]
 pub struct Plan {
-    /// Give this to the node first, by [`Event::Serving`](crate::event::Event::Serving).
-    pub publish: Option<Serving>,
+    /// Give these to the node first, by [`Event::Serving`](crate::event::Event::Serving).
+    pub publish: Vec<(Channel, Serving)>,
     /// Send the estimates of all checkpoints after this one.
     pub estimates_after: Option<Index>,
     /// Send these readings.
     pub chains: Vec<ChainTask>,
-    /// What all gateways say of the target.
+    /// The entries of all gateways for this target.
     pub table: Table,
 }
 
 impl Delivery {
-    /// Begins the delivery to the target of this [`channel`]: of estimates, and with `has_readings` of readings too.
-    pub fn new(channel: Channel, has_readings: bool, now: Mono) -> Self {
+    /// Begins the delivery to the target of this [`channel`].
+    pub fn new(channel: Channel, settings: OutputSettings, now: Mono) -> Self {
         Self {
             channel,
-            has_readings,
+            settings,
+            predecessor: None,
             started: now,
-            is_heard: false,
+            state: SenderState::Starting,
             down_until: Mono::ZERO,
             acknowledges: false,
             published: None,
             taken: None,
-            passed: BTreeMap::new(),
-            chosen: None,
+            progress: BTreeMap::new(),
+            chains: Chains::default(),
+            estimates_claimed: None,
         }
+    }
+
+    /// Continues from the position that an output of the same name had at another address, if there is one. `configured` are
+    /// the channels of all outputs of this gateway.
+    pub fn follow_name(&mut self, node: &Node, configured: &BTreeSet<Channel>) {
+        let has_own_position = |stored: &Serving| matches!(stored.state, SenderState::Running | SenderState::Stopped);
+        if node.serving(&self.channel).is_some_and(has_own_position) {
+            return;
+        }
+        let is_same_output = |stored: &Serving| match &stored.settings {
+            Some(settings) => settings.name == self.settings.name,
+            // An entry without a name is unambiguous if there was one output and is one.
+            None => configured.len() == 1 && node.deliveries().filter(|(_, it)| it.settings.is_none()).count() == 1,
+        };
+        let mut unused = node.deliveries().filter(|(channel, _)| !configured.contains(*channel));
+        let found = unused.find(|(_, stored)| stored.state != SenderState::Replaced && is_same_output(stored));
+        self.predecessor = found.map(|(channel, _)| channel.clone());
     }
 
     /// Decides what to do now.
     pub fn plan(&mut self, node: &Node, now: Now) -> Plan {
-        let Some(start) = node.start() else { return Plan::default() };
+        let Some(table) = self.table(node) else { return Plan::default() };
+        if self.state == SenderState::Starting
+            && (now.mono.since(self.started) >= ALONE_AFTER || node.view(now).converged.is_some())
+        {
+            self.state = SenderState::Running;
+        }
+        let me = &node.params().node;
+        let reaches = self.state == SenderState::Running && now.mono >= self.down_until;
+        let is_chosen = reaches && table.sender.as_ref() == Some(me);
+        self.estimates_claimed = is_chosen.then(|| self.estimates_claimed.unwrap_or(now.mono));
+        let is_contested = table.other_senders(me).any(|other| other.claims_estimates);
+        let delay = if is_contested { CLAIM_TIMEOUT } else { HANDOVER_DELAY };
+        let sends_estimates = self.estimates_claimed.is_some_and(|since| now.mono.since(since) >= delay);
+        let mut chains = Vec::new();
+        if !self.settings.sensors.is_empty() {
+            chains = self.chains.tasks(node, &table, reaches, now.mono);
+            // The progress of other senders is stored too: this gateway may start without them.
+            let held = node.history().into_iter().flat_map(|history| history.held());
+            let known = held.filter_map(|chain| table.readings.get(chain));
+            known.chain(chains.iter().map(|task| &task.progress)).for_each(|progress| self.on_progress(progress));
+        }
+        let mut publish = Vec::from_iter(self.entry_if_due(node, &table, reaches, now.mono));
+        if self.state == SenderState::Running
+            && let Some(channel) = self.predecessor.take()
+            && let Some(stored) = node.serving(&channel)
+        {
+            publish.push((channel, Serving { reaches: false, state: SenderState::Replaced, ..stored.clone() }));
+        }
+        let estimates_after = if sends_estimates { table.position() } else { None };
+        Plan { publish, estimates_after, chains, table }
+    }
+
+    /// All that is known of the target; `None` until the node can publish.
+    fn table(&mut self, node: &Node) -> Option<Table> {
+        let start = node.start()?;
         let mut table = Table::of(node, &self.channel);
-        if self.published.as_ref().is_some_and(|(told, _)| told.reaches) {
+        if self.published.as_ref().is_some_and(|(published, _)| published.reaches) {
             table.count_on(node, &self.channel, start);
         }
         if let Some(stored) = node.serving(&self.channel) {
             table.add(stored, node.cluster());
             if self.published.is_none() {
-                self.passed = stored.readings.iter().map(|passed| (passed.chain(), passed.clone())).collect();
+                stored.readings.iter().for_each(|progress| self.on_progress(progress));
             }
         }
-        table.join(self.passed.values().cloned());
+        if let Some(channel) = &self.predecessor {
+            table.inherit(node, channel);
+        }
+        table.join(self.progress.values());
         table.taken = table.taken.max(self.taken);
         table.acknowledges |= self.acknowledges;
         // If our clock was ahead then, later starts have lower stamps.
         table.since = Some(table.since.map_or(start, |since| since.min(start)));
-        self.is_heard |= now.mono.since(self.started) >= ALONE_AFTER || node.view(now).converged.is_some();
-        let reaches = self.is_heard && now.mono >= self.down_until;
-        let is_chosen = reaches && table.sender.as_ref() == Some(&node.params().node);
-        self.chosen = is_chosen.then(|| self.chosen.unwrap_or(now.mono));
-        let chains = if reaches && self.has_readings { chains::tasks(node, &table) } else { Vec::new() };
-        // Where a chain begins is where the next plan goes on.
-        chains.iter().for_each(|task| self.on_passed(&task.passed));
-        let has_begun = self.chosen.is_some_and(|since| now.mono.since(since) >= HANDOVER_DELAY);
-        let publish = self.news(node, &table, reaches, now.mono);
-        Plan { publish, estimates_after: table.position().filter(|_| has_begun), chains, table }
+        Some(table)
     }
 
-    /// What has changed for the other gateways, and now and then all again, since entries expire.
-    fn news(&mut self, node: &Node, table: &Table, reaches: bool, now: Mono) -> Option<Serving> {
-        let group = node.group().and_then(|group| group.committed()?.index_in(group.id()));
+    fn entry_if_due(&mut self, node: &Node, table: &Table, reaches: bool, now: Mono) -> Option<(Channel, Serving)> {
+        let committed = node.group().and_then(|group| group.committed()?.index_in(group.id()));
         let serving = Serving {
             reaches,
             cluster: node.cluster(),
-            began: table.began.or(group).unwrap_or(Index(0)),
+            began: table.began.or(committed).unwrap_or(Index(0)),
             taken: table.taken,
-            readings: self.passed.values().cloned().collect(),
+            readings: self.progress.values().cloned().collect(),
             since: table.since,
             acknowledges: table.acknowledges,
+            settings: Some(self.settings.clone()),
+            state: self.state,
+            claims_estimates: self.estimates_claimed.is_some(),
+            claims: self.claims(),
         };
-        let sends = self.chosen.is_some();
-        let is_due = |(told, at): &(Serving, Mono)| table::is_due(told, &serving, sends, now.since(*at));
-        if !self.published.as_ref().is_none_or(is_due) {
+        if !self.published.as_ref().is_none_or(|(published, at)| table::is_due(published, &serving, now.since(*at))) {
             return None;
         }
         self.published = Some((serving.clone(), now));
-        Some(serving)
+        Some((self.channel.clone(), serving))
+    }
+
+    /// The gateways whose readings this gateway sends.
+    pub fn claims(&self) -> BTreeSet<NodeId> {
+        self.chains.claims()
     }
 
     /// The target has the estimates up to this checkpoint.
@@ -134,12 +198,12 @@ impl Delivery {
         self.taken = Some(index);
     }
 
-    /// The target has a chain up to here.
-    pub fn on_passed(&mut self, passed: &ChainProgress) {
-        self.passed.insert(passed.chain(), passed.clone());
+    /// The target has this much of a chain.
+    pub fn on_progress(&mut self, progress: &ChainProgress) {
+        self.progress.insert(progress.chain(), progress.clone());
     }
 
-    /// The target takes nothing from this gateway. Until it is tried again, another gateway sends if it can.
+    /// The target accepts nothing from this gateway. Until it is tried again, another gateway sends if it can.
     pub fn on_down(&mut self, until: Mono) {
         self.down_until = until;
     }
@@ -147,5 +211,10 @@ impl Delivery {
     /// The target has acknowledged something.
     pub fn on_acknowledged(&mut self) {
         self.acknowledges = true;
+    }
+
+    /// Nothing more is sent. The next plan publishes the final progress.
+    pub fn stop(&mut self) {
+        self.state = SenderState::Stopped;
     }
 }

@@ -1,6 +1,6 @@
-//! Who sends to a target, and how far it has got: what the gateways of a region tell each other in `@output` entries.
+//! Who sends to a target, and how far it has got, by the `@output` entries of a region's gateways.
 //!
-//! Nobody is asked: a gateway that is alone sends as well. If two do, nothing is lost, since they send the same.
+//! No majority is needed: a gateway that is alone sends as well. If two do, nothing is lost, since they send the same.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -10,17 +10,17 @@ use crate::id::{Channel, ClusterId, Hash, Index, NodeId, RegionId, Voter};
 use crate::node::Node;
 use crate::state::entry::{Key, KeyRef};
 use crate::system;
-use crate::system::{ChainProgress, NodeInfo, Serving};
+use crate::system::{ChainProgress, NodeInfo, OutputSettings, SenderState, Serving};
 use crate::view::Liveness;
 
 /// Hexadecimal digits of a target's digest.
 const DIGEST_DIGITS: usize = 16;
 
 /// How often new progress is published, and how often unchanged progress is published again.
-const TOLD_EVERY: Duration = Duration::from_secs(5);
-const TOLD_AGAIN: Duration = Duration::from_secs(3600);
+const ESTIMATES_INTERVAL: Duration = Duration::from_secs(5);
+const REFRESH_INTERVAL: Duration = Duration::from_secs(3600);
 /// The same for readings, of which each gateway sends its own.
-const READINGS_TOLD_EVERY: Duration = Duration::from_secs(10);
+const READINGS_INTERVAL: Duration = Duration::from_secs(10);
 
 /// What the gateways say of one target.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -31,8 +31,8 @@ pub struct Table {
     pub taken: Option<Index>,
     /// The newest checkpoint when the first of them began.
     pub began: Option<Index>,
-    /// Those that were told to send.
-    pub configured: BTreeSet<NodeId>,
+    /// The entry of each gateway that has the output.
+    pub entries: BTreeMap<NodeId, Serving>,
     /// The gateways that reach the target.
     pub reaching: BTreeSet<NodeId>,
     /// How far the target has the readings of each chain.
@@ -49,31 +49,76 @@ pub fn channel(region: &RegionId, target: &str) -> Channel {
     system::channel(&format!("{}{}", system::OUTPUT, &digest[..DIGEST_DIGITS]))
 }
 
-/// Whether a gateway is to tell the others what it does for a target, if it told them something else so long ago. `sends` says that
-/// it sends estimates.
-pub fn is_due(told: &Serving, now: &Serving, sends: bool, age: Duration) -> bool {
-    (told.reaches, told.since, told.acknowledges, told.cluster) != (now.reaches, now.since, now.acknowledges, now.cluster)
+/// Whether `current` is to be published, if the last entry has this age.
+pub(super) fn is_due(published: &Serving, current: &Serving, age: Duration) -> bool {
+    let urgent = |it: &Serving| (it.reaches, it.since, it.acknowledges, it.cluster, it.state, it.claims_estimates);
+    let mut chains = published.readings.iter().zip(&current.readings);
+    let has_sent_readings = chains.any(|(before, now)| before != now && current.claims.contains(&now.node));
+    urgent(published) != urgent(current)
+        || published.claims != current.claims
         // Where a chain begins is known to nobody else.
-        || told.readings.len() != now.readings.len()
-        || (sends && told.taken != now.taken && age >= TOLD_EVERY)
-        || (told.readings != now.readings && age >= READINGS_TOLD_EVERY)
-        || age >= TOLD_AGAIN
+        || published.readings.len() != current.readings.len()
+        || (current.claims_estimates && published.taken != current.taken && age >= ESTIMATES_INTERVAL)
+        || (has_sent_readings && age >= READINGS_INTERVAL)
+        || age >= REFRESH_INTERVAL
+}
+
+/// The running gateways of this region whose settings for an output differ from ours, each with the setting.
+pub fn differing_settings(node: &Node, channel: &Channel, ours: &OutputSettings) -> Vec<(NodeId, &'static str)> {
+    let entries = node.replica().iter().filter(|(key, _)| key.channel.as_str().starts_with(system::OUTPUT));
+    let differing = entries.filter_map(|(key, entry)| {
+        let info = node_info(node, key.origin).filter(|info| info.region == node.params().region)?;
+        let serving: Serving = entry.value.read().ok()?;
+        if serving.state != SenderState::Running || !is_current(node, key.origin, &info, entry.stamp) {
+            return None;
+        }
+        let theirs = serving.settings?;
+        let both_named = ours.address.is_some() && theirs.address.is_some();
+        let is_same_output = key.channel == channel || (both_named && ours.name == theirs.name);
+        let settings = [
+            ("url", both_named && ours.address != theirs.address),
+            ("name", both_named && ours.name != theirs.name),
+            ("sensors", ours.sensors != theirs.sensors),
+        ];
+        let (setting, _) = settings.into_iter().find(|(_, differs)| *differs)?;
+        is_same_output.then(|| (key.origin.clone(), setting))
+    });
+    differing.collect()
+}
+
+fn node_info(node: &Node, of: &NodeId) -> Option<NodeInfo> {
+    node.replica().get(&Key::new(of.clone(), system::node_channel()))?.value.read().ok()
+}
+
+/// Whether the writer of an entry is alive, and has written the entry since its last start.
+fn is_current(node: &Node, writer: &NodeId, info: &NodeInfo, stamp: Hlc) -> bool {
+    (*writer == node.params().node || node.life_of(writer) == Some(Liveness::Alive)) && stamp >= info.start
 }
 
 impl Table {
     /// The table as the gateways' current entries give it.
     pub fn of(node: &Node, channel: &Channel) -> Self {
-        let replica = node.replica();
-        let said = replica.of_channel(channel.as_str()).filter_map(|(origin, entry)| {
-            let info = replica.get(&Key::new(origin.clone(), system::node_channel()))?.value.read::<NodeInfo>().ok()?;
-            let is_there = *origin == node.params().node || node.life_of(origin) == Some(Liveness::Alive);
-            // What it said before its last start may not be so any more.
-            Some((origin, entry.value.read().ok()?, is_there && entry.stamp >= info.start))
+        let entries = node.replica().of_channel(channel.as_str()).filter_map(|(origin, entry)| {
+            let is_current = is_current(node, origin, &node_info(node, origin)?, entry.stamp);
+            Some((origin, entry.value.read().ok()?, is_current))
         });
-        Self::from_said(channel, node.cluster(), said)
+        Self::from_entries(channel, node.cluster(), entries)
     }
 
-    /// This gateway has said since its start that it reaches the target. If its clock has started anew meanwhile, the stamp of
+    /// Adds the progress that was made under another channel.
+    pub(super) fn inherit(&mut self, node: &Node, channel: &Channel) {
+        let published = node.replica().of_channel(channel.as_str()).filter_map(|(_, entry)| entry.value.read().ok());
+        for serving in published.chain(node.serving(channel).cloned()) {
+            self.add(&Serving { acknowledges: false, ..serving }, node.cluster());
+        }
+    }
+
+    /// The entries of the other gateways that reach the target.
+    pub(super) fn other_senders<'a>(&'a self, me: &'a NodeId) -> impl Iterator<Item = &'a Serving> {
+        self.reaching.iter().filter(move |node| *node != me).filter_map(|node| self.entries.get(node))
+    }
+
+    /// This gateway has published since its start that it reaches the target. If its clock has started anew meanwhile, the stamp of
     /// that lies before the start, and nobody believes it. It sends all the same: twice is better than never.
     pub(super) fn count_on(&mut self, node: &Node, channel: &Channel, start: Hlc) {
         let me = &node.params().node;
@@ -83,23 +128,26 @@ impl Table {
         }
     }
 
-    fn from_said<'a>(
+    fn from_entries<'a>(
         channel: &Channel,
         cluster: Option<ClusterId>,
-        said: impl Iterator<Item = (&'a NodeId, Serving, bool)>,
+        entries: impl Iterator<Item = (&'a NodeId, Serving, bool)>,
     ) -> Self {
         let mut table = Self::default();
         let mut first: Option<Hash> = None;
-        for (origin, serving, is_there) in said {
+        for (origin, serving, is_current) in entries {
             table.add(&serving, cluster);
-            table.configured.insert(origin.clone());
-            if serving.reaches && is_there {
+            if serving.reaches && is_current {
                 table.reaching.insert(origin.clone());
             }
             // Each target has its own order, so that they are spread over the gateways.
             let place = Hash::of(KeyRef { origin, channel }.to_string().as_bytes());
-            if serving.reaches && is_there && first.is_none_or(|first| place < first) {
-                (first, table.sender) = (Some(place), Some(origin.clone()));
+            if serving.reaches && is_current && first.is_none_or(|first| place < first) {
+                first = Some(place);
+                table.sender = Some(origin.clone());
+            }
+            if serving.state != SenderState::Replaced {
+                table.entries.insert(origin.clone(), serving);
             }
         }
         table
@@ -114,13 +162,14 @@ impl Table {
         }
         self.since = self.since.into_iter().chain(serving.since).min();
         self.acknowledges |= serving.acknowledges;
-        self.join(serving.readings.iter().cloned());
+        self.join(&serving.readings);
     }
 
     /// Adds how far the target has some chains.
-    pub fn join(&mut self, readings: impl IntoIterator<Item = ChainProgress>) {
-        for passed in readings {
-            self.readings.entry(passed.chain()).and_modify(|known| known.join(&passed)).or_insert(passed);
+    pub(super) fn join<'a>(&mut self, readings: impl IntoIterator<Item = &'a ChainProgress>) {
+        for progress in readings {
+            let known = self.readings.entry(progress.chain());
+            known.and_modify(|known| known.join(progress)).or_insert_with(|| progress.clone());
         }
     }
 
@@ -136,39 +185,42 @@ mod tests {
     use crate::id::StoreId;
 
     fn idle() -> Serving {
-        let (began, readings) = (Index(5), Vec::new());
-        Serving { reaches: true, cluster: None, began, taken: None, readings, since: None, acknowledges: false }
+        Serving { reaches: true, began: Index(5), ..Serving::default() }
     }
 
-    fn table(said: &[(&str, bool, u64, Option<u64>, bool)]) -> Table {
-        let said: Vec<_> = said
+    fn passed(piece: u64) -> ChainProgress {
+        ChainProgress::at(&Voter { node: NodeId::new("gw-1").unwrap(), store: StoreId(1) }, (Hlc::from_bits(1), piece))
+    }
+
+    fn table(entries: &[(&str, bool, u64, Option<u64>, bool)]) -> Table {
+        let entries: Vec<_> = entries
             .iter()
-            .map(|(node, reaches, began, taken, is_there)| {
+            .map(|(node, reaches, began, taken, is_current)| {
                 let serving = Serving { reaches: *reaches, began: Index(*began), taken: taken.map(Index), ..idle() };
-                (NodeId::new(node).unwrap(), serving, *is_there)
+                (NodeId::new(node).unwrap(), serving, *is_current)
             })
             .collect();
         let channel = channel(&RegionId::new("main").unwrap(), "http://h");
-        Table::from_said(
+        Table::from_entries(
             &channel,
             None,
-            said.iter().map(|(node, serving, is_there)| (node, serving.clone(), *is_there)),
+            entries.iter().map(|(node, serving, is_current)| (node, serving.clone(), *is_current)),
         )
     }
 
     #[test]
     fn one_of_those_that_are_there_and_reach_the_target_sends() {
-        let mut said = [("gw-1", true, 5, None, true), ("gw-2", true, 5, None, true), ("gw-3", true, 5, None, true)];
-        let first = table(&said).sender.unwrap();
-        let place = said.iter().position(|(node, ..)| *node == first.as_str()).unwrap();
-        said[place].1 = false;
-        let second = table(&said).sender.unwrap();
+        let mut entries = [("gw-1", true, 5, None, true), ("gw-2", true, 5, None, true), ("gw-3", true, 5, None, true)];
+        let first = table(&entries).sender.unwrap();
+        let place = entries.iter().position(|(node, ..)| *node == first.as_str()).unwrap();
+        entries[place].1 = false;
+        let second = table(&entries).sender.unwrap();
         assert_ne!(first, second);
-        said[place].1 = true;
-        said[place].4 = false;
-        assert_eq!(table(&said).sender, Some(second), "it died");
-        said.iter_mut().for_each(|said| said.1 = false);
-        assert_eq!(table(&said).sender, None);
+        entries[place].1 = true;
+        entries[place].4 = false;
+        assert_eq!(table(&entries).sender, Some(second), "it died");
+        entries.iter_mut().for_each(|entry| entry.1 = false);
+        assert_eq!(table(&entries).sender, None);
     }
 
     #[test]
@@ -180,15 +232,8 @@ mod tests {
     }
     #[test]
     fn the_others_hear_at_once_where_a_chain_begins_and_later_how_far_it_is() {
-        let passed = |piece| ChainProgress {
-            node: NodeId::new("gw-1").unwrap(),
-            store: StoreId(1),
-            block: 7,
-            life: Hlc::from_bits(1),
-            piece,
-        };
-        let serving = |readings| Serving { readings, ..idle() };
-        let due = |told, now, seconds| is_due(&serving(told), &serving(now), false, Duration::from_secs(seconds));
+        let serving = |readings| Serving { readings, claims: [passed(0).node].into(), ..idle() };
+        let due = |told, now, seconds| is_due(&serving(told), &serving(now), Duration::from_secs(seconds));
         assert!(due(vec![], vec![passed(1)], 0));
         assert!(!due(vec![passed(1)], vec![passed(2)], 9));
         assert!(due(vec![passed(1)], vec![passed(2)], 10));
@@ -198,16 +243,10 @@ mod tests {
     #[test]
     fn a_recovered_cluster_begins_anew_and_has_its_history() {
         let [old, new] = ["old", "new"].map(|text| Hash::of(text.as_bytes()));
-        let passed = ChainProgress {
-            node: NodeId::new("gw-1").unwrap(),
-            store: StoreId(1),
-            block: 7,
-            life: Hlc::from_bits(1),
-            piece: 3,
-        };
-        let serving = Serving { cluster: Some(old), taken: Some(Index(70)), readings: vec![passed], ..idle() };
+        let serving = Serving { cluster: Some(old), taken: Some(Index(70)), readings: vec![passed(3)], ..idle() };
         let (channel, node) = (channel(&RegionId::new("main").unwrap(), "http://h"), NodeId::new("gw-1").unwrap());
-        let table = |cluster| Table::from_said(&channel, Some(cluster), [(&node, serving.clone(), true)].into_iter());
+        let table =
+            |cluster| Table::from_entries(&channel, Some(cluster), [(&node, serving.clone(), true)].into_iter());
         assert_eq!(table(old).position(), Some(Index(70)));
         assert_eq!(table(new).position(), None);
         assert_eq!(table(new).readings.len(), 1);

@@ -5,7 +5,7 @@ use crate::id::Channel;
 use crate::node::Node;
 use crate::state::entry::{KeyedEntry, Value};
 use crate::system;
-use crate::system::Serving;
+use crate::system::{SenderState, Serving};
 
 impl Node {
     /// Takes up the progress that was stored before this start.
@@ -20,13 +20,20 @@ impl Node {
     /// Progress goes to disk with the readings: to lose some of it costs duplicates. Where a target or a chain begins is
     /// written at once: to lose that would cost readings.
     pub(super) fn on_serving(&mut self, cx: &mut Cx<'_>, channel: Channel, serving: Serving) {
-        let beginning = |serving: &Serving| (serving.since, serving.readings.len(), serving.acknowledges);
+        let beginning = |serving: &Serving| {
+            (serving.since, serving.readings.len(), serving.acknowledges, serving.state == SenderState::Replaced)
+        };
         let begins = self.deliveries.get(&channel).is_none_or(|known| beginning(known) != beginning(&serving));
         self.sharing.publish(cx, channel.clone(), Value::of(&serving));
         self.deliveries.insert(channel, serving);
         if begins {
             self.sharing.write_own(cx);
         }
+    }
+
+    /// What this node has last published of each target, also of those that are no longer configured.
+    pub(crate) fn deliveries(&self) -> impl Iterator<Item = (&Channel, &Serving)> {
+        self.deliveries.iter()
     }
 
     /// What this node has last published of a target, also before its start.

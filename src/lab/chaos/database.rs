@@ -5,7 +5,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
 use axum::Router;
+use axum::body::Bytes;
 use axum::http::StatusCode;
+use flate2::read::GzDecoder;
 use tokio::net::TcpListener;
 
 use sensorctl_cli::error::CliError;
@@ -30,7 +32,7 @@ impl Database {
             TcpListener::bind(addr).await.map_err(|it| CliError::because(format!("cannot listen on {addr}"), &it))?;
         let database = Self { addr: addr.to_owned(), ..Self::default() };
         let served = database.clone();
-        let routes = Router::new().fallback(async move |lines: String| served.write(&lines));
+        let routes = Router::new().fallback(async move |body: Bytes| served.write(&decompressed(&body)));
         task::spawn(async { axum::serve(listener, routes).await });
         Ok(database)
     }
@@ -54,4 +56,9 @@ impl Database {
         self.values.lock().expect("no holder panics").extend(lines.lines().filter_map(reading));
         StatusCode::NO_CONTENT
     }
+}
+
+/// The text of a body, with or without gzip.
+fn decompressed(body: &[u8]) -> String {
+    std::io::read_to_string(GzDecoder::new(body)).unwrap_or_else(|_| String::from_utf8_lossy(body).into_owned())
 }

@@ -11,6 +11,8 @@ pub mod fleet;
 #[doc(hidden)]
 pub mod history_csv;
 pub mod model;
+#[doc(hidden)]
+pub mod outputs;
 pub mod overview;
 #[doc(hidden)]
 pub mod probes;

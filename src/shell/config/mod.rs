@@ -195,7 +195,8 @@ impl NodeConfig {
     #[doc(hidden)]
     pub fn to_toml_without_secrets(&self) -> String {
         let send = self.raw.send.iter().cloned().map(SendConfig::without_secrets).collect();
-        RawNode { send, ..self.raw.clone() }.to_toml()
+        let outputs = self.raw.outputs.iter().cloned().map(outputs::OutputConfig::without_secrets).collect();
+        RawNode { send, outputs, ..self.raw.clone() }.to_toml()
     }
 }
 

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use toml::Value;
 
 use crate::config::raw::RawNode;
-use crate::config::{files, paths};
+use crate::config::{files, paths, proxy};
 use crate::tls::ca_file;
 use sensorctl_core::pattern::Pattern;
 
@@ -16,6 +16,9 @@ use sensorctl_core::pattern::Pattern;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct OutputConfig {
+    /// What the output is called, and what its position belongs to. Without it, the output is named after its kind.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub name: String,
     /// How the target is spoken to.
     pub kind: OutputKind,
     /// The address of the target.
@@ -35,6 +38,9 @@ pub struct OutputConfig {
     /// The single sensors that it is told of too: a pattern, as in `sensorctl get`.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub sensors: String,
+    /// The HTTP proxy through which the target is reached.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub proxy: String,
     /// Where S3 is that is not Amazon's.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub s3_endpoint: String,
@@ -53,6 +59,11 @@ pub struct OutputConfig {
 }
 
 impl OutputConfig {
+    /// The same without the login of its proxy.
+    pub(super) fn without_secrets(self) -> Self {
+        Self { proxy: proxy::without_login(&self.proxy), ..self }
+    }
+
     /// The addresses in `url`. NATS may have several, with commas between them.
     pub(crate) fn urls(&self) -> impl Iterator<Item = &str> {
         self.url.split(|c| c == ',' && self.kind == OutputKind::Nats).map(str::trim)
@@ -60,11 +71,32 @@ impl OutputConfig {
 
     /// The single sensors that are wanted, if any.
     pub fn wanted(&self) -> Option<Pattern> {
-        // Files hold all of them unless somebody says otherwise.
-        let all = if self.kind == OutputKind::Parquet { "**" } else { "" };
-        let text = if self.sensors.is_empty() { all } else { &self.sensors };
-        Some(text).filter(|text| !text.is_empty()).and_then(|text| Pattern::parse(text).ok())
+        Some(self.pattern()).filter(|text| !text.is_empty()).and_then(|text| Pattern::parse(text).ok())
     }
+
+    /// The same as a text, which is empty if none are.
+    pub(crate) fn pattern(&self) -> &str {
+        // Files hold all of them unless somebody says otherwise.
+        if self.sensors.is_empty() && self.kind == OutputKind::Parquet { "**" } else { &self.sensors }
+    }
+}
+
+/// The name under which `[mqtt]` is listed among the outputs.
+pub(crate) const MQTT_NAME: &str = "mqtt";
+const NAME_BYTES_MAX: usize = 64;
+
+/// The name of each output. Those without one are `influx`, `influx-2` and so on, in the order of the file.
+pub(crate) fn names(outputs: &[OutputConfig]) -> Vec<String> {
+    let mut used: BTreeSet<String> = outputs.iter().map(|output| output.name.clone()).collect();
+    let name = |output: &OutputConfig| {
+        if !output.name.is_empty() {
+            return output.name.clone();
+        }
+        let kind = output.kind.as_str();
+        let mut candidates = [kind.to_owned()].into_iter().chain((2..).map(|number| format!("{kind}-{number}")));
+        candidates.find(|name| used.insert(name.clone())).expect("some number is unused")
+    };
+    outputs.iter().map(name).collect()
 }
 
 /// What a target is.
@@ -82,6 +114,16 @@ pub enum OutputKind {
 }
 
 impl OutputKind {
+    /// The word in the configuration.
+    pub(crate) const fn as_str(self) -> &'static str {
+        match self {
+            Self::Influx => "influx",
+            Self::Prometheus => "prometheus",
+            Self::Nats => "nats",
+            Self::Parquet => "parquet",
+        }
+    }
+
     /// With what addresses begin, without TLS and with it.
     const fn schemes(self) -> [&'static str; 2] {
         match self {
@@ -99,10 +141,22 @@ const SECRETS: [&str; 6] = ["u", "p", "user", "password", "token", "access_token
 /// Checks all entries, with paths that lead on from `folder`. What is wrong is given to `add` with the way to it and its name.
 pub(super) fn check(raw: &RawNode, folder: &Path, mut add: impl FnMut(&[&str], String)) -> Vec<OutputConfig> {
     let mut seen = BTreeSet::new();
+    let mut names = BTreeSet::from([MQTT_NAME.to_owned()]);
     let mut outputs = raw.outputs.clone();
     for (place, output) in outputs.iter_mut().enumerate() {
         let place = place.to_string();
         let mut add = |key: &str, why: String| add(&["outputs", &place, key], why);
+        let is_plain = output.name.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '-' | '_'));
+        if !is_plain || output.name.len() > NAME_BYTES_MAX {
+            add("name", format!("must be at most {NAME_BYTES_MAX} of the characters a-z, A-Z, 0-9, - and _"));
+        } else if !output.name.is_empty() && !names.insert(output.name.clone()) {
+            add("name", "is that of another output or of [mqtt]; choose another".to_owned());
+        }
+        if let Err(why) = proxy::check(&output.proxy) {
+            add("proxy", why);
+        } else if !output.proxy.is_empty() && output.kind == OutputKind::Nats {
+            add("proxy", "is for HTTP, which NATS does not use; remove it".to_owned());
+        }
         files::check(output, raw.history.keep, &mut add);
         if let Some(Err(why)) =
             (output.kind != OutputKind::Parquet).then(|| output.urls().try_for_each(|url| address(output.kind, url)))
@@ -205,6 +259,8 @@ mod tests {
         assert_eq!(read("url = \"http://127.0.0.1:8086\"").unwrap()[0].url, "http://127.0.0.1:8086");
         for (wrong, why) in [
             ("", "url"),
+            ("url = \"http://h\"\nname = \"a/b\"", "outputs.name must be"),
+            ("url = \"http://h\"\nname = \"mqtt\"", "choose another"),
             ("url = \"127.0.0.1:8086\"", "outputs.url is no address"),
             ("url = \"ftp://127.0.0.1\"", "outputs.url is no address"),
             ("url = \"nats://h\"", "write http://HOST:PORT"),
@@ -224,6 +280,13 @@ mod tests {
             let found = read(wrong).unwrap_err();
             assert!(found.contains(why), "{wrong}: {found}");
         }
+    }
+
+    #[test]
+    fn default_names_avoid_chosen_ones() {
+        let outputs =
+            read("url = 'http://a'\n[[outputs]]\nkind = 'influx'\nurl = 'http://b'\nname = 'influx'").unwrap();
+        assert_eq!(names(&outputs), ["influx-2", "influx"]);
     }
 
     #[test]

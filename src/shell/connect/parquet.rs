@@ -1,4 +1,4 @@
-//! Parquet files of readings, a row for each, that DuckDB, pandas, Spark and others read.
+//! Parquet files of readings and of estimates, a row for each, that DuckDB, pandas, Spark and others read.
 //!
 //! Only plain and dictionary encodings are used, which all readers know.
 
@@ -11,7 +11,9 @@ use parquet::file::properties::WriterProperties;
 use parquet::file::writer::{SerializedFileWriter, SerializedRowGroupWriter};
 use parquet::schema::parser::parse_message_type;
 
-use sensorctl_core::series::{Sample, Series};
+use sensorctl_core::reading::Quality;
+use sensorctl_core::series::{Sample, Series, Source};
+use sensorctl_core::time::Wall;
 
 /// Users have these names in their queries: they stay, and new ones come last.
 const SCHEMA: &str = "message reading {
@@ -24,48 +26,112 @@ const SCHEMA: &str = "message reading {
     optional binary unit (STRING);
     optional binary quality (STRING);
     optional binary note (STRING);
+    optional int64 revision;
+    optional double calibrated;
+}";
+const ESTIMATE_SCHEMA: &str = "message estimate {
+    required int64 time (TIMESTAMP(MILLIS, true));
+    optional binary region (STRING);
+    optional binary group (STRING);
+    optional binary quantity (STRING);
+    optional double value;
+    optional double sigma;
+    optional binary unit (STRING);
+    optional binary quality (STRING);
 }";
 /// Rows that are read at once, and whose columns are in memory while they are written.
 const ROWS: usize = 1 << 17;
 
 /// A reading with its gateway and its channel.
-type Row<'a> = (&'a [ByteArray; 2], &'a Sample);
+type Row<'a> = (&'a [ByteArray; 2], &'a Sample, Extras);
+
+/// The columns of a reading that its sample does not have.
+#[derive(Default)]
+pub(crate) struct Extras {
+    pub revision: Option<i64>,
+    pub calibrated: Option<f64>,
+}
+
+/// The columns of an estimate.
+pub(crate) struct EstimateRow<'a> {
+    pub time: Wall,
+    /// Region, group and quantity.
+    pub subject: [&'a str; 3],
+    pub value: Option<f64>,
+    pub sigma: Option<f64>,
+    pub unit: &'a str,
+    pub quality: Quality,
+}
 
 /// Writes the readings of a region as a file, ordered by gateway, channel and time. With one version of this program, the
 /// same readings make the same bytes.
 pub fn write(region: &str, samples: &Series) -> Vec<u8> {
-    file(region, samples).expect("the columns are those of the schema, and memory takes all")
+    write_readings(region, samples, &|_, _| Extras::default())
 }
 
-fn file(region: &str, samples: &Series) -> Result<Vec<u8>> {
+/// The same with all columns.
+pub(crate) fn write_readings(region: &str, samples: &Series, extras: &dyn Fn(&Source, &Sample) -> Extras) -> Vec<u8> {
+    readings_file(region, samples, extras).expect("the columns are those of the schema, and memory takes all")
+}
+
+/// Writes estimates as a file.
+pub(crate) fn write_estimates(rows: &[EstimateRow<'_>]) -> Vec<u8> {
+    estimates_file(rows).expect("the columns are those of the schema, and memory takes all")
+}
+
+fn writer(schema: &str) -> Result<SerializedFileWriter<Vec<u8>>> {
     let properties = WriterProperties::builder().set_compression(Compression::GZIP(GzipLevel::default())).build();
-    let mut file = SerializedFileWriter::new(Vec::new(), Arc::new(parse_message_type(SCHEMA)?), Arc::new(properties))?;
+    SerializedFileWriter::new(Vec::new(), Arc::new(parse_message_type(schema)?), Arc::new(properties))
+}
+
+fn estimates_file(rows: &[EstimateRow<'_>]) -> Result<Vec<u8>> {
+    let mut file = writer(ESTIMATE_SCHEMA)?;
+    let mut group = file.next_row_group()?;
+    column::<Int64Type, _>(&mut group, rows, |row| Some(row.time.as_millis() as i64))?;
+    for part in 0..3 {
+        column::<ByteArrayType, _>(&mut group, rows, |row| Some(row.subject[part].into()))?;
+    }
+    column::<DoubleType, _>(&mut group, rows, |row| row.value)?;
+    column::<DoubleType, _>(&mut group, rows, |row| row.sigma)?;
+    column::<ByteArrayType, _>(&mut group, rows, |row| (!row.unit.is_empty()).then(|| row.unit.into()))?;
+    column::<ByteArrayType, _>(&mut group, rows, |row| Some(row.quality.as_str().into()))?;
+    group.close()?;
+    file.into_inner()
+}
+
+fn readings_file(region: &str, samples: &Series, extras: &dyn Fn(&Source, &Sample) -> Extras) -> Result<Vec<u8>> {
+    let mut file = writer(SCHEMA)?;
     let names = samples.keys().map(|(node, channel)| [node.as_str().into(), channel.to_string().as_str().into()]);
     let (names, region): (Vec<[ByteArray; 2]>, _) = (names.collect(), ByteArray::from(region));
-    let mut all =
-        names.iter().zip(samples.values()).flat_map(|(name, all)| all.iter().map(move |it| (name, it))).peekable();
+    let mut all = names
+        .iter()
+        .zip(samples)
+        .flat_map(|(name, (source, all))| all.iter().map(move |it| (name, it, extras(source, it))))
+        .peekable();
     while all.peek().is_some() {
         let rows: Vec<Row> = all.by_ref().take(ROWS).collect();
         let mut group = file.next_row_group()?;
-        column::<Int64Type>(&mut group, &rows, |(_, sample)| Some(sample.time.as_millis() as i64))?;
-        column::<ByteArrayType>(&mut group, &rows, |_| Some(region.clone()))?;
-        column::<ByteArrayType>(&mut group, &rows, |([gateway, _], _)| Some(gateway.clone()))?;
-        column::<ByteArrayType>(&mut group, &rows, |([_, channel], _)| Some(channel.clone()))?;
-        column::<DoubleType>(&mut group, &rows, |(_, sample)| sample.value)?;
-        column::<DoubleType>(&mut group, &rows, |(_, sample)| sample.sigma)?;
-        column::<ByteArrayType>(&mut group, &rows, |(_, sample)| sample.unit.as_deref().map(Into::into))?;
-        column::<ByteArrayType>(&mut group, &rows, |(_, sample)| Some(sample.quality.as_str().into()))?;
-        column::<ByteArrayType>(&mut group, &rows, |(_, sample)| sample.note.as_deref().map(Into::into))?;
+        column::<Int64Type, _>(&mut group, &rows, |(_, sample, _)| Some(sample.time.as_millis() as i64))?;
+        column::<ByteArrayType, _>(&mut group, &rows, |_| Some(region.clone()))?;
+        column::<ByteArrayType, _>(&mut group, &rows, |([gateway, _], ..)| Some(gateway.clone()))?;
+        column::<ByteArrayType, _>(&mut group, &rows, |([_, channel], ..)| Some(channel.clone()))?;
+        column::<DoubleType, _>(&mut group, &rows, |(_, sample, _)| sample.value)?;
+        column::<DoubleType, _>(&mut group, &rows, |(_, sample, _)| sample.sigma)?;
+        column::<ByteArrayType, _>(&mut group, &rows, |(_, sample, _)| sample.unit.as_deref().map(Into::into))?;
+        column::<ByteArrayType, _>(&mut group, &rows, |(_, sample, _)| Some(sample.quality.as_str().into()))?;
+        column::<ByteArrayType, _>(&mut group, &rows, |(_, sample, _)| sample.note.as_deref().map(Into::into))?;
+        column::<Int64Type, _>(&mut group, &rows, |(.., extras)| extras.revision)?;
+        column::<DoubleType, _>(&mut group, &rows, |(.., extras)| extras.calibrated)?;
         group.close()?;
     }
     file.into_inner()
 }
 
 /// Writes the next column.
-fn column<T: DataType>(
+fn column<T: DataType, R>(
     group: &mut SerializedRowGroupWriter<'_, Vec<u8>>,
-    rows: &[Row],
-    value: impl Fn(&Row) -> Option<T::T>,
+    rows: &[R],
+    value: impl Fn(&R) -> Option<T::T>,
 ) -> Result<()> {
     let (mut values, mut is_there) = (Vec::with_capacity(rows.len()), Vec::with_capacity(rows.len()));
     for value in rows.iter().map(value) {
@@ -83,8 +149,6 @@ mod tests {
     use parquet::file::reader::{FileReader, SerializedFileReader};
 
     use super::*;
-    use sensorctl_core::reading::Quality;
-    use sensorctl_core::time::Wall;
 
     /// What other readers make of the files is tried by `tools/connect/parquet.py`.
     #[test]

@@ -50,7 +50,7 @@ impl Bucket {
             .with_checksum_algorithm(Checksum::SHA256)
             // The output tries again, with pauses that fit an outage of days.
             .with_retry(RetryConfig { max_retries: 0, ..RetryConfig::default() })
-            .with_http_connector(Connector(http::client(scheme, &config.ca_file, TIMEOUT)?));
+            .with_http_connector(Connector(http::client_through(&config.proxy, scheme, &config.ca_file, TIMEOUT)?));
         let builder = match endpoint {
             // No certificate is good for a name with another dot.
             "" => builder.with_virtual_hosted_style_request(!bucket.contains('.')),

@@ -41,7 +41,7 @@ impl Target {
     /// What is wrong with the authorities.
     pub fn new(config: OutputConfig) -> Result<Self, String> {
         let url: Url = config.url.parse().map_err(|_| "the address is none".to_owned())?;
-        Ok(Self { client: http::client(url.as_str(), &config.ca_file, TIMEOUT)?, url, config })
+        Ok(Self { client: http::client_through(&config.proxy, url.as_str(), &config.ca_file, TIMEOUT)?, url, config })
     }
 
     /// A request to an address of the target, which does not say who asks.
@@ -66,27 +66,12 @@ impl Target {
     }
 }
 
-/// An answer with what its head says.
-pub(crate) struct Reply {
-    pub answer: Answer,
-    /// `None` if there was no answer.
-    pub status: Option<StatusCode>,
-    pub retry_after: Option<Duration>,
-}
-
-/// Sends a request, and judges the answer.
+/// Sends a request, and judges the answer by its status alone.
 pub async fn ask(request: Result<RequestBuilder, String>) -> Answer {
-    exchange(request).await.answer
-}
-
-pub(crate) async fn exchange(request: Result<RequestBuilder, String>) -> Reply {
     let sent = async { request?.send().await.map_err(|error| explain(&error.without_url())) };
     match sent.await {
-        Ok(answer) => {
-            let (status, retry_after) = (Some(answer.status()), retry_after(answer.headers()));
-            Reply { answer: judge(answer).await, status, retry_after }
-        }
-        Err(why) => Reply { answer: Answer::Later(why), status: None, retry_after: None },
+        Ok(answer) => judge(answer).await,
+        Err(why) => Answer::Later(why),
     }
 }
 

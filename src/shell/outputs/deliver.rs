@@ -1,196 +1,345 @@
-//! What a target is, and how points get there of which it refuses some.
+//! Sends points in requests that suit the link, and finds the points that a target refuses.
 //!
-//! A refusal is blamed on a point only if the target takes other data right before and after it. A target that refuses
-//! everything is down, and all points wait.
+//! Invariant: a point is skipped only if the target has named the reason, or accepts other data right before and after it
+//! refuses that point. A target that refuses everything is down, and all points wait.
 
+use std::collections::{HashMap, HashSet};
+use std::ops::Range;
+use std::sync::Arc;
 use std::time::Duration;
 
-use crate::outputs::points::Point;
-use sensorctl_core::series::{Header, Series};
+use crate::outputs::output::{Down, Outcome, Output, Refusal, Tally};
+use crate::outputs::points::{Labels, Point};
+use sensorctl_core::time::Wall;
+use sensorctl_runtime::clock::Clock;
 
 /// A server error may be chance. It is blamed on a point only after this many failed deliveries in a row, and if that
-/// point fails this many times while other data is taken in between.
+/// point fails this many times while other data is accepted in between.
 const FAILURES_MIN: u32 = 3;
 const REPEATS: u32 = 5;
-/// Points of different series that are tried alone, to learn whether a target takes anything.
+/// Points of different series that are tried alone, to learn whether a target accepts anything.
 const SAMPLES: usize = 4;
+/// Points in a request: at first, at most, at least on a slow link, and at least after timeouts.
+const REQUEST_FIRST: usize = 1_000;
+const REQUEST_MAX: usize = 5_000;
+const REQUEST_SLOW: usize = 500;
+const REQUEST_MIN: usize = 10;
+/// A delivery is to take about this long, since live readings wait for it.
+const TIME_SLICE: Duration = Duration::from_secs(2);
+/// Series whose newest time is remembered.
+const SERIES_MAX: usize = 200_000;
 
-/// A target.
-pub trait Output: Send + Sync + 'static {
-    /// Sends these points, which are in the order of their times. None of them asks whether the target is there.
-    fn send(&self, points: &[Point]) -> impl Future<Output = Sent> + Send;
-
-    /// Whether it gets whole blocks of the history by [`keep`](Self::keep), and no points. Files do.
-    const HAS_BLOCKS: bool = false;
-
-    /// Keeps what a block holds. It may come again, and is the same then.
-    fn keep(&self, _block: &Header, _samples: Series) -> impl Future<Output = Result<(), Down>> + Send {
-        async { Err("it takes no blocks".to_owned().into()) }
-    }
-
-    /// For a target that may or may not acknowledge what it gets: says whether it has so far, to any gateway, and
-    /// returns whether it has by now.
-    fn acknowledges(&self, _has_before: bool) -> bool {
-        false
-    }
-}
-
-/// What came of points.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Sent {
-    /// The target has them.
-    Taken,
-    /// The target has judged each point, and has all but this many.
-    AllBut(usize, String),
-    /// The target cannot take any points now.
-    Later(Down),
-    /// The target refuses the request: because of some point, or because it refuses everything.
-    Refused(String),
-    /// The target has failed: by itself, or because of some point.
-    Failed(String),
-    /// Refused since some points are too old. Earlier points are too old as well.
-    TooOld(String),
-}
-
-/// Why a target takes nothing now.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Down {
-    pub why: String,
-    /// How long the target wants to be left alone.
-    pub retry_after: Option<Duration>,
-}
-
-impl From<String> for Down {
-    fn from(why: String) -> Self {
-        Self { why, retry_after: None }
-    }
-}
-
-/// What became of points that need not be sent again.
-#[derive(Debug, Default, PartialEq, Eq)]
-pub struct Delivered {
-    pub taken: usize,
-    pub refused: usize,
-    /// Why the first of them was refused.
-    pub why: Option<String>,
-}
-
-impl Delivered {
-    /// Adds what became of others.
-    pub fn add(&mut self, other: Self) {
-        self.taken += other.taken;
-        self.refused += other.refused;
-        self.why = self.why.take().or(other.why);
-    }
-
-    fn refuse(&mut self, count: usize, why: String) {
-        self.add(Self { taken: 0, refused: count, why: Some(why) });
-    }
-}
-
-/// Sends to a target, and knows what it took last.
-pub struct Deliverer<O> {
-    pub output: O,
-    /// A point that the target has taken. Whether it takes that again shows whether it takes anything.
+/// Sends to one target.
+pub struct Deliverer {
+    output: Arc<dyn Output>,
+    clock: Clock,
+    request_size: usize,
+    /// The target refuses requests with more points.
+    request_limit: usize,
+    /// A point that the target has accepted. Whether it accepts that again shows whether it accepts anything.
     control: Option<Point>,
     /// Deliveries in a row that ended in a server error.
     failures: u32,
+    /// The newest accepted time of each series, if the target needs order.
+    newest: HashMap<Labels, Wall>,
 }
 
-impl<O: Output> Deliverer<O> {
-    pub fn new(output: O) -> Self {
-        Self { output, control: None, failures: 0 }
+/// One delivery, of the first of some points.
+pub struct Attempt<'a> {
+    points: &'a [Point],
+    /// Points of these times may have been sent before, without a record of it.
+    maybe_sent: Range<Wall>,
+    /// This many of the first points need not be sent again.
+    pub done: usize,
+    pub tally: Tally,
+    /// Later points that are not sent: `None` if the target has them, or else why it would refuse them.
+    settled: HashMap<usize, Option<String>>,
+    is_up: bool,
+    has_searched: bool,
+    /// The target was asked which points before this index it has, and whether it has answered.
+    queried: usize,
+    knows_stored: bool,
+}
+
+impl<'a> Attempt<'a> {
+    /// `points` are in the order of their times.
+    pub fn new(points: &'a [Point], maybe_sent: Range<Wall>) -> Self {
+        Self {
+            points,
+            maybe_sent,
+            done: 0,
+            tally: Tally::default(),
+            settled: HashMap::new(),
+            is_up: false,
+            has_searched: false,
+            queried: 0,
+            knows_stored: false,
+        }
     }
 
-    /// Sends points. Of those that are refused together each half is tried, until the culprits stand alone.
+    /// Whether a new time begins at this index. Progress can be recorded only there.
+    fn is_boundary(&self, index: usize) -> bool {
+        index > 0 && self.points.get(index).is_none_or(|point| point.at != self.points[index - 1].at)
+    }
+
+    fn finish(&mut self, end: usize) {
+        for index in self.done..end {
+            let point = &self.points[index];
+            let is_repeat = !self.knows_stored && self.maybe_sent.contains(&point.at);
+            match self.settled.remove(&index) {
+                Some(Some(why)) if !point.is_end_marker() && !is_repeat => {
+                    self.tally.skip(1, &why);
+                }
+                Some(_) => self.tally.repeated += 1,
+                None => {}
+            }
+        }
+        self.done = end;
+    }
+}
+
+/// What follows a request.
+enum Next {
+    Repeat,
+    Bisect,
+    Continue,
+}
+
+impl Deliverer {
+    pub fn new(output: Arc<dyn Output>, clock: Clock) -> Self {
+        Self {
+            output,
+            clock,
+            request_size: REQUEST_FIRST,
+            request_limit: REQUEST_MAX,
+            control: None,
+            failures: 0,
+            newest: HashMap::new(),
+        }
+    }
+
+    pub fn request_size(&self) -> usize {
+        self.request_size
+    }
+
+    pub fn needs_order(&self) -> bool {
+        self.output.needs_order()
+    }
+
+    /// Sends about one request of points. A refused request is bisected until the refused points stand alone.
     ///
     /// # Errors
-    /// Why the target takes nothing now. It may have some of the points.
-    pub async fn deliver(&mut self, points: &[Point]) -> Result<Delivered, Down> {
-        let (mut delivered, mut waiting) = (Delivered::default(), vec![points]);
-        let (mut too_old, mut is_up) = (None, false);
-        while let Some(part) = waiting.pop() {
-            // After an outage of days there may be a million of them.
-            let (old, part) = part.split_at(part.partition_point(|point| Some(point.at) <= too_old));
-            delivered.refused += old.len();
-            if part.is_empty() {
+    /// Why the target accepts nothing now. `attempt` says what it got before.
+    pub async fn deliver(&mut self, attempt: &mut Attempt<'_>) -> Result<(), Down> {
+        let points = attempt.points;
+        let Some(end) = (self.request_size.min(points.len())..=points.len()).find(|at| attempt.is_boundary(*at)) else {
+            return Ok(());
+        };
+        let deadline = self.clock.now().mono + TIME_SLICE;
+        let mut ends = vec![end];
+        while let Some(&end) = ends.last() {
+            if end <= attempt.done {
+                ends.pop();
                 continue;
             }
-            let sent = self.output.send(part).await;
-            match sent {
-                Sent::Taken => {
-                    delivered.taken += part.len();
-                    (self.control, is_up) = (part.last().cloned(), true);
-                }
-                Sent::AllBut(refused, why) => {
-                    if refused == part.len() {
-                        self.check(points, &why).await?;
-                    }
-                    delivered.taken += part.len() - refused;
-                    delivered.refuse(refused, why);
-                }
-                Sent::Later(down) => return Err(down),
-                Sent::Failed(why) if self.failures < FAILURES_MIN => {
-                    self.failures += 1;
-                    return Err(why.into());
-                }
-                // The target may have come back just now, so the same points are tried again.
-                Sent::Refused(why) | Sent::Failed(why) if !is_up => {
-                    self.check(points, &why).await?;
-                    is_up = true;
-                    waiting.push(part);
-                }
-                Sent::Refused(_) | Sent::Failed(_) | Sent::TooOld(_) if part.len() > 1 => {
-                    let (first, second) = part.split_at(part.len() / 2);
-                    waiting.extend([second, first]);
-                }
-                Sent::Refused(why) => delivered.add(self.blame(part, 1, why).await?),
-                Sent::Failed(why) => delivered.add(self.blame(part, REPEATS, why).await?),
-                Sent::TooOld(why) => {
-                    delivered.refuse(1, why);
-                    too_old = Some(part[0].at);
-                }
+            if attempt.is_boundary(attempt.done) && self.clock.now().mono >= deadline {
+                break;
+            }
+            let end = end.min(attempt.done + self.request_size);
+            let indexes: Vec<usize> = (attempt.done..end).filter(|at| !attempt.settled.contains_key(at)).collect();
+            match self.send_part(attempt, &indexes).await? {
+                Next::Repeat => {}
+                Next::Bisect => ends.push(indexes[indexes.len() / 2]),
+                Next::Continue => attempt.finish(end),
             }
         }
         self.failures = 0;
-        Ok(delivered)
+        Ok(())
     }
 
-    /// Sends a refused point again, each time between two that the target takes.
-    async fn blame(&mut self, point: &[Point], repeats: u32, why: String) -> Result<Delivered, Down> {
-        self.check(&[], &why).await?;
+    async fn send_part(&mut self, attempt: &mut Attempt<'_>, indexes: &[usize]) -> Result<Next, Down> {
+        let part: Vec<Point> = indexes.iter().map(|index| attempt.points[*index].clone()).collect();
+        if part.is_empty() {
+            return Ok(Next::Continue);
+        }
+        let began = self.clock.now().mono;
+        match self.output.send(&part).await {
+            Outcome::Accepted => {
+                self.adapt_size(part.len(), self.clock.now().mono.since(began));
+                attempt.tally.accepted += part.len();
+                attempt.is_up = true;
+                self.on_accepted(part);
+            }
+            Outcome::PartlyAccepted(refused, why) => {
+                if refused >= part.len() {
+                    self.check(&attempt.points[attempt.done..], &why).await?;
+                }
+                attempt.tally.accepted += part.len().saturating_sub(refused);
+                attempt.tally.skip(refused, &why);
+            }
+            Outcome::Refused(refusal, why) => return self.on_refused(attempt, indexes, &part, refusal, why).await,
+            Outcome::RetryLater(down) => {
+                if down.timed_out {
+                    self.request_size = (part.len() / 4).max(REQUEST_MIN).min(self.request_limit);
+                }
+                return Err(down);
+            }
+            Outcome::WrongService(why) => return Err(why.into()),
+        }
+        Ok(Next::Continue)
+    }
+
+    async fn on_refused(
+        &mut self,
+        attempt: &mut Attempt<'_>,
+        indexes: &[usize],
+        part: &[Point],
+        refusal: Refusal,
+        why: String,
+    ) -> Result<Next, Down> {
+        match refusal {
+            Refusal::TooOld if !attempt.has_searched => {
+                attempt.has_searched = true;
+                let expired = self.count_expired(&attempt.points[attempt.done..]).await?;
+                attempt.tally.skip(expired, &why);
+                attempt.done += expired;
+                return Ok(Next::Repeat);
+            }
+            Refusal::OutOfOrder | Refusal::Conflict if indexes[indexes.len() - 1] >= attempt.queried => {
+                self.settle_conflicts(attempt, indexes, part, refusal, &why).await;
+                return Ok(Next::Repeat);
+            }
+            Refusal::TooLarge if part.len() > REQUEST_MIN => {
+                self.request_limit = part.len() / 2;
+                self.request_size = self.request_limit;
+                return Ok(Next::Repeat);
+            }
+            Refusal::ServerError if self.failures < FAILURES_MIN => {
+                self.failures += 1;
+                return Err(why.into());
+            }
+            // The target may have come back just now, so the same points are tried again.
+            Refusal::Invalid | Refusal::ServerError | Refusal::TooLarge if !attempt.is_up => {
+                self.check(&attempt.points[attempt.done..], &why).await?;
+                attempt.is_up = true;
+                return Ok(Next::Repeat);
+            }
+            _ if part.len() > 1 => return Ok(Next::Bisect),
+            Refusal::TooOld => attempt.tally.skip(1, &why),
+            Refusal::OutOfOrder | Refusal::Conflict => drop(attempt.settled.insert(indexes[0], Some(why))),
+            Refusal::Invalid | Refusal::TooLarge => self.blame(part, 1, &why, &mut attempt.tally).await?,
+            Refusal::ServerError => self.blame(part, REPEATS, &why, &mut attempt.tally).await?,
+        }
+        Ok(Next::Continue)
+    }
+
+    /// Takes out the points that the target has or is sure to refuse, which would otherwise cost two requests each.
+    async fn settle_conflicts(
+        &self,
+        attempt: &mut Attempt<'_>,
+        indexes: &[usize],
+        part: &[Point],
+        refusal: Refusal,
+        why: &str,
+    ) {
+        let stored = self.output.stored(part).await;
+        attempt.queried = indexes[indexes.len() - 1] + 1;
+        attempt.knows_stored = stored.is_some();
+        for (at, (index, point)) in indexes.iter().zip(part).enumerate() {
+            let is_overtaken = self.newest.get(&point.labels).is_some_and(|newest| point.at < *newest);
+            if stored.as_ref().is_some_and(|stored| stored[at]) {
+                attempt.settled.insert(*index, None);
+            } else if refusal == Refusal::OutOfOrder && is_overtaken {
+                attempt.settled.insert(*index, Some(why.to_owned()));
+            }
+        }
+    }
+
+    /// The number of points before the boundary of the target's retention, by binary search.
+    async fn count_expired(&self, points: &[Point]) -> Result<usize, Down> {
+        let mut unknown = 0..points.len();
+        // Most batches of an import have expired as a whole.
+        let mut index = points.len() - 1;
+        while !unknown.is_empty() {
+            match self.output.probe_time(&points[index]).await {
+                Outcome::Refused(Refusal::TooOld, _) => unknown.start = index + 1,
+                Outcome::Accepted | Outcome::PartlyAccepted(..) | Outcome::Refused(..) => unknown.end = index,
+                Outcome::RetryLater(down) => return Err(down),
+                Outcome::WrongService(why) => return Err(why.into()),
+            }
+            index = unknown.start.midpoint(unknown.end);
+        }
+        Ok(unknown.start)
+    }
+
+    fn on_accepted(&mut self, points: Vec<Point>) {
+        self.control = points.iter().rfind(|point| !point.is_end_marker()).cloned().or(self.control.take());
+        if self.output.needs_order() {
+            if self.newest.len() > SERIES_MAX {
+                self.newest.clear();
+            }
+            self.newest.extend(points.into_iter().map(|point| (point.labels, point.at)));
+        }
+    }
+
+    fn adapt_size(&mut self, sent: usize, elapsed: Duration) {
+        let size = self.request_size;
+        // The time of a small request is mostly latency, which a still smaller one would not save.
+        let quick = if size < REQUEST_SLOW { TIME_SLICE * 4 } else { TIME_SLICE / 2 };
+        if sent >= size && elapsed < quick {
+            self.request_size = (size * 2).min(self.request_limit);
+        } else if elapsed > TIME_SLICE * 2 && size > REQUEST_SLOW {
+            self.request_size = (size / 2).max(REQUEST_SLOW);
+        }
+    }
+
+    /// Sends a refused point again, each time between two that the target accepts.
+    async fn blame(&mut self, point: &[Point], repeats: u32, why: &str, tally: &mut Tally) -> Result<(), Down> {
+        self.check(&[], why).await?;
         for _ in 0..repeats {
             match self.output.send(point).await {
-                Sent::Taken => return Ok(Delivered { taken: 1, ..Delivered::default() }),
-                Sent::Later(down) => return Err(down),
-                _ => self.check(&[], &why).await?,
+                Outcome::Accepted => {
+                    tally.accepted += 1;
+                    return Ok(());
+                }
+                Outcome::RetryLater(down) => return Err(down),
+                Outcome::WrongService(why) => return Err(why.into()),
+                Outcome::PartlyAccepted(..) | Outcome::Refused(..) => self.check(&[], why).await?,
             }
         }
-        Ok(Delivered { taken: 0, refused: 1, why: Some(why) })
+        tally.skip(1, why);
+        Ok(())
     }
 
-    /// Makes sure that the target takes something: the point that it took last, or else one of `points`.
+    /// Makes sure that the target accepts something: the point that it accepted last, or else one of `points`.
     async fn check(&mut self, points: &[Point], why: &str) -> Result<(), Down> {
-        let mut samples: Vec<&Point> = self.control.iter().collect();
-        // Only the first of a series: Prometheus takes no earlier point after a later one.
-        for point in points.iter().filter(|_| self.control.is_none()) {
-            if samples.len() < SAMPLES && samples.iter().all(|other| other.labels != point.labels) {
-                samples.push(point);
-            }
-        }
-        for sample in samples.into_iter().cloned().collect::<Vec<_>>() {
+        let samples = self.control.clone().map_or_else(|| samples(points), |control| vec![control]);
+        for sample in samples {
             match self.output.send(std::slice::from_ref(&sample)).await {
-                // To call a point too old, the target has to read it.
-                Sent::Taken | Sent::TooOld(_) => {
+                // For these refusals the target has to read the point.
+                Outcome::Accepted | Outcome::Refused(Refusal::TooOld | Refusal::OutOfOrder | Refusal::Conflict, _) => {
                     self.control = Some(sample);
                     return Ok(());
                 }
-                Sent::Later(down) => return Err(down),
-                Sent::AllBut(..) | Sent::Refused(_) | Sent::Failed(_) => {}
+                Outcome::RetryLater(down) => return Err(down),
+                Outcome::PartlyAccepted(..) | Outcome::Refused(..) | Outcome::WrongService(_) => {}
             }
         }
-        // The control may be what it refuses by now. The next delivery tries others.
-        self.control = self.control.take().filter(|_| points.len() <= 1);
+        if points.len() > 1 {
+            // The control may be what it refuses by now. The next delivery tries others.
+            self.control = None;
+        }
         Err(why.to_owned().into())
     }
 }
+
+/// The first points of a few series, so that no sample overtakes another point.
+fn samples(points: &[Point]) -> Vec<Point> {
+    let mut series = HashSet::new();
+    let firsts: Vec<&Point> = points.iter().filter(|it| !it.is_end_marker() && series.insert(&it.labels)).collect();
+    let step = firsts.len().div_ceil(SAMPLES).max(1);
+    firsts.into_iter().rev().step_by(step).cloned().collect()
+}
+
+#[cfg(test)]
+pub(super) mod tests;

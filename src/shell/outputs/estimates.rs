@@ -1,62 +1,159 @@
 //! The estimates of the ledger, from one checkpoint to the next.
+//!
+//! Documents have the estimates of groups. Derived values, calibrated single sensors and groups for which a document has no room
+//! are computed here, from the checkpoint's readings and rules.
 
-use crate::outputs::points::{Point, points};
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::time::Duration;
+
+use crate::outputs::points::{Point, of_estimates};
 use sensorctl_core::archive::THINNED_AFTER;
-use sensorctl_core::hard_state::Position;
-use sensorctl_core::id::{GroupId, Index};
-use sensorctl_core::time::{Now, Wall};
-use sensorctl_runtime::storage::{ReadError, Storage};
+use sensorctl_core::fusion::document::Fused;
+use sensorctl_core::fusion::estimate::Estimate;
+use sensorctl_core::fusion::groups::{GroupKey, Groups};
+use sensorctl_core::fusion::params::{Rules, SensorRule};
+use sensorctl_core::id::{GroupId, Index, RegionId};
+use sensorctl_core::ledger::body::Body;
+use sensorctl_core::ledger::document::Document;
+use sensorctl_core::time::Wall;
+use sensorctl_runtime::runner::NodeHandle;
+use sensorctl_runtime::storage::ReadError;
 
-/// Points that make a request, together with those of their checkpoint.
-const POINTS: usize = 2_000;
+/// A batch for requests takes no further checkpoint once it has this many points, or checkpoints.
+const POINTS_MAX: usize = 2_000;
+const CHECKPOINTS_MAX: usize = 500;
+/// A file ends at each checkpoint whose index is a multiple of this.
+const CHECKPOINTS_IN_A_FILE: u64 = 30;
+/// The readings of a checkpoint may arrive this long after its document.
+const BODY_DELAY_MAX: Duration = Duration::from_secs(20);
+
+/// Which checkpoints to read.
+pub struct Request {
+    pub after: Index,
+    pub times: Range<Wall>,
+    /// Read all checkpoints of the next file, or none if it is not complete.
+    pub for_file: bool,
+    /// Go on although checkpoints are missing.
+    pub skips_holes: bool,
+}
 
 /// Points of checkpoints that follow each other.
 #[derive(Default)]
 pub struct Batch {
     pub points: Vec<Point>,
-    /// The last checkpoint; `None` if there is none yet.
-    pub last: Option<Index>,
-    /// Whether the next one is missing and may still come.
+    pub checkpoints: Vec<Checkpoint>,
+    /// Whether the next checkpoint is missing and may still come.
     pub has_hole: bool,
+    /// Whether further checkpoints can be read at once.
+    pub has_more: bool,
+}
+
+/// A checkpoint in a batch.
+pub struct Checkpoint {
+    pub index: Index,
+    /// The number of the batch's points up to and including its own.
+    pub end: usize,
+    /// Values that cannot be computed, since its readings are no longer stored.
+    pub lost: usize,
 }
 
 impl Batch {
-    pub fn read(
-        storage: &Storage,
-        group: &GroupId,
-        cluster: &str,
-        after: Index,
-        now: Now,
-        may_skip: bool,
-    ) -> Result<Self, ReadError> {
+    /// Reads from the store, and blocks meanwhile.
+    pub fn read(node: &NodeHandle, request: &Request) -> Result<Self, ReadError> {
+        let storage = node.storage();
+        let group = GroupId::Region(node.params().region.clone());
+        let mut next = request.after.next();
+        let mut positions = storage.positions(&group, next, Index(u64::MAX))?;
+        let newest = positions.last().map(|position| position.index);
+        let Some(first) = positions.first() else { return Ok(Self::default()) };
+        if request.for_file {
+            let end = Index(first.index.get().next_multiple_of(CHECKPOINTS_IN_A_FILE));
+            if newest < Some(end) {
+                return Ok(Self::default());
+            }
+            positions.retain(|position| position.index <= end);
+        }
+        let mut before = Vec::new();
+        if let Some(position) = storage.position(&group, request.after)?
+            && let Some(document) = storage.document(&position.hash)?
+        {
+            (before, _) = estimates(node, &document)?;
+        }
         let mut batch = Self::default();
-        let held = |position: &Position| storage.document(&position.hash);
-        let mut before = match storage.position(group, after)? {
-            Some(position) => held(&position)?,
-            None => None,
-        };
-        let mut next = after.next();
-        for position in storage.positions(group, next, Index(u64::MAX))? {
+        let now = node.clock().now().wall;
+        for position in &positions {
             // Right after a commit, the document may still be on its way to the disk.
-            let Some(document) = held(&position)? else { break };
-            let age_ms = now.wall.millis_after(document.header().taken_at.time.wall());
-            let is_thinned = age_ms >= i64::try_from(THINNED_AFTER.as_millis()).unwrap_or(i64::MAX);
-            if position.index != next && !is_thinned && !may_skip {
+            let Some(document) = storage.document(&position.hash)? else { break };
+            let at = document.header().taken_at.time.wall();
+            let follows = position.index == next || position.index == position.index.epoch_start();
+            if !follows && now < at + THINNED_AFTER && !request.skips_holes {
                 batch.has_hole = true;
                 break;
             }
-            batch.points.extend(points(cluster, &document, before.as_ref()));
-            (batch.last, next, before) = (Some(position.index), position.index.next(), Some(document));
-            if batch.points.len() >= POINTS {
+            let mut lost = 0;
+            if request.times.contains(&at) {
+                let current;
+                (current, lost) = estimates(node, &document)?;
+                if lost > 0 && now < at + BODY_DELAY_MAX && !request.skips_holes {
+                    batch.has_hole = true;
+                    break;
+                }
+                batch.points.extend(of_estimates(&node.params().cluster, at, &current, &before));
+                before = current;
+            }
+            batch.checkpoints.push(Checkpoint { index: position.index, end: batch.points.len(), lost });
+            next = position.index.next();
+            if !request.for_file && (batch.points.len() >= POINTS_MAX || batch.checkpoints.len() >= CHECKPOINTS_MAX) {
                 break;
             }
         }
+        if request.for_file && batch.checkpoints.len() < positions.len() {
+            return Ok(Self { has_hole: batch.has_hole, ..Self::default() });
+        }
+        batch.has_more = batch.checkpoints.last().is_some_and(|last| Some(last.index) < newest);
         Ok(batch)
     }
 }
 
-/// When a checkpoint was taken, if it is held.
-pub fn taken_at(storage: &Storage, group: &GroupId, index: Index) -> Result<Option<Wall>, ReadError> {
-    let Some(position) = storage.position(group, index)? else { return Ok(None) };
-    Ok(storage.document(&position.hash)?.map(|document| document.header().taken_at.time.wall()))
+/// All estimates of a checkpoint, and the least number of those that cannot be computed.
+fn estimates(node: &NodeHandle, document: &Document) -> Result<(Vec<Estimate>, usize), ReadError> {
+    let header = document.header();
+    let Some(fused) = &header.fused else { return Ok((Vec::new(), 0)) };
+    let expected = fused.params.derived.len() + fused.omitted as usize;
+    let mut all = Vec::new();
+    let mut lost = 0;
+    if let Some(hash) = &header.body
+        && (expected > 0 || fused.params.sensors.iter().any(SensorRule::has_record))
+    {
+        let at = header.taken_at.time.wall();
+        match node.storage().body(hash)?.and_then(|body| compute(fused, &body, &node.params().region, at)) {
+            Some(computed) => all = computed,
+            None => lost = expected.max(1),
+        }
+    }
+    // Of two estimates of one subject the later counts.
+    all.extend(fused.estimates.iter().cloned());
+    Ok((all, lost))
+}
+
+/// The estimates that a document may lack.
+fn compute(fused: &Fused, body: &Body, region: &RegionId, at: Wall) -> Option<Vec<Estimate>> {
+    let rules = Rules::new(fused.params.clone()).ok()?;
+    let mut groups = Groups::new(rules.clone());
+    let mut calibrated = BTreeSet::new();
+    for entry in body.entries().ok()?.into_iter().filter(|entry| !entry.channel.is_system()) {
+        let Some(reading) = entry.value.reading() else { continue };
+        groups.put(region, &entry.origin, &entry.channel, &reading);
+        if rules.calibrated(region, &entry.origin, &entry.channel, &reading).is_some() {
+            calibrated.insert((entry.origin, entry.channel));
+        }
+    }
+    let is_lacking = |key: &GroupKey| match (&key.rule, groups.lone(key, Some(region))) {
+        (Some(name), _) => rules.is_derived(name) || fused.omitted > 0,
+        (None, Some(lone)) => calibrated.contains(&(lone.sensor.node.clone(), lone.sensor.channel.clone())),
+        (None, None) => fused.omitted > 0,
+    };
+    let keys = groups.subjects().into_iter().map(|(key, _)| key).filter(is_lacking);
+    Some(keys.map(|key| groups.estimate(&key, Some(region), at)).collect())
 }

@@ -4,11 +4,15 @@
 
 use serde_json::{Map, Value, json};
 
+use crate::outputs::published::REFRESH_INTERVAL;
 use sensorctl_core::fusion::kind::Kind;
 use sensorctl_core::id::Hash;
 
 /// Gateways whose state tells Home Assistant whether anybody sends. More than these hardly fail at once.
 const GATEWAYS_MAX: usize = 10;
+
+/// A value without a new message for this long is unavailable: a broker that lost power has published no will.
+const EXPIRE_AFTER_S: u64 = 3 * REFRESH_INTERVAL.as_secs();
 
 /// Something that Home Assistant shows.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -62,6 +66,7 @@ impl Device<'_> {
             "state_topic": entity.topic,
             "availability": gateways.take(GATEWAYS_MAX).map(status).collect::<Vec<_>>(),
             "availability_mode": "any",
+            "expire_after": EXPIRE_AFTER_S,
             "device": {
                 "identifiers": [self.id()],
                 "name": format!("sensorctl {}", self.cluster),
@@ -166,6 +171,7 @@ mod tests {
         let (topic, config) = device.announce(&entity("temp", "°C", false), ["gw-1", "gw-2"].into_iter());
         let config: Value = serde_json::from_str(&config).unwrap();
         assert!(topic.starts_with(&format!("homeassistant/sensor/{}/", device.id())), "{topic}");
+        assert_eq!(config["expire_after"], 180);
         assert_eq!(config["device_class"], "temperature");
         assert_eq!(config["availability"][1]["topic"], "sensorctl/lab/status/gw-2");
         let (other, doubt) = device.announce(&entity("temp", "°C", true), [].into_iter());

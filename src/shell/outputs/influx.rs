@@ -1,14 +1,25 @@
-//! Tells databases that take InfluxDB's lines: InfluxDB itself, VictoriaMetrics and others.
+//! Databases that take InfluxDB's line protocol: InfluxDB itself, VictoriaMetrics and others.
+//!
+//! Source: "Troubleshoot issues writing data" in the documentation of InfluxDB.
 
 use std::fmt::Write as _;
+use std::io::Write as _;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
-use reqwest::Url;
+use flate2::Compression;
+use flate2::write::GzEncoder;
+use futures_util::future::BoxFuture;
+use reqwest::header::CONTENT_ENCODING;
+use reqwest::{StatusCode, Url};
 
 use crate::config::outputs::OutputConfig;
-use crate::connect::web::{Answer, Target, ask};
-use crate::outputs::deliver::{Output, Sent};
-use crate::outputs::http;
+use crate::connect::web::Target;
+use crate::offload::offload;
+use crate::outputs::http::{ANSWER_BYTES_MAX, Reply, exchange};
+use crate::outputs::output::{Down, Outcome, Output, Refusal};
 use crate::outputs::points::{Point, PointKind};
+use sensorctl_runtime::clock::Clock;
 
 /// What estimates are called there, and readings.
 const ESTIMATE: &str = "sensorctl_estimate";
@@ -16,7 +27,13 @@ const READING: &str = "sensorctl_reading";
 /// The database, unless the address names one.
 const DATABASE: &str = "sensorctl";
 /// How it refuses points that it would delete at once.
-const TOO_OLD: [&str; 2] = ["beyond retention policy", "outside retention policy"];
+const TOO_OLD: [&str; 3] = ["beyond retention policy", "outside retention policy", "outside of the retention period"];
+/// How some versions refuse a write without points, after they have checked the credentials.
+const NO_POINTS: [&str; 2] = ["writing requires points", "write was empty"];
+/// Larger bodies are compressed: usually, and once a request has been slow.
+const PLAIN_BYTES_MAX: usize = 32 << 10;
+const PLAIN_BYTES_MAX_IF_SLOW: usize = 512;
+const SLOW: Duration = Duration::from_secs(3);
 
 /// A database.
 pub struct Influx {
@@ -25,6 +42,8 @@ pub struct Influx {
     write: Url,
     /// What makes the database, in version 1.
     make: Option<Url>,
+    clock: Clock,
+    is_slow: AtomicBool,
 }
 
 impl Influx {
@@ -32,19 +51,41 @@ impl Influx {
     ///
     /// # Errors
     /// What is wrong with the settings.
-    pub fn new(config: OutputConfig) -> Result<Self, String> {
+    pub fn new(config: OutputConfig, clock: Clock) -> Result<Self, String> {
         let target = Target::new(config)?;
         let (write, make) = addresses(&target.url);
-        Ok(Self { target, write, make })
+        Ok(Self { target, write, make, clock, is_slow: AtomicBool::new(false) })
+    }
+
+    /// Writes lines, and creates the database if it is missing.
+    async fn write(&self, text: String) -> Result<Reply, Down> {
+        let plain_max = if self.is_slow.load(Ordering::Relaxed) { PLAIN_BYTES_MAX_IF_SLOW } else { PLAIN_BYTES_MAX };
+        let is_compressed = text.len() > plain_max;
+        let body = if is_compressed { offload(async move { gzip(&text) }).await } else { text.into_bytes() };
+        let request = || {
+            let request = self.target.post(self.write.clone())?.body(body.clone());
+            Ok(if is_compressed { request.header(CONTENT_ENCODING, "gzip") } else { request })
+        };
+        let began = self.clock.now().mono;
+        let reply = exchange(request(), ANSWER_BYTES_MAX).await;
+        self.is_slow.fetch_or(self.clock.now().mono.since(began) > SLOW, Ordering::Relaxed);
+        let reply = reply?;
+        if let Some(url) = &self.make
+            && lacks_database(&reply)
+            && exchange(self.target.post(url.clone()), ANSWER_BYTES_MAX).await?.status.is_success()
+        {
+            return exchange(request(), ANSWER_BYTES_MAX).await;
+        }
+        Ok(reply)
     }
 }
 
 /// Where lines go, and what makes the database for them.
 fn addresses(url: &Url) -> (Url, Option<Url>) {
     let mut write = url.clone();
-    if !url.path().ends_with("/write") {
-        write.set_path(&format!("{}/write", url.path().trim_end_matches('/')));
-    }
+    write.set_path(&format!("{}/write", url.path().trim_end_matches('/').trim_end_matches("/write")));
+    // Times are always sent in milliseconds.
+    write.query_pairs_mut().clear().extend_pairs(url.query_pairs().filter(|(key, _)| key != "precision"));
     let named = url.query_pairs().find(|(key, _)| key == "db" || key == "bucket").map(|(_, name)| name.into_owned());
     if named.is_none() {
         write.query_pairs_mut().append_pair("db", DATABASE);
@@ -62,26 +103,59 @@ fn addresses(url: &Url) -> (Url, Option<Url>) {
 }
 
 impl Output for Influx {
-    async fn send(&self, points: &[Point]) -> Sent {
-        let text = lines(points);
-        let write =
-            || http::send(self.target.post(self.write.clone()).map(|request| request.body(text.clone())), &TOO_OLD);
-        let sent = write().await;
-        if let (Sent::Later(down), Some(url)) = (&sent, &self.make)
-            && down.why.contains("database not found")
-            && ask(self.target.post(url.clone())).await == Answer::Taken
-        {
-            return write().await;
-        }
-        sent
+    fn send<'a>(&'a self, points: &'a [Point]) -> BoxFuture<'a, Outcome> {
+        Box::pin(async {
+            let text = lines(points);
+            let count = text.lines().count();
+            self.write(text).await.map_or_else(Outcome::RetryLater, |reply| classify(&reply, count))
+        })
     }
+}
+
+/// Classifies the answer to a write of so many lines.
+fn classify(reply: &Reply, lines: usize) -> Outcome {
+    if reply.status == StatusCode::NO_CONTENT || (lines == 0 && reply.objects(&NO_POINTS)) {
+        return Outcome::Accepted;
+    }
+    match dropped(reply) {
+        Some(dropped) if (1..lines).contains(&dropped) => Outcome::PartlyAccepted(dropped, reply.summary()),
+        // The upper bound of a retention policy is in the future.
+        _ if reply.objects(&TOO_OLD) && !reply.objects(&["Upper Bound"]) => {
+            Outcome::Refused(Refusal::TooOld, reply.summary())
+        }
+        Some(dropped) if dropped == lines => Outcome::PartlyAccepted(dropped, reply.summary()),
+        _ => reply.classify_by_status("InfluxDB"),
+    }
+}
+
+/// The number of points that a partial write has left out. The database has stored the others.
+fn dropped(reply: &Reply) -> Option<usize> {
+    if !reply.status.is_client_error() || !reply.objects(&["partial write"]) {
+        return None;
+    }
+    let (_, rest) = reply.body.rsplit_once("dropped=")?;
+    rest.split(|c: char| !c.is_ascii_digit()).next()?.parse().ok()
+}
+
+fn lacks_database(reply: &Reply) -> bool {
+    reply.status == StatusCode::NOT_FOUND && reply.body.contains("database not found")
+}
+
+fn gzip(text: &str) -> Vec<u8> {
+    let mut encoder = GzEncoder::new(Vec::new(), Compression::default());
+    encoder.write_all(text.as_bytes()).and_then(|()| encoder.finish()).expect("memory takes all")
 }
 
 /// Each point as a line. All numbers are written as such: the first one fixes the type of a field for ever.
 fn lines(points: &[Point]) -> String {
     let mut text = String::new();
     for point in points {
-        let fields = [("value", point.value), ("sigma", point.sigma), ("quality", point.quality)];
+        let fields = [
+            ("value", point.value),
+            ("sigma", point.sigma),
+            ("quality", point.quality),
+            ("calibrated", point.calibrated),
+        ];
         let mut fields = fields.into_iter().filter_map(|(name, field)| Some((name, field.number()?))).peekable();
         if fields.peek().is_none() {
             continue;
@@ -118,22 +192,11 @@ fn escaped(value: &str) -> String {
 mod tests {
     use super::*;
     use crate::outputs::points::Field;
-    use sensorctl_core::reading::Quality;
-    use sensorctl_core::time::Wall;
 
     #[test]
     fn a_point_is_a_line_of_numbers() {
         let labels = [("group", "Cold Store, 2=b\\".to_owned()), ("unit", "°C".to_owned())].into();
-        let at = Wall::from_millis(1_700_000_000_123);
-        let point = Point {
-            what: PointKind::Estimate,
-            labels,
-            at,
-            value: Field::Is(21.0),
-            sigma: Field::Absent,
-            quality: Field::Is(1.0),
-            word: Quality::Good,
-        };
+        let point = Point { labels, ..Point::example(1_700_000_000_123) };
         let ended = Point { value: Field::Ended, quality: Field::Ended, ..point.clone() };
         let read = Point { what: PointKind::Reading, labels: [].into(), ..point.clone() };
         assert_eq!(
@@ -144,12 +207,30 @@ mod tests {
     }
 
     #[test]
+    fn answers_are_classified_as_influxdb_means_them() {
+        let of = |status, body| classify(&Reply::example(status, body), 10);
+        let old = |count| format!(r#"{{"error":"partial write: points beyond retention policy dropped={count}"}}"#);
+        let [some_old, all_old] = [3, 10].map(old);
+        assert_eq!(of(204, ""), Outcome::Accepted);
+        assert!(matches!(of(200, "<html>Sign in"), Outcome::WrongService(_)));
+        assert!(matches!(of(302, ""), Outcome::WrongService(_)));
+        assert!(matches!(of(400, &some_old), Outcome::PartlyAccepted(3, _)));
+        assert!(matches!(of(422, &all_old), Outcome::Refused(Refusal::TooOld, _)));
+        assert!(matches!(of(500, &some_old), Outcome::Refused(Refusal::TooOld, _)));
+        assert!(matches!(of(400, "partial write: unable to parse dropped=0"), Outcome::Refused(Refusal::Invalid, _)));
+        assert!(matches!(of(413, ""), Outcome::Refused(Refusal::TooLarge, _)));
+        for status in [401, 404, 407, 429, 503] {
+            assert!(matches!(of(status, ""), Outcome::RetryLater(_)), "{status}");
+        }
+    }
+
+    #[test]
     fn an_address_may_name_server_path_or_database() {
         let read = |text: &str| addresses(&text.parse().unwrap());
         let (write, make) = read("http://h:8086");
         assert_eq!(write.as_str(), "http://h:8086/write?db=sensorctl&precision=ms");
         assert_eq!(make.unwrap().as_str(), "http://h:8086/query?q=CREATE+DATABASE+%22sensorctl%22");
-        let (write, make) = read("http://h/influx/write?db=home");
+        let (write, make) = read("http://h/influx/write?precision=ns&db=home");
         assert_eq!(write.as_str(), "http://h/influx/write?db=home&precision=ms");
         assert_eq!(make.unwrap().as_str(), "http://h/influx/query?q=CREATE+DATABASE+%22home%22");
         let (write, make) = read("https://h/api/v2/write?org=me&bucket=home");

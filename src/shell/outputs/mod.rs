@@ -1,48 +1,79 @@
-//! Outputs: programs of others that the cluster tells what it knows, one file for each kind.
+//! Outputs: the databases, servers and files that get the cluster's values, with one file for each kind.
 //!
-//! An MQTT broker hears at once what is new, and chooses who sends ([`sender`]). Databases get the estimates of committed
-//! checkpoints, and readings of the history: [`sensorctl_core::delivery`] says who sends what, [`run`] does it, and
-//! [`deliver`] finds out what a refusal means.
+//! An MQTT broker gets current values, and decides who sends ([`sender`]). All others get the estimates of committed checkpoints
+//! and the readings of the history. [`sensorctl_core::delivery`] says who sends what, [`run`] is the task that does it, each
+//! kind classifies its answers as an [`output::Outcome`], and [`deliver`] acts on that.
 
+mod points;
+mod output;
 mod deliver;
 mod estimates;
-mod home_assistant;
+mod readings;
+mod transfer;
+mod monitor;
+mod run;
+mod resend;
 mod http;
 mod influx;
-mod mqtt;
+mod prometheus;
 mod nats;
 mod parquet;
-mod points;
-mod prometheus;
-mod readings;
-mod run;
+mod mqtt;
+mod mqtt_rights;
+mod home_assistant;
 mod sender;
 mod published;
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
 
+use futures_util::future::join_all;
 use reqwest::Url;
 use tokio::task::JoinHandle;
-use tracing::{Instrument, error};
+use tokio_util::sync::CancellationToken;
+use tracing::Instrument;
 
+use crate::api::outputs::{OutputState, OutputStatus, Resend};
 use crate::config::mqtt::MqttConfig;
-use crate::config::outputs::{OutputConfig, OutputKind};
+use crate::config::outputs::{MQTT_NAME, OutputConfig, OutputKind, names};
 use crate::fusion::Fuser;
+use sensorctl_core::delivery;
+use sensorctl_core::id::{Channel, Hash};
+use sensorctl_core::system::OutputSettings;
+use sensorctl_core::time::Wall;
 use sensorctl_runtime::runner::NodeHandle;
 use sensorctl_runtime::task;
 
-use deliver::Output;
 use influx::Influx;
+use monitor::Monitor;
 use nats::Nats;
 use parquet::Parquet;
 use prometheus::Prometheus;
-use readings::Readings;
+use run::Sender;
+use transfer::Target;
 
 pub use crate::status::troubles::Troubles;
+pub(crate) use resend::ResendError;
 
-/// The running outputs of one gateway. Dropping it stops them.
+/// How long an orderly stop waits for requests that are under way.
+const STOP_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The running outputs of one gateway. Dropping it aborts them.
 pub struct Outputs {
+    handles: Vec<OutputHandle>,
     tasks: Vec<JoinHandle<()>>,
+    stop: CancellationToken,
+}
+
+/// One running output. Cheap to clone.
+#[derive(Clone)]
+pub(crate) struct OutputHandle {
+    monitor: Monitor,
+    /// Absent for MQTT, and for an output that could not start.
+    sender: Option<Sender>,
 }
 
 /// Starts what is configured. Those that cannot send say so to `troubles`.
@@ -53,57 +84,118 @@ pub fn start(
     fuser: &Fuser,
     troubles: &Troubles,
 ) -> Outputs {
-    let run = |config| {
-        let sending = mqtt::run(config, node.clone(), fuser.clone(), troubles.clone());
-        task::spawn(sending.instrument(tracing::info_span!("mqtt")))
-    };
-    let mut tasks: Vec<_> = mqtt.map(run).into_iter().collect();
-    for config in outputs {
-        let started = match config.kind {
-            OutputKind::Influx => Influx::new(config.clone()).map(|output| tell(output, &config, node, troubles)),
-            OutputKind::Prometheus => {
-                Prometheus::new(config.clone()).map(|output| tell(output, &config, node, troubles))
-            }
-            OutputKind::Nats => Nats::new(config.clone(), node.params().node.as_str())
-                .map(|output| tell(output, &config, node, troubles)),
-            OutputKind::Parquet => {
-                Parquet::new(&config, node.params(), node.clock()).map(|output| tell(output, &config, node, troubles))
-            }
+    let monitor = |name: &str, kind: &str, address| {
+        let status = OutputStatus {
+            name: name.to_owned(),
+            kind: kind.to_owned(),
+            address,
+            gateway: node.params().node.to_string(),
+            region: node.params().region.to_string(),
+            ..OutputStatus::default()
         };
-        match started {
-            Ok(task) => tasks.push(task),
-            // The configuration was checked, so that a file has changed since.
-            Err(why) => {
-                error!(err = %why, "a database is told nothing until the gateway is started again");
-                troubles.begin(&name(&config), &why, node.clock().now().mono);
-            }
+        Monitor::new(status, troubles.clone(), node.clock())
+    };
+    let mut running = Outputs { handles: Vec::new(), tasks: Vec::new(), stop: CancellationToken::new() };
+    if let Some(config) = mqtt {
+        let monitor = monitor(MQTT_NAME, "mqtt", format!("{}:{}", config.broker.host, config.broker.port));
+        let sending = mqtt::run(config, node.clone(), fuser.clone(), monitor.clone());
+        let sending = running.stop.clone().run_until_cancelled_owned(sending);
+        running.tasks.push(task::spawn(async { _ = sending.await }.instrument(tracing::info_span!("mqtt"))));
+        running.handles.push(OutputHandle { monitor, sender: None });
+    }
+    let configured: BTreeSet<Channel> = outputs.iter().map(|config| channel(config, node)).collect();
+    for (config, name) in outputs.iter().zip(names(&outputs)) {
+        let monitor = monitor(&name, config.kind.as_str(), address(config));
+        // The configuration was checked, so an error means that a file has changed since.
+        let target = open(config, node).inspect_err(|why| monitor.on_denied(&format!("{why}; correct it and restart")));
+        let sender = target.ok().map(|target| {
+            let settings = settings(config, name);
+            Sender::new(node.clone(), target, channel(config, node), settings, monitor.clone(), running.stop.clone())
+        });
+        running.tasks.extend(sender.clone().map(|sender| task::spawn(sender.run(configured.clone()))));
+        running.handles.push(OutputHandle { monitor, sender });
+    }
+    running
+}
+
+impl Outputs {
+    /// Lets the requests under way end, and publishes the final progress, so that the next sender repeats nothing.
+    pub(crate) async fn stop(mut self) {
+        self.stop.cancel();
+        if tokio::time::timeout(STOP_TIMEOUT, join_all(&mut self.tasks)).await.is_err() {
+            self.tasks.iter().for_each(JoinHandle::abort);
+        }
+        for sender in self.handles.iter().filter_map(|handle| handle.sender.as_ref()) {
+            sender.finish().await;
         }
     }
-    Outputs { tasks }
+
+    pub(crate) fn handles(&self) -> &[OutputHandle] {
+        &self.handles
+    }
 }
 
-fn tell<O: Output>(output: O, config: &OutputConfig, node: &NodeHandle, troubles: &Troubles) -> JoinHandle<()> {
-    let target = target(&format!("{}{}", config.s3_endpoint, config.url), &node.params().addr);
-    let readings = config.wanted().map(|wanted| Readings {
-        cluster: node.params().cluster.clone(),
-        region: node.params().region.to_string(),
-        wanted,
-        history: node.history().clone(),
-    });
-    task::spawn(run::run(output, readings, name(config), target, node.clone(), troubles.clone()))
+impl Drop for Outputs {
+    fn drop(&mut self) {
+        self.stop.cancel();
+        self.tasks.iter().for_each(JoinHandle::abort);
+        self.handles.iter().for_each(|handle| handle.monitor.clear_all());
+    }
 }
 
-/// What people call a target.
-fn name(config: &OutputConfig) -> String {
-    if config.kind == OutputKind::Parquet {
-        return format!("the place for files {}", config.url);
+impl OutputHandle {
+    pub fn status(&self) -> OutputStatus {
+        OutputStatus { problems: self.monitor.problems(), ..self.monitor.status() }
     }
-    let url = config.urls().next().and_then(|url| url.parse::<Url>().ok());
-    if config.kind == OutputKind::Nats {
-        return format!("the NATS server {}", url.as_ref().and_then(Url::host_str).unwrap_or_default());
+
+    /// Tests the address and the credentials, and returns what is wrong. A connection to an MQTT broker tests itself all the time.
+    pub async fn test(&self) -> Option<String> {
+        let status = self.monitor.status();
+        match (&self.sender, status.state) {
+            (Some(sender), _) => sender.target.test().await.err().map(|down| down.why),
+            (None, OutputState::Ok) => None,
+            (None, _) => Some(status.last_error.unwrap_or_else(|| "the broker has not answered yet".to_owned())),
+        }
     }
-    let url = url.map_or_else(String::new, |url| url.origin().ascii_serialization());
-    format!("the database {url}")
+
+    /// Begins to send a time span again.
+    pub fn resend(&self, times: Range<Wall>, with_estimates: bool) -> Result<Resend, ResendError> {
+        match &self.sender {
+            Some(sender) => resend::start(sender.clone(), times, with_estimates),
+            None if self.monitor.status().name == MQTT_NAME => Err(ResendError::NoHistory),
+            None => Err(ResendError::NotReady),
+        }
+    }
+}
+
+fn open(config: &OutputConfig, node: &NodeHandle) -> Result<Target, String> {
+    let gateway = node.params().node.as_str();
+    Ok(match config.kind {
+        OutputKind::Influx => Target::Points(Arc::new(Influx::new(config.clone(), node.clock())?)),
+        OutputKind::Prometheus => Target::Points(Arc::new(Prometheus::new(config.clone())?)),
+        OutputKind::Nats => Target::Points(Arc::new(Nats::new(config.clone(), gateway)?)),
+        OutputKind::Parquet => Target::Files(Arc::new(Parquet::new(config, gateway, node.clock())?)),
+    })
+}
+
+fn settings(config: &OutputConfig, name: String) -> OutputSettings {
+    let address = format!("{} {}{}", config.kind.as_str(), config.s3_endpoint, config.url);
+    let address = (!config.name.is_empty()).then(|| Hash::of(address.as_bytes()).short().to_string());
+    OutputSettings { name, sensors: config.pattern().to_owned(), address }
+}
+
+/// The address as it is shown. A path or a query may hold a secret.
+fn address(config: &OutputConfig) -> String {
+    match (config.kind, config.url.parse::<Url>()) {
+        (OutputKind::Influx | OutputKind::Prometheus, Ok(url)) => url.origin().ascii_serialization(),
+        _ => config.url.clone(),
+    }
+}
+
+/// Gateways share their work and their progress if they send to the same target.
+fn channel(config: &OutputConfig, node: &NodeHandle) -> Channel {
+    let params = node.params();
+    delivery::channel(&params.region, &target(&format!("{}{}", config.s3_endpoint, config.url), &params.addr))
 }
 
 /// A text that is the same on all gateways that speak to the same target. An address of the machine itself is another target on each
@@ -117,16 +209,8 @@ fn target(url: &str, addr: &str) -> String {
     }
 }
 
-impl Drop for Outputs {
-    fn drop(&mut self) {
-        self.tasks.iter().for_each(JoinHandle::abort);
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use tokio::net::TcpListener;
 
     use super::*;

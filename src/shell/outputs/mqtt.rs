@@ -8,19 +8,20 @@ use std::time::Duration;
 
 use serde_json::json;
 use tokio::time::{MissedTickBehavior, interval, sleep};
-use tracing::{debug, info, warn};
+use tracing::info;
 
 use crate::api::rfc3339;
 use crate::config::mqtt::{MqttConfig, topic_part};
 use crate::connect::mqtt::{Ended, IncomingMessage, Link};
 use crate::fusion::{EstimateFilter, EstimateView, Fuser};
 use crate::outputs::home_assistant::{Device, Entity};
+use crate::outputs::monitor::Monitor;
+use crate::outputs::mqtt_rights::Rights;
 use crate::outputs::published::{LastPublished, Publication};
 use crate::outputs::sender::{Claim, Table};
 use crate::regions::Regions;
 use crate::status::rooms::{rounded, worthy};
 use crate::status::rules::Reports;
-use crate::status::troubles::Troubles;
 use sensorctl_core::fusion::estimate::Status;
 use sensorctl_core::fusion::kind::Kind;
 use sensorctl_core::fusion::params::Rules;
@@ -47,18 +48,13 @@ const ABSENT_MAX: Duration = Duration::from_secs(60);
 const INBOX: usize = 100_000;
 
 /// Sends for as long as the gateway runs.
-pub async fn run(config: MqttConfig, node: NodeHandle, fuser: Fuser, troubles: Troubles) {
+pub async fn run(config: MqttConfig, node: NodeHandle, fuser: Fuser, monitor: Monitor) {
     let mut backoff = Backoff::new(RETRY_MIN, RETRY_MAX);
-    let mut is_known = false;
-    let server = format!("{}:{}", config.broker.host, config.broker.port);
-    let name = format!("the MQTT broker {server}");
     loop {
         let began = node.clock().now().mono;
-        let why = match Session::open(&config, &node, &fuser).await {
+        let why = match Session::open(&config, &node, &fuser, &monitor).await {
             Ok(session) => {
-                info!(server, "reached the MQTT broker");
-                is_known = false;
-                troubles.end(&name);
+                info!(host = config.broker.host, port = config.broker.port, "reached the MQTT broker");
                 session.run().await
             }
             Err(why) => why,
@@ -66,12 +62,8 @@ pub async fn run(config: MqttConfig, node: NodeHandle, fuser: Fuser, troubles: T
         if node.clock().now().mono.since(began) > STOOD {
             backoff.reset();
         }
-        match is_known {
-            true => debug!(server, err = %why, "the MQTT broker is tried again"),
-            false => warn!(server, err = %why, "no connection to the MQTT broker; it is tried again and again"),
-        }
-        is_known = true;
-        troubles.begin(&name, &why, node.clock().now().mono);
+        monitor.update(|status| status.sends_estimates = false);
+        monitor.on_failure(&why);
         sleep(backoff.next_delay()).await;
     }
 }
@@ -81,7 +73,9 @@ struct Session<'a> {
     config: &'a MqttConfig,
     node: &'a NodeHandle,
     fuser: &'a Fuser,
+    monitor: &'a Monitor,
     link: Link,
+    rights: Rights,
     table: Table,
     told: LastPublished,
     /// What Home Assistant was told, by topic, and since when there is nothing to send for it.
@@ -98,7 +92,12 @@ enum SessionError {
 }
 
 impl<'a> Session<'a> {
-    async fn open(config: &'a MqttConfig, node: &'a NodeHandle, fuser: &'a Fuser) -> Result<Self, String> {
+    async fn open(
+        config: &'a MqttConfig,
+        node: &'a NodeHandle,
+        fuser: &'a Fuser,
+        monitor: &'a Monitor,
+    ) -> Result<Self, String> {
         let (me, prefix) = (node.params().node.as_str(), &config.prefix);
         let status = format!("{prefix}/status/{me}");
         // The broker ends the last connection of the same name, and publishes its will before it takes this one.
@@ -119,7 +118,19 @@ impl<'a> Session<'a> {
             return Err(link.why().await);
         }
         let table = Table::new(me, node.clock().now().mono);
-        Ok(Self { config, node, fuser, link, table, told: LastPublished::default(), announced: BTreeMap::new() })
+        let mut rights = Rights::default();
+        rights.on_published(&status, node.clock().now().mono);
+        Ok(Self {
+            config,
+            node,
+            fuser,
+            monitor,
+            link,
+            rights,
+            table,
+            told: LastPublished::default(),
+            announced: BTreeMap::new(),
+        })
     }
 
     /// Sends what is new until the connection breaks, and says why it did.
@@ -144,6 +155,9 @@ impl<'a> Session<'a> {
 
     async fn on_heard(&mut self, heard: &IncomingMessage) -> Result<(), SessionError> {
         let now = self.node.clock().now().mono;
+        if !heard.is_retained {
+            self.rights.on_received(&heard.topic);
+        }
         let text = String::from_utf8_lossy(&heard.payload);
         let below = heard.topic.strip_prefix(&self.config.prefix).and_then(|rest| rest.strip_prefix('/'));
         match below.map(|topic| topic.split_once('/').unwrap_or((topic, ""))) {
@@ -184,8 +198,46 @@ impl<'a> Session<'a> {
     }
 
     async fn look(&mut self) -> Result<(), SessionError> {
+        self.check_rights().await?;
         self.claim().await?;
         if self.table.is_mine() { self.publish_changes().await } else { Ok(()) }
+    }
+
+    /// Reports messages that the broker has dropped, and sends them again: the rights may have been corrected.
+    async fn check_rights(&mut self) -> Result<(), Ended> {
+        let now = self.node.clock().now().mono;
+        let is_sender = self.table.is_mine();
+        self.monitor.update(|status| status.sends_estimates = is_sender);
+        let Some(topic) = self.rights.denied(now) else {
+            if self.rights.is_confirmed() {
+                self.monitor.on_success();
+            }
+            return Ok(());
+        };
+        let discovery = self.config.discovery.as_ref().map(|it| format!(" and {it}/#")).unwrap_or_default();
+        self.monitor.on_denied(&format!(
+            "the broker does not pass on {topic}; give this gateway's user the rights to read and write {}/#{discovery}",
+            self.config.prefix
+        ));
+        if self.rights.retry_if_due(now) {
+            self.told = LastPublished::default();
+            self.announced.clear();
+            let status = format!("{}/status/{}", self.config.prefix, self.node.params().node);
+            self.rights.on_published(&status, now);
+            self.link.keep(&status, "online").await?;
+        }
+        Ok(())
+    }
+
+    /// Publishes a retained message. One topic of each kind is subscribed to, to see whether the broker takes that kind.
+    async fn publish(&mut self, kind: &str, topic: &str, payload: String) -> Result<(), Ended> {
+        if self.rights.choose_sample(kind, topic) {
+            self.link.listen(topic).await?;
+        }
+        if self.rights.is_sample(kind, topic) {
+            self.rights.on_published(topic, self.node.clock().now().mono);
+        }
+        self.link.keep(topic, payload).await
     }
 
     async fn claim(&mut self) -> Result<(), SessionError> {
@@ -193,7 +245,9 @@ impl<'a> Session<'a> {
         let hears = view.members.iter().filter(|member| member.liveness == Liveness::Alive).count();
         if let Some(claim) = self.table.claims(hears, self.node.clock().now().mono) {
             let claim = serde_json::to_string(&claim).expect("a claim is JSON");
-            self.link.keep(&format!("{}/sender", self.config.prefix), claim).await?;
+            let topic = format!("{}/sender", self.config.prefix);
+            self.rights.on_published(&topic, self.node.clock().now().mono);
+            self.link.keep(&topic, claim).await?;
         }
         Ok(())
     }
@@ -213,7 +267,9 @@ impl<'a> Session<'a> {
             self.announce(configs, now).await?;
         }
         for publication in self.told.news(all.into_iter().map(|(_, publication)| publication).collect(), now) {
-            self.link.keep(&publication.topic, publication.payload).await?;
+            let kind = publication.topic[self.config.prefix.len()..].split('/').nth(1).unwrap_or_default();
+            self.publish(kind, &publication.topic, publication.payload).await?;
+            self.monitor.update(|status| status.sent += 1);
         }
         Ok(())
     }
@@ -234,7 +290,8 @@ impl<'a> Session<'a> {
         }
         for (topic, config) in configs {
             if self.announced.get(&topic).is_none_or(|(last, _)| *last != config) {
-                self.link.keep(&topic, config.clone()).await?;
+                let component = topic.rsplit('/').nth(3).unwrap_or_default();
+                self.publish(&format!("discovery of {component}"), &topic, config.clone()).await?;
                 self.announced.insert(topic, (config, None));
             }
         }
@@ -263,7 +320,9 @@ impl<'a> Session<'a> {
                 );
                 let ttl_ms = rules.ttl_ms(regions.get(key.origin).unwrap_or(&own), key.origin, key.channel);
                 let is_stale = now.wall.millis_after(reading.time) > ttl_ms as i64;
-                Some(single(&prefix, key, reading, kind, is_stale))
+                let calibrated =
+                    rules.calibrated(regions.get(key.origin).unwrap_or(&own), key.origin, key.channel, &reading);
+                Some(single(&prefix, key, reading, calibrated, kind, is_stale))
             };
             wanted.filter_map(topic).collect()
         };
@@ -301,12 +360,21 @@ impl<'a> Session<'a> {
 }
 
 /// The topic of one sensor. One that has been silent for longer than its `ttl` has no value.
-fn single(prefix: &str, key: KeyRef<'_>, reading: Reading, kind: Kind, is_stale: bool) -> Topic {
+fn single(
+    prefix: &str,
+    key: KeyRef<'_>,
+    reading: Reading,
+    calibrated: Option<f64>,
+    kind: Kind,
+    is_stale: bool,
+) -> Topic {
     let (gateway, channel) = (key.origin.as_str(), key.channel.written());
     let topic = format!("{prefix}/sensor/{gateway}/{}", topic_part(&channel));
     let quality = if is_stale { Quality::Bad } else { reading.quality };
+    let value = if is_stale { None } else { reading.usable_value() };
     let payload = json!({
-        "value": reading.value.filter(|_| quality.is_good()),
+        "value": value,
+        "calibrated": value.and(calibrated),
         "sigma": reading.sigma,
         "unit": reading.unit,
         "quality": quality,
@@ -396,7 +464,8 @@ mod tests {
     #[test]
     fn a_silent_sensor_has_no_value_and_a_meter_stays_a_counter() {
         let key = Key::new(NodeId::new("gw-1").unwrap(), Channel::new("meter").unwrap());
-        let of = |is_stale| single("p", key.borrowed(), Reading::new(7.0, Wall::default()), Kind::Counter, is_stale);
+        let of =
+            |is_stale| single("p", key.borrowed(), Reading::new(7.0, Wall::default()), None, Kind::Counter, is_stale);
         let [(alive, value), (dead, none)] = [false, true].map(of);
         assert!(value.payload.contains(r#""value":7.0"#) && none.payload.contains(r#""value":null"#));
         assert_eq!((alive[0].kind, alive[0].is_unavailable, dead[0].is_unavailable), (Kind::Counter, false, true));

@@ -2,6 +2,7 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use futures_util::future::BoxFuture;
 use reqwest::Url;
 use serde_json::{Map, Value, json};
 use tokio::sync::Mutex;
@@ -10,7 +11,7 @@ use crate::api::rfc3339;
 use crate::config::outputs::OutputConfig;
 use crate::connect::login::Login;
 use crate::connect::nats::{Link, Message, PublishError, Server, Streams};
-use crate::outputs::deliver::{Output, Sent};
+use crate::outputs::output::{Outcome, Output};
 use crate::outputs::points::{Point, PointKind};
 use sensorctl_core::id::Hash;
 
@@ -54,14 +55,12 @@ impl Nats {
         let credentials = file.map(read).transpose()?;
         Link::open_any(&self.servers, &Login::read(&self.config)?, credentials.as_deref(), &self.name).await
     }
-}
 
-impl Output for Nats {
-    async fn send(&self, points: &[Point]) -> Sent {
+    async fn publish(&self, points: &[Point]) -> Outcome {
         let mut held = self.link.lock().await;
         let mut link = match self.link(held.take()).await {
             Ok(link) => link,
-            Err(why) => return Sent::Later(why.into()),
+            Err(why) => return Outcome::RetryLater(why.into()),
         };
         link.streams = match (self.config.stream, self.has_stream.load(Ordering::Relaxed)) {
             (Some(false), _) => Streams::Ignored,
@@ -69,18 +68,30 @@ impl Output for Nats {
             (None, false) => Streams::Unknown,
         };
         let published = link.publish_each(&points.iter().filter_map(message).collect::<Vec<_>>()).await;
-        self.acknowledges(link.streams == Streams::Expected);
+        if link.streams == Streams::Expected {
+            self.expect_acks();
+        }
         let refused = match published {
             Ok(refused) => refused,
-            Err(PublishError::Later(why, _) | PublishError::Refused(why)) => return Sent::Later(why.into()),
+            Err(PublishError::Later(why, _) | PublishError::Refused(why)) => return Outcome::RetryLater(why.into()),
         };
         // Whoever only asks whether the server is there keeps no connection.
         *held = (!points.is_empty()).then_some(link);
-        refused.first().map_or(Sent::Taken, |why| Sent::AllBut(refused.len(), why.clone()))
+        refused.first().map_or(Outcome::Accepted, |why| Outcome::PartlyAccepted(refused.len(), why.clone()))
+    }
+}
+
+impl Output for Nats {
+    fn send<'a>(&'a self, points: &'a [Point]) -> BoxFuture<'a, Outcome> {
+        Box::pin(self.publish(points))
     }
 
-    fn acknowledges(&self, has_before: bool) -> bool {
-        self.has_stream.fetch_or(has_before, Ordering::Relaxed) || has_before
+    fn expect_acks(&self) {
+        self.has_stream.store(true, Ordering::Relaxed);
+    }
+
+    fn has_acked(&self) -> bool {
+        self.has_stream.load(Ordering::Relaxed)
     }
 }
 
@@ -106,13 +117,14 @@ fn message(point: &Point) -> Option<Message> {
     let id = Hash::of(format!("{:?} {said:?}", point.what).as_bytes()).to_string();
     said.insert("sigma".to_owned(), json!(point.sigma.number()));
     said.insert("quality".to_owned(), json!(point.word.as_str()));
+    said.extend(point.calibrated.number().map(|value| ("calibrated".to_owned(), json!(value))));
     Some(Message { subject: subject(point), id: id[..ID_DIGITS].to_owned(), payload: Value::Object(said).to_string() })
 }
 
 /// `sensorctl.<cluster>.estimate.<region>.<group>.<quantity>` or `sensorctl.<cluster>.reading.<region>.<gateway>.<channel>`. Only
 /// the last name may have several parts, so that wildcards find the others where they stand.
 fn subject(point: &Point) -> String {
-    let label = |name| point.labels.iter().find(|(label, _)| *label == name).map_or("", |(_, value)| value.as_str());
+    let label = |name| point.label(name);
     let (what, of, last) = match point.what {
         PointKind::Estimate => ("estimate", "group", "quantity"),
         PointKind::Reading => ("reading", "node", "channel"),
@@ -136,14 +148,11 @@ fn token(name: &str) -> String {
 mod tests {
     use super::*;
     use crate::outputs::points::Field;
-    use sensorctl_core::reading::Quality;
     use sensorctl_core::time::Wall;
 
     fn point(labels: &[(&'static str, &str)]) -> Point {
         let labels = labels.iter().map(|(name, value)| (*name, (*value).to_owned())).collect();
-        let at = Wall::from_millis(1_700_000_000_123);
-        let (what, value, quality) = (PointKind::Estimate, Field::Is(21.5), Field::Is(1.0));
-        Point { what, labels, at, value, sigma: Field::Absent, quality, word: Quality::Good }
+        Point { labels, value: Field::Is(21.5), ..Point::example(1_700_000_000_123) }
     }
 
     #[test]

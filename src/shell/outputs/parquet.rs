@@ -1,28 +1,33 @@
-//! Readings as Parquet files for analysts, in a folder or in S3: a file for each block of the history.
+//! Parquet files in a folder or in S3: one for each block of the history, and one for each run of checkpoints.
 //!
-//! The file's name tells the block, and the same block makes the same bytes. So it does not matter who writes it, or how often.
+//! A file's name says what it holds, so it does not matter who writes it, or how often. Files are never refused for good: every
+//! error is one of the way to their destination.
+
+use tokio::sync::Mutex;
 
 use crate::config::files::Destination;
 use crate::config::outputs::OutputConfig;
 use crate::connect::folder::Folder;
-use crate::connect::parquet;
+use crate::connect::parquet::{EstimateRow, Extras, write_estimates, write_readings};
 use crate::connect::s3::Bucket;
-use crate::outputs::deliver::{Down, Output, Sent};
-use crate::outputs::points::Point;
-use sensorctl_core::id::RegionId;
-use sensorctl_core::params::Params;
-use sensorctl_core::series::{Header, Series};
+use crate::offload::offload;
+use crate::outputs::output::Down;
+use crate::outputs::points::{Origin, Point};
+use sensorctl_core::keeping::Block;
+use sensorctl_core::series::{Header, Sample, Series, Source};
 use sensorctl_core::time::Wall;
 use sensorctl_runtime::clock::Clock;
-use sensorctl_runtime::task;
 
+/// Readers of the readings skip this folder for its underscore, and its files for their extension.
+const ESTIMATES_FOLDER: &str = "_estimates";
+const ESTIMATES_EXTENSION: &str = "pq";
 /// Digits of a store's name in that of a file: enough for stores of one gateway.
 const STORE_DIGITS: usize = 8;
 
 pub struct Parquet {
-    region: RegionId,
     clock: Clock,
-    target: Target,
+    /// A folder takes one file at a time.
+    target: Mutex<Target>,
 }
 
 enum Target {
@@ -36,42 +41,74 @@ impl Parquet {
     ///
     /// # Errors
     /// What is wrong with the address.
-    pub fn new(config: &OutputConfig, me: &Params, clock: Clock) -> Result<Self, String> {
+    pub fn new(config: &OutputConfig, me: &str, clock: Clock) -> Result<Self, String> {
         let target = match Destination::parse(&config.url)? {
-            Destination::Folder(dir) => Target::Folder(Folder::new(dir, me.node.as_str())),
+            Destination::Folder(dir) => Target::Folder(Folder::new(dir, me)),
             Destination::S3 { bucket, path } => {
                 let path = if path.is_empty() { path } else { path + "/" };
                 Target::Bucket(Box::new(Bucket::new(config, &bucket)?), path)
             }
         };
-        Ok(Self { region: me.region.clone(), clock, target })
+        Ok(Self { clock, target: Mutex::new(target) })
     }
-}
 
-impl Output for Parquet {
-    const HAS_BLOCKS: bool = true;
-
-    async fn send(&self, _points: &[Point]) -> Sent {
-        let found = match &self.target {
+    /// Tests the destination and the credentials.
+    pub async fn test(&self) -> Result<(), Down> {
+        Ok(match &*self.target.lock().await {
             Target::Folder(folder) => folder.find().await,
             Target::Bucket(bucket, _) => bucket.find(self.clock.now().wall).await,
-        };
-        found.map_or_else(|why| Sent::Later(why.into()), |()| Sent::Taken)
+        }?)
     }
 
-    /// Files are never refused for good: what is wrong is the way to where they go.
-    async fn keep(&self, block: &Header, samples: Series) -> Result<(), Down> {
-        let region = self.region.clone();
-        let write = move || parquet::write(region.as_str(), &samples);
-        let bytes = task::spawn_blocking(write).await.expect("writing does not panic");
-        let (day, name) = (day(block.from), name(block));
-        Ok(match &self.target {
-            Target::Folder(folder) => folder.put(&day, &name, bytes).await,
+    /// Stores readings of a block.
+    pub async fn put_readings(&self, origin: Origin, block: Block, samples: Series) -> Result<(), Down> {
+        let folder = day(block.header.from);
+        let name = name(&block.header);
+        let write = async move {
+            let extras = |source: &Source, sample: &Sample| Extras {
+                revision: Some(revision(&block, source)),
+                calibrated: origin.calibrated(source, sample),
+            };
+            write_readings(origin.region.as_str(), &samples, &extras)
+        };
+        self.put(&folder, &name, offload(write).await).await
+    }
+
+    /// Stores estimates in a file that is named after the first of them.
+    pub async fn put_estimates(&self, mut points: Vec<Point>) -> Result<(), Down> {
+        points.retain(|point| !point.is_end_marker());
+        let Some(first) = points.first() else { return Ok(()) };
+        let name = format!("{}-{}.{ESTIMATES_EXTENSION}", first.at.as_millis(), first.label("region"));
+        let write = async move { write_estimates(&points.iter().map(estimate_row).collect::<Vec<_>>()) };
+        self.put(ESTIMATES_FOLDER, &name, offload(write).await).await
+    }
+
+    async fn put(&self, below: &str, name: &str, bytes: Vec<u8>) -> Result<(), Down> {
+        Ok(match &*self.target.lock().await {
+            Target::Folder(folder) => folder.put(below, name, bytes).await,
             Target::Bucket(bucket, path) => {
-                bucket.put(&format!("{path}{day}/{name}"), bytes, self.clock.now().wall).await
+                bucket.put(&format!("{path}{below}/{name}"), bytes, self.clock.now().wall).await
             }
         }?)
     }
+}
+
+fn estimate_row(point: &Point) -> EstimateRow<'_> {
+    EstimateRow {
+        time: point.at,
+        subject: ["region", "group", "quantity"].map(|name| point.label(name)),
+        value: point.value.number(),
+        sigma: point.sigma.number(),
+        unit: point.label("unit"),
+        quality: point.word,
+    }
+}
+
+/// Orders the rows of one sensor and time as the history does: the sensor's own gateway counts before a replica, then a later
+/// start, then a later block.
+fn revision(block: &Block, (gateway, _): &Source) -> i64 {
+    let start_ms = if *gateway == block.header.node { block.covers.life.wall().as_millis() } else { 0 };
+    i64::try_from(start_ms.saturating_add(block.header.number)).unwrap_or(i64::MAX)
 }
 
 /// The folder of a day, named so that DuckDB and others make a column `date` of it. A block is of one day.
@@ -91,9 +128,9 @@ mod tests {
     use super::*;
     use sensorctl_core::id::{Channel, Hash, NodeId, StoreId};
     use sensorctl_core::reading::Quality;
-    use sensorctl_core::series::{Kind, Sample};
+    use sensorctl_core::series::Kind;
 
-    fn block(node: &str, number: u64) -> (Header, Series) {
+    fn block(node: &str, number: u64) -> (Block, Series) {
         let time = Wall::from_millis(1_766_534_400_000);
         let node = NodeId::new(node).unwrap();
         let sample = Sample { time, value: Some(21.5), sigma: None, unit: None, quality: Quality::Good, note: None };
@@ -109,13 +146,31 @@ mod tests {
             len: 0,
             payload: Hash::of(&[]),
         };
-        (header, Series::from([((node, Channel::new("temp").unwrap()), vec![sample])]))
+        (
+            Block { header, covers: Default::default(), payload: None },
+            Series::from([((node, Channel::new("temp").unwrap()), vec![sample])]),
+        )
     }
 
     fn output(dir: &std::path::Path) -> Parquet {
         let config = toml::from_str(&format!("kind = \"parquet\"\nurl = {dir:?}")).unwrap();
-        let (node, region) = (NodeId::new("gw-1").unwrap(), RegionId::new("main").unwrap());
-        Parquet::new(&config, &Params::new("lab", node, region, "".into()), Clock::default()).unwrap()
+        Parquet::new(&config, "gw-1", Clock::default()).unwrap()
+    }
+
+    fn origin() -> Origin {
+        Origin { cluster: "lab".into(), region: "main".parse().unwrap(), rules: Default::default() }
+    }
+
+    #[test]
+    fn a_later_block_has_a_higher_revision_and_a_copy_in_another_chain_the_lowest() {
+        let source = (NodeId::new("gw-1").unwrap(), Channel::new("temp").unwrap());
+        let of = |(node, start, number): (&str, u64, u64)| {
+            let (mut block, _) = block(node, number);
+            block.covers.life = sensorctl_core::hlc::Hlc::from_bits(start << 40);
+            revision(&block, &source)
+        };
+        let revisions = [("gw-2", 9, 900), ("gw-1", 1, 7), ("gw-1", 1, 8), ("gw-1", 2, 1)].map(of);
+        assert!(revisions.is_sorted_by(|a, b| a < b), "{revisions:?}");
     }
 
     #[tokio::test]
@@ -123,8 +178,8 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let output = output(dir.path());
         for (node, name) in [("gw-2", "gw-2-3f2a9c01-000017.parquet"), ("._gw", "gw-3f2a9c01-000017.parquet")] {
-            let (header, samples) = block(node, 17);
-            assert_eq!(output.keep(&header, samples).await, Ok(()));
+            let (block, samples) = block(node, 17);
+            assert_eq!(output.put_readings(origin(), block, samples).await, Ok(()));
             assert!(dir.path().join("date=2025-12-24").join(name).is_file(), "{name}");
         }
     }
@@ -134,12 +189,19 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let away = dir.path().join("away");
         let output = output(&away);
-        let (header, samples) = block("gw-1", 1);
-        assert!(output.keep(&header, samples.clone()).await.unwrap_err().why.contains("is not there"));
-        assert!(matches!(output.send(&[]).await, Sent::Later(_)));
+        let (block, samples) = block("gw-1", 1);
+        assert!(
+            output
+                .put_readings(origin(), block.clone(), samples.clone())
+                .await
+                .unwrap_err()
+                .why
+                .contains("is not there")
+        );
+        assert!(output.test().await.is_err());
         std::fs::create_dir(&away).unwrap();
-        assert_eq!(output.send(&[]).await, Sent::Taken);
-        assert_eq!(output.keep(&header, samples).await, Ok(()));
+        assert_eq!(output.test().await, Ok(()));
+        assert_eq!(output.put_readings(origin(), block, samples).await, Ok(()));
         assert!(away.join("date=2025-12-24/gw-1-3f2a9c01-000001.parquet").is_file());
     }
 }

@@ -10,11 +10,13 @@ use smol_str::SmolStr;
 
 use sensorctl_core::fusion::estimate::{Estimate, Status, Subject};
 use sensorctl_core::fusion::kind::Kind;
-use sensorctl_core::ledger::document::Document;
-use sensorctl_core::reading::Quality;
-use sensorctl_core::series::{Sample, Source};
+use sensorctl_core::fusion::params::Rules;
+use sensorctl_core::id::RegionId;
+use sensorctl_core::reading::{Quality, Reading};
+use sensorctl_core::series::{Dated, Sample, Source};
 use sensorctl_core::spelling::written;
 use sensorctl_core::time::Wall;
+use sensorctl_runtime::runner::NodeHandle;
 
 /// What a point is of, by name and in the order of names. None is empty.
 pub type Labels = Arc<[(&'static str, String)]>;
@@ -35,6 +37,68 @@ pub struct Point {
     pub quality: Field,
     /// The same in a word, for those who read words.
     pub word: Quality,
+    /// The value of a reading as its sensor's calibration record corrects it.
+    pub calibrated: Field,
+}
+
+impl Point {
+    /// The value of a label; empty if there is none.
+    pub fn label(&self, name: &str) -> &str {
+        self.labels.iter().find(|(label, _)| *label == name).map_or("", |(_, value)| value)
+    }
+
+    /// True if it only says that an estimate no longer exists.
+    pub fn is_end_marker(&self) -> bool {
+        self.quality.number().is_none()
+    }
+
+    #[cfg(test)]
+    pub fn example(at_ms: u64) -> Self {
+        Self {
+            what: PointKind::Estimate,
+            labels: [].into(),
+            at: Wall::from_millis(at_ms),
+            value: Field::Is(21.0),
+            sigma: Field::Absent,
+            quality: Field::Is(1.0),
+            word: Quality::Good,
+            calibrated: Field::Absent,
+        }
+    }
+}
+
+impl Dated for Point {
+    fn time(&self) -> Wall {
+        self.at
+    }
+}
+
+/// The cluster and region of readings, and the rules that calibrate them.
+#[derive(Clone)]
+pub struct Origin {
+    pub cluster: String,
+    pub region: RegionId,
+    pub rules: Arc<Rules>,
+}
+
+impl Origin {
+    pub fn of(node: &NodeHandle) -> Self {
+        Self { cluster: node.params().cluster.clone(), region: node.params().region.clone(), rules: node.rules().get() }
+    }
+
+    /// The calibrated value of a valid sample, if a record holds for its sensor at its time.
+    pub fn calibrated(&self, (node, channel): &Source, sample: &Sample) -> Option<f64> {
+        if self.rules.params().sensors.is_empty() || !sample.quality.is_usable(sample.note.as_deref()) {
+            return None;
+        }
+        let unit = sample.unit.as_ref().map(ToString::to_string);
+        self.rules.calibrated(
+            &self.region,
+            node,
+            channel,
+            &Reading { unit, ..Reading::new(sample.value?, sample.time) },
+        )
+    }
 }
 
 /// What a point is.
@@ -73,14 +137,23 @@ impl Field {
 /// The numbers of an estimate: value, sigma and quality.
 type Numbers = [Option<f64>; 3];
 
-/// What a document says that the one before it, if any, did not end.
-pub fn points(cluster: &str, document: &Document, before: Option<&Document>) -> Vec<Point> {
-    let (now, mut before) = (numbers(document), before.map(numbers).unwrap_or_default());
-    let at = document.header().taken_at.time.wall();
+/// The estimates of a checkpoint, and an end marker for each that only the checkpoint `before` has.
+pub fn of_estimates(cluster: &str, at: Wall, now: &[Estimate], before: &[Estimate]) -> Vec<Point> {
+    let now = numbers(now);
+    let mut before = numbers(before);
     let point = |subject: &Subject, now: Numbers, before: Numbers| {
         let [value, sigma, quality] = std::array::from_fn(|place| Field::of(now[place], before[place]));
         let word = if quality == Field::Is(1.0) { Quality::Good } else { Quality::Bad };
-        Point { what: PointKind::Estimate, labels: labels(cluster, subject), at, value, sigma, quality, word }
+        Point {
+            what: PointKind::Estimate,
+            labels: labels(cluster, subject),
+            at,
+            value,
+            sigma,
+            quality,
+            word,
+            calibrated: Field::Absent,
+        }
     };
     let mut points: Vec<Point> =
         now.iter().map(|(subject, now)| point(subject, *now, before.remove(*subject).unwrap_or_default())).collect();
@@ -88,10 +161,9 @@ pub fn points(cluster: &str, document: &Document, before: Option<&Document>) -> 
     points
 }
 
-fn numbers(document: &Document) -> BTreeMap<&Subject, Numbers> {
-    let fused = document.header().fused.iter().flat_map(|fused| &fused.estimates);
+fn numbers(estimates: &[Estimate]) -> BTreeMap<&Subject, Numbers> {
     // Each sensor counts its own, and there is no estimate.
-    let worthy = fused.filter(|estimate| estimate.kind != Kind::Counter);
+    let worthy = estimates.iter().filter(|estimate| estimate.kind != Kind::Counter);
     worthy.map(|estimate| (&estimate.subject, numbers_of(estimate))).collect()
 }
 
@@ -102,17 +174,25 @@ fn numbers_of(estimate: &Estimate) -> Numbers {
 }
 
 /// The samples of a sensor.
-pub fn of_samples(cluster: &str, region: &str, source: &Source, samples: Vec<Sample>) -> Vec<Point> {
+pub fn of_samples(origin: &Origin, source: &Source, samples: Vec<Sample>) -> Vec<Point> {
     let named = |unit: &str| {
         let (node, channel) = (source.0.to_string(), source.1.to_string());
-        let all = [("channel", &*channel), ("cluster", cluster), ("node", &*node), ("region", region), ("unit", unit)];
+        let all = [
+            ("channel", &*channel),
+            ("cluster", &*origin.cluster),
+            ("node", &*node),
+            ("region", origin.region.as_str()),
+            ("unit", unit),
+        ];
         Labels::from_iter(
             all.into_iter().filter(|(_, text)| !text.is_empty()).map(|(name, text)| (name, text.to_owned())),
         )
     };
     let mut labels: Option<(Option<SmolStr>, Labels)> = None;
     let mut points = Vec::with_capacity(samples.len());
-    for Sample { time, value, sigma, unit, quality, .. } in samples {
+    for sample in samples {
+        let calibrated = origin.calibrated(source, &sample).map_or(Field::Absent, Field::Is);
+        let Sample { time, value, sigma, unit, quality, .. } = sample;
         // A unit that changes makes another series.
         let labels = match &labels {
             Some((of, labels)) if *of == unit => Arc::clone(labels),
@@ -121,7 +201,7 @@ pub fn of_samples(cluster: &str, region: &str, source: &Source, samples: Vec<Sam
         let (quality, word) = (Field::Is(f64::from(u8::from(quality.is_good()))), quality);
         let sigma = sigma.map_or(Field::Absent, Field::Is);
         let value = value.map_or(Field::Ended, Field::Is);
-        points.push(Point { what: PointKind::Reading, labels, at: time, value, sigma, quality, word });
+        points.push(Point { what: PointKind::Reading, labels, at: time, value, sigma, quality, word, calibrated });
     }
     points
 }
@@ -155,12 +235,18 @@ mod tests {
             note: None,
         };
         let silent = Sample { value: None, quality: Quality::Bad, ..sample(3, "K") };
-        let points = of_samples("lab", "", &source, vec![sample(1, "°C"), sample(2, "K"), silent]);
+        let origin = Origin { cluster: "lab".into(), region: "main".parse().unwrap(), rules: Arc::default() };
+        let points = of_samples(&origin, &source, vec![sample(1, "°C"), sample(2, "K"), silent]);
         let text = |text: &str| text.to_owned();
-        let labels =
-            [("channel", text("temp")), ("cluster", text("lab")), ("node", text("gw-1")), ("unit", text("°C"))];
+        let labels = [
+            ("channel", text("temp")),
+            ("cluster", text("lab")),
+            ("node", text("gw-1")),
+            ("region", text("main")),
+            ("unit", text("°C")),
+        ];
         assert_eq!(*points[0].labels, labels);
-        assert_eq!(points[1].labels[3].1, "K");
+        assert_eq!(points[1].labels[4].1, "K");
         assert!(Arc::ptr_eq(&points[1].labels, &points[2].labels));
         assert_eq!((points[2].value, points[2].quality), (Field::Ended, Field::Is(0.0)));
     }

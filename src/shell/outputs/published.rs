@@ -7,6 +7,8 @@ use sensorctl_core::time::Mono;
 
 /// Programs that listen may store every message: values follow each other no faster than this.
 const INTERVAL_MIN: Duration = Duration::from_secs(10);
+/// An unchanged value is sent again after this time, so that subscribers can tell it from an abandoned one.
+pub const REFRESH_INTERVAL: Duration = Duration::from_secs(60);
 
 /// A message for one topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -28,7 +30,7 @@ impl LastPublished {
     pub fn news(&mut self, sayings: Vec<Publication>, now: Mono) -> Vec<Publication> {
         let is_news = |saying: &Publication| match self.0.get(&saying.topic) {
             None => true,
-            Some((last, _)) if last.payload == saying.payload => false,
+            Some((last, at)) if last.payload == saying.payload => now.since(*at) >= REFRESH_INTERVAL,
             Some((last, at)) => last.state != saying.state || now.since(*at) >= INTERVAL_MIN,
         };
         let news: Vec<Publication> = sayings.into_iter().filter(is_news).collect();
@@ -54,5 +56,6 @@ mod tests {
         assert_eq!(told.news(say("3", "ok"), at(22)).len(), 0, "too soon");
         assert_eq!(told.news(say("3", "bad"), at(23)).len(), 1);
         assert_eq!(told.news(say("4", "bad"), at(33)).len(), 1);
+        assert_eq!(told.news(say("4", "bad"), at(93)).len(), 1, "it would expire");
     }
 }

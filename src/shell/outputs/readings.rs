@@ -1,136 +1,177 @@
-//! Sends the readings of a chain: reads its blocks and pieces, and makes points or files of them.
+//! The readings of one chain on their way to a target: as points, or as whole blocks for files.
 
+use std::collections::BTreeSet;
+use std::ops::Range;
 use std::time::Duration;
 
-use tracing::warn;
-
-use crate::outputs::deliver::{Delivered, Deliverer, Down, Output};
-use crate::outputs::points::{Point, of_samples};
-use sensorctl_core::delivery::ChainTask;
+use crate::offload::offload;
+use crate::outputs::deliver::Deliverer;
+use crate::outputs::output::{Down, Tally};
+use crate::outputs::parquet::Parquet;
+use crate::outputs::points::{Origin, Point, of_samples};
+use sensorctl_core::delivery::{BlockInfo, BlockStore, ChainQueue, ChainTask, PendingBlocks, Selection, Unavailable};
 use sensorctl_core::id::{Channel, NodeId, Voter};
+use sensorctl_core::keeping::Block;
 use sensorctl_core::pattern::Pattern;
 use sensorctl_core::series;
-use sensorctl_core::series::{Sample, Series, Source};
-use sensorctl_core::system::ChainProgress;
+use sensorctl_core::series::Series;
+use sensorctl_core::time::Wall;
 use sensorctl_runtime::history::History;
-use sensorctl_runtime::task;
+use sensorctl_runtime::runner::NodeHandle;
 
-/// Readings that make a request.
-const READINGS: usize = 5_000;
-/// A chain with a damaged block waits this long for its repair.
+/// A damaged block is waited for this long.
 const REPAIR_TIMEOUT: Duration = Duration::from_secs(300);
+/// Readings up to this age overtake a backlog, and so do blocks up to that age.
+const LIVE_AGE: Duration = Duration::from_secs(30);
+const LIVE_BLOCK_AGE: Duration = Duration::from_secs(2 * 3600);
+/// Prometheus needs order within this time before its newest sample. It takes earlier samples in any order, or not at all.
+const ORDERED_SPAN: Duration = Duration::from_secs(3600);
+pub const DELETED: &str = "the history no longer has them";
 
-/// What sends readings to one target.
-pub struct Readings {
-    pub cluster: String,
-    pub region: String,
-    /// The sensors that are wanted.
-    pub wanted: Pattern,
-    pub history: History,
+/// Reads the wanted readings from the history. Cheap to clone.
+#[derive(Clone)]
+pub struct Reader {
+    history: History,
+    origin: Origin,
+    wanted: Option<Pattern>,
+    times: Range<Wall>,
+    now: Wall,
 }
 
-impl Readings {
-    /// Sends all that there is of a chain. `on_passed` hears each time how far the target has it.
+/// The blocks of a chain that wait to become files.
+#[derive(Default)]
+pub struct FileQueue {
+    pending: PendingBlocks,
+    /// Pending blocks whose files are written.
+    written: BTreeSet<u64>,
+    /// The time of the earliest reading that waits.
+    pub oldest: Option<Wall>,
+}
+
+impl Reader {
+    /// `sensors` is the pattern of the sender, which applies unless the task has another.
+    pub fn new(node: &NodeHandle, task: &ChainTask, sensors: &str, times: Range<Wall>) -> Self {
+        let sensors = task.sensors.as_deref().unwrap_or(sensors);
+        Self {
+            history: node.history().clone(),
+            origin: Origin::of(node),
+            wanted: if sensors.is_empty() { None } else { Pattern::parse(sensors).ok() },
+            times,
+            now: node.clock().now().wall,
+        }
+    }
+
+    fn is_wanted(&self, node: &NodeId, channel: &Channel) -> bool {
+        let matches = |wanted: &Pattern| wanted.matches(self.origin.region.as_str(), node.as_str(), &channel.written());
+        !channel.is_system() && self.wanted.as_ref().is_some_and(matches)
+    }
+
+    /// Fills a queue with the next points of a chain.
+    pub async fn fill(self, queue: &mut ChainQueue<Point>, task: &mut ChainTask, deliverer: &Deliverer) {
+        let live_from = if deliverer.needs_order() {
+            earlier(task.progress.newest.unwrap_or_default(), ORDERED_SPAN)
+        } else {
+            earlier(self.now, LIVE_AGE)
+        };
+        let request_size = deliverer.request_size();
+        let mut filled = std::mem::take(queue);
+        let mut advanced = task.clone();
+        (*queue, *task) = offload(async move {
+            let is_wanted = |node: &NodeId, channel: &Channel| self.is_wanted(node, channel);
+            let selection = Selection { sensors: &is_wanted, times: self.times.clone() };
+            let points = |series: Series| {
+                series.into_iter().flat_map(|(source, samples)| of_samples(&self.origin, &source, samples)).collect()
+            };
+            filled.fill(&mut advanced, &self, &selection, (live_from, request_size), points);
+            (filled, advanced)
+        })
+        .await;
+    }
+
+    /// Writes the file of one block, a recent one if there is any. Returns `None` if no block can be read now.
     ///
     /// # Errors
-    /// Why the target takes nothing now.
-    pub async fn send<O: Output>(
-        &self,
-        to: &mut Deliverer<O>,
-        mut task: ChainTask,
-        mut on_passed: impl FnMut(&ChainProgress, Delivered),
-    ) -> Result<(), Down> {
-        let chain = task.passed.chain();
-        // Files hold all that there is, and not only what is new.
-        if O::HAS_BLOCKS && task.passed.block == 0 {
-            task.passed.block = self.history.first(&chain).map_or(0, |first| first - 1);
+    /// Why the destination takes nothing now.
+    pub async fn write_file(
+        self,
+        queue: &mut FileQueue,
+        task: &mut ChainTask,
+        files: &Parquet,
+    ) -> Result<Option<Tally>, Down> {
+        let chain = task.progress.chain();
+        // Files hold all that the history has, also from before the output was configured.
+        if task.progress.block == 0 {
+            task.progress.block = self.history.first(&chain).map_or(0, |first| first - 1);
         }
-        while task.has_blocks() {
-            let (history, of) = (self.history.clone(), chain.clone());
-            let group;
-            (group, task) = blocking(move || (task.next_blocks(|number| history.covers(&of, number)), task)).await;
-            let Some(group) = group else { break };
-            let mut delivered = Delivered::default();
-            for number in group.blocks.iter().filter(|_| O::HAS_BLOCKS || group.is_new) {
-                if !self.awaits_repair(&task.passed) {
-                    delivered.add(self.send_block(to, &chain, *number).await?);
-                }
-            }
-            if self.awaits_repair(&task.passed) {
-                return Ok(());
-            }
-            task.pass_blocks(&group);
-            on_passed(&task.passed, delivered);
-        }
-        let mut pieces = task.pieces().into_iter().filter(|_| !O::HAS_BLOCKS).peekable();
-        while pieces.peek().is_some() {
-            let mut points = Vec::new();
-            while let Some(piece) = pieces.next_if(|_| points.len() < READINGS) {
-                task.pass(piece.place);
-                points.extend(self.points(self.read(&piece.samples)));
-            }
-            on_passed(&task.passed, deliver_all(to, points).await?);
-        }
-        Ok(())
-    }
-
-    /// True if a block that is still to be sent is damaged, and may soon be whole again.
-    fn awaits_repair(&self, passed: &ChainProgress) -> bool {
-        let mut damage = self.history.damage().into_iter();
-        damage.any(|it| it.chain == passed.chain() && it.number > passed.block && it.age() < REPAIR_TIMEOUT)
-    }
-
-    async fn send_block<O: Output>(
-        &self,
-        to: &mut Deliverer<O>,
-        chain: &Voter,
-        number: u64,
-    ) -> Result<Delivered, Down> {
-        let (history, of) = (self.history.clone(), chain.clone());
-        let block = blocking(move || history.block(&of, number)).await;
-        let refused = block.as_ref().map_or(0, |block| block.header.count as usize);
-        let Some((header, payload)) = block.and_then(|block| Some((block.header, block.payload?))) else {
-            let why = format!("the history no longer has block {number} of {}", chain.node);
-            return Ok(Delivered { taken: 0, refused, why: Some(why) });
-        };
-        let samples = self.read(&payload);
-        if !O::HAS_BLOCKS {
-            return deliver_all(to, self.points(samples)).await;
-        }
-        let taken = samples.values().map(Vec::len).sum();
-        if taken > 0 {
-            to.output.keep(&header, samples).await?;
-        }
-        Ok(Delivered { taken, ..Delivered::default() })
-    }
-
-    /// The wanted samples of a payload.
-    fn read(&self, payload: &[u8]) -> Series {
-        let wanted = |node: &NodeId, channel: &Channel| {
-            !channel.is_system() && self.wanted.matches(&self.region, node.as_str(), &channel.written())
-        };
-        series::unpack(payload, wanted).unwrap_or_else(|error| {
-            warn!(err = %error, "a part of the history cannot be read, and is not sent");
-            Series::new()
+        let mut pending = std::mem::take(&mut queue.pending);
+        let (reader, current) = (self.clone(), task.clone());
+        queue.pending = offload(async move {
+            pending.refresh(&current, &reader);
+            pending
         })
+        .await;
+        let mut tally = None;
+        if let Some(info) = self.next_block(queue, task) {
+            let reader = self.clone();
+            let mut counted = Tally::default();
+            match offload(async move { reader.read_block(&chain, info.number) }).await {
+                Ok((_, samples)) if samples.is_empty() => {}
+                Ok((block, samples)) => {
+                    counted.accepted = samples.values().map(Vec::len).sum();
+                    files.put_readings(self.origin.clone(), block, samples).await?;
+                }
+                Err(Unavailable::Repairing) => return Ok(None),
+                Err(Unavailable::Gone) => counted.skip(info.count as usize, DELETED),
+            }
+            queue.written.insert(info.number);
+            self.next_block(queue, task);
+            tally = Some(counted);
+        }
+        Ok(tally)
     }
 
-    fn points(&self, samples: Series) -> Vec<Point> {
-        let of = |(source, samples): (Source, Vec<Sample>)| of_samples(&self.cluster, &self.region, &source, samples);
-        samples.into_iter().flat_map(of).collect()
+    /// Moves the progress past the files that are written, and chooses the next block.
+    fn next_block(&self, queue: &mut FileQueue, task: &mut ChainTask) -> Option<BlockInfo> {
+        queue.written.retain(|number| *number > task.progress.block);
+        let is_done = |block: &BlockInfo| {
+            let is_selected = block.times.start < self.times.end && self.times.start < block.times.end;
+            !is_selected || queue.written.contains(&block.number)
+        };
+        queue.pending.pass_stored(&mut task.progress, is_done);
+        let waiting = || queue.pending.iter().filter(|block| !is_done(block));
+        let first = waiting().next();
+        queue.oldest = first.map(|block| block.times.start);
+        waiting().find(|block| block.times.end >= earlier(self.now, LIVE_BLOCK_AGE)).or(first).cloned()
+    }
+
+    fn read_block(&self, chain: &Voter, number: u64) -> Result<(Block, Series), Unavailable> {
+        let samples = series::unpack(&self.payload(chain, number)?, |node, channel| self.is_wanted(node, channel));
+        Ok((self.header(chain, number)?, samples.map_err(|_| Unavailable::Gone)?))
+    }
+
+    fn why_unavailable(&self, chain: &Voter, number: u64) -> Unavailable {
+        let mut damage = self.history.damage().into_iter();
+        if damage.any(|it| it.chain == *chain && it.number == number && it.age() < REPAIR_TIMEOUT) {
+            Unavailable::Repairing
+        } else {
+            Unavailable::Gone
+        }
     }
 }
 
-/// Sends readings, as many at a time as a target likes.
-async fn deliver_all(to: &mut Deliverer<impl Output>, mut points: Vec<Point>) -> Result<Delivered, Down> {
-    points.sort_by_key(|point| point.at);
-    let mut delivered = Delivered::default();
-    for part in points.chunks(READINGS) {
-        delivered.add(to.deliver(part).await?);
+impl BlockStore for Reader {
+    fn header(&self, chain: &Voter, number: u64) -> Result<Block, Unavailable> {
+        let found = self.history.covers(chain, number).zip(self.history.headers(chain, number..=number).pop());
+        let ((_, covers), header) = found.ok_or_else(|| self.why_unavailable(chain, number))?;
+        Ok(Block { header, covers, payload: None })
     }
-    Ok(delivered)
+
+    fn payload(&self, chain: &Voter, number: u64) -> Result<Vec<u8>, Unavailable> {
+        let payload = self.history.block(chain, number).and_then(|block| block.payload);
+        payload.ok_or_else(|| self.why_unavailable(chain, number))
+    }
 }
 
-async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
-    task::spawn_blocking(work).await.expect("reading does not panic")
+pub fn earlier(time: Wall, by: Duration) -> Wall {
+    Wall::from_millis(time.as_millis().saturating_sub(by.as_millis() as u64))
 }

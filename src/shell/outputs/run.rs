@@ -1,284 +1,266 @@
-//! Sends to one target what [`Delivery`] plans, backs off while the target is down, and says how it is doing.
-//!
-//! Only a real write shows that a target is well. An empty one at the start can only show that it is not.
+//! The task of one output: sends what [`Delivery`] plans, backs off while the target is down, and reports problems.
 
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use tracing::warn;
+use tokio_util::sync::CancellationToken;
 
-use crate::outputs::deliver::{Delivered, Deliverer, Down, Output, Sent};
-use crate::outputs::estimates::{Batch, taken_at};
-use crate::outputs::points::PointKind;
-use crate::outputs::readings::Readings;
-use crate::status::troubles::Troubles;
+use crate::outputs::monitor::{Monitor, Problem};
+use crate::outputs::output::{Down, Tally};
+use crate::outputs::transfer::{Recorder, Target, Transfer};
 use crate::text::duration;
-use sensorctl_core::delivery::{ChainTask, Delivery, PLAN_INTERVAL, Table, channel, unsent};
-use sensorctl_core::id::{Channel, GroupId, Index};
-use sensorctl_core::system::ChainProgress;
+use sensorctl_core::delivery::{Delivery, PLAN_INTERVAL, Plan, Table, differing_settings, unsent};
+use sensorctl_core::id::{Channel, Index};
+use sensorctl_core::node::Node;
+use sensorctl_core::pattern::Pattern;
+use sensorctl_core::system::{ChainProgress, OutputSettings};
 use sensorctl_core::time::Mono;
 use sensorctl_runtime::backoff::Backoff;
 use sensorctl_runtime::runner::{AskError, NodeHandle};
-use sensorctl_runtime::storage::ReadError;
-use sensorctl_runtime::task;
 
 /// Time between two plans until the first progress is published: a restart before that would begin anew.
 const FIRST_INTERVAL: Duration = Duration::from_millis(10);
 /// First wait before a target is tried again, and the longest.
 const RETRY_MIN: Duration = Duration::from_secs(1);
 const RETRY_MAX: Duration = Duration::from_secs(30);
-/// A failed write is forgotten if there has been nothing to send for this long: another gateway has sent it.
-const FAILURE_FORGOTTEN: Duration = Duration::from_secs(300);
-/// Time between two looks for gateways whose readings nobody sends, and how many of them are named.
-const COUNTED_EVERY: Duration = Duration::from_secs(30);
-const NAMED: usize = 5;
-/// A gateway that was away fetches what it has missed. For what nobody holds any more it waits no longer than this.
-const HOLE_MAX: Duration = Duration::from_secs(300);
-/// Skipped points are shown for this long after the last one.
-const SKIPPED_SHOWN: Duration = Duration::from_secs(3600);
+/// A target that has failed is tested after this time without anything to send.
+const TEST_INTERVAL: Duration = Duration::from_secs(15);
+/// Time between two comparisons with the other gateways, and how many of them a message names.
+const COMPARE_INTERVAL: Duration = Duration::from_secs(15);
+const NAMES_MAX: usize = 5;
+/// A backlog is reported if it lasts longer.
+const BACKLOG_MAX: Duration = Duration::from_secs(600);
 
-/// Sends for as long as the gateway runs. `target` is the same text on all gateways that speak to the same one, and `name` is
-/// what people call it.
-pub async fn run<O: Output>(
-    output: O,
-    readings: Option<Readings>,
-    name: String,
-    target: String,
-    node: NodeHandle,
-    troubles: Troubles,
-) {
-    let channel = channel(&node.params().region, &target);
-    let now = node.clock().now().mono;
-    let progress = Progress {
-        delivery: Arc::new(Mutex::new(Delivery::new(channel.clone(), readings.is_some(), now))),
-        group: GroupId::Region(node.params().region.clone()),
-        health: TargetHealth::Unknown(now),
-        backoff: Backoff::new(RETRY_MIN, RETRY_MAX),
-        skipped: 0,
-        name,
-        node,
-        troubles,
-    };
-    let to = Deliverer::new(output);
-    let mut sending = Sending { to, readings, progress, channel, has_published: false, counted: now, hole: None };
-    loop {
-        match sending.turn().await {
-            Ok(()) => {}
-            Err(OutputError::Node(_)) => return,
-            Err(OutputError::Store(error)) => {
-                warn!(target = sending.progress.name, err = %error, "estimates cannot be read")
-            }
-        }
-        tokio::time::sleep(if sending.has_published { PLAN_INTERVAL } else { FIRST_INTERVAL }).await;
-    }
-}
-
-/// Why nothing can be sent.
-#[derive(Debug, thiserror::Error)]
-enum OutputError {
-    #[error(transparent)]
-    Node(#[from] AskError),
-    #[error(transparent)]
-    Store(#[from] ReadError),
-}
-
-/// What is known of a target.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum TargetHealth {
-    /// Nothing was written yet. It is asked at this time whether it is there.
-    Unknown(Mono),
-    Well,
-    /// The last write has failed, and the next may follow from this time on.
-    Down(Mono),
-}
-
-struct Sending<O> {
-    to: Deliverer<O>,
-    /// What sends single sensors, if some are wanted.
-    readings: Option<Readings>,
-    progress: Progress,
+/// One configured output. Cheap to clone.
+#[derive(Clone)]
+pub struct Sender {
+    pub node: NodeHandle,
+    pub target: Target,
+    pub settings: OutputSettings,
+    pub monitor: Monitor,
+    pub stop: CancellationToken,
     channel: Channel,
-    has_published: bool,
-    /// When it was looked last for readings that nobody sends.
-    counted: Mono,
-    /// Since when checkpoints are missing that should be here.
-    hole: Option<Mono>,
-}
-
-/// Takes note of what has come of writes.
-struct Progress {
     delivery: Arc<Mutex<Delivery>>,
-    name: String,
-    node: NodeHandle,
-    group: GroupId,
-    troubles: Troubles,
-    health: TargetHealth,
+}
+
+/// The state of the task.
+struct Task {
+    sender: Sender,
     backoff: Backoff,
-    /// Points that the target has refused since the start.
-    skipped: usize,
+    /// When to test the target, unless a write succeeds before.
+    next_test: Mono,
+    next_comparison: Mono,
+    behind_since: Option<Mono>,
 }
 
-impl<O: Output> Sending<O> {
-    async fn turn(&mut self) -> Result<(), OutputError> {
-        let (node, delivery) = (self.progress.node.clone(), self.progress.delivery.clone());
-        let plan = node.inspect(move |node, now| delivery.lock().expect("no holder panics").plan(node, now)).await?;
-        if let Some(serving) = plan.publish {
-            node.serving(self.channel.clone(), serving).await?;
-            self.has_published = true;
-        }
-        if !self.has_published {
-            return Ok(());
-        }
-        self.to.output.acknowledges(plan.table.acknowledges);
-        self.look_for_unsent(&plan.table).await?;
-        let mut outcome = match plan.estimates_after.filter(|_| !O::HAS_BLOCKS) {
-            Some(position) => self.send_estimates(position).await?,
-            None => Ok(()),
-        };
-        if outcome.is_ok() {
-            outcome = self.send_readings(plan.chains).await;
-        }
-        if self.to.output.acknowledges(false) {
-            self.progress.delivery().on_acknowledged();
-        }
-        match outcome {
-            Ok(()) => self.probe().await,
-            Err(down) => self.progress.on_down(plan.table.position(), down)?,
-        }
-        Ok(())
+impl Sender {
+    pub fn new(
+        node: NodeHandle,
+        target: Target,
+        channel: Channel,
+        settings: OutputSettings,
+        monitor: Monitor,
+        stop: CancellationToken,
+    ) -> Self {
+        let delivery = Arc::new(Mutex::new(Delivery::new(channel.clone(), settings.clone(), node.clock().now().mono)));
+        Self { node, target, settings, monitor, stop, channel, delivery }
     }
 
-    /// Asks a target to which nothing was written yet whether it is there, so that a wrong address is shown early.
-    async fn probe(&mut self) {
-        let progress = &mut self.progress;
-        match progress.health {
-            TargetHealth::Unknown(due) if due <= progress.now() => match self.to.output.send(&[]).await {
-                Sent::Later(Down { why, retry_after }) => {
-                    if !progress.troubles.has(&progress.name) {
-                        warn!(target = progress.name, err = %why, "the database cannot be reached");
-                    }
-                    progress.troubles.begin(&progress.name, &why, progress.now());
-                    let again = progress.now() + retry_after.unwrap_or_default().max(RETRY_MAX / 3);
-                    if retry_after.is_some() {
-                        progress.delivery().on_down(progress.now() + retry_after.unwrap_or_default());
-                    }
-                    progress.health = TargetHealth::Unknown(again);
-                }
-                _ => progress.on_well(),
-            },
-            TargetHealth::Down(since) if progress.now().since(since) >= FAILURE_FORGOTTEN => {
-                progress.health = TargetHealth::Unknown(progress.now());
+    /// Sends until the output or the node stops. `configured` are the channels of all outputs of the gateway.
+    pub async fn run(self, configured: BTreeSet<Channel>) {
+        let task = Task {
+            sender: self,
+            backoff: Backoff::new(RETRY_MIN, RETRY_MAX),
+            next_test: Mono::ZERO,
+            next_comparison: Mono::ZERO,
+            behind_since: None,
+        };
+        // The only error is that the node has stopped.
+        let _ = task.run(configured).await;
+    }
+
+    /// Publishes the final progress, after the task has ended.
+    pub async fn finish(&self) {
+        self.delivery().stop();
+        // A node that has stopped keeps the progress that was published last.
+        let _ = self.plan().await;
+    }
+
+    pub fn delivery(&self) -> MutexGuard<'_, Delivery> {
+        self.delivery.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    async fn plan(&self) -> Result<Plan, AskError> {
+        let sender = self.clone();
+        let plan = self.node.inspect(move |node, now| sender.delivery().plan(node, now)).await?;
+        for (channel, serving) in plan.publish.clone() {
+            self.node.serving(channel, serving).await?;
+        }
+        Ok(plan)
+    }
+}
+
+impl Task {
+    async fn run(mut self, configured: BTreeSet<Channel>) -> Result<(), AskError> {
+        let Sender { node, target, settings, stop, .. } = self.sender.clone();
+        // A new destination of files gets the whole history.
+        if matches!(target, Target::Points(_)) {
+            let sender = self.sender.clone();
+            node.inspect(move |node, _| sender.delivery().follow_name(node, &configured)).await?;
+        }
+        let mut transfer = Transfer::new(node, target, settings.sensors, ChainProgress::ALL_TIMES, stop.clone());
+        let mut has_published = false;
+        while !stop.is_cancelled() {
+            let plan = self.sender.plan().await?;
+            has_published |= !plan.publish.is_empty();
+            if !has_published {
+                tokio::time::sleep(FIRST_INTERVAL).await;
+                continue;
             }
-            TargetHealth::Unknown(_) | TargetHealth::Well | TargetHealth::Down(_) => {}
+            self.compare_with_others(&plan.table).await?;
+            if !self.send(&mut transfer, plan).await {
+                stop.run_until_cancelled(self.idle()).await;
+            }
         }
-    }
-
-    /// Names the gateways whose readings nobody sends, now and then.
-    async fn look_for_unsent(&mut self, table: &Table) -> Result<(), OutputError> {
-        let (Progress { name, node, troubles, .. }, now) = (&self.progress, self.progress.now());
-        let Some(readings) = self.readings.as_ref().filter(|_| now.since(self.counted) >= COUNTED_EVERY) else {
-            return Ok(());
-        };
-        self.counted = now;
-        let trouble = format!("readings for {name}");
-        let (mine, wanted) = (table.sender.as_ref() == Some(&node.params().node), readings.wanted.clone());
-        let table = table.clone();
-        let unsent = node.inspect(move |node, _| if mine { unsent(node, &table, &wanted) } else { Vec::new() }).await?;
-        if unsent.is_empty() {
-            troubles.end(&trouble);
-            return Ok(());
-        }
-        let named = unsent.iter().take(NAMED).map(ToString::to_string).collect::<Vec<_>>().join(", ");
-        let more = if unsent.len() > NAMED { format!(" and {} more", unsent.len() - NAMED) } else { String::new() };
-        let why = format!("{name} lacks the readings of {named}{more}; write its [[outputs]] there, too");
-        troubles.set(&trouble, why, now);
         Ok(())
     }
 
-    /// Sends all that was committed after a checkpoint.
-    async fn send_estimates(&mut self, mut position: Index) -> Result<Result<(), Down>, OutputError> {
-        loop {
-            let Progress { node, group, .. } = &self.progress;
-            let (storage, group, cluster) = (node.storage().clone(), group.clone(), node.params().cluster.clone());
+    /// Sends one round. Returns whether the next plan is due at once.
+    async fn send(&mut self, transfer: &mut Transfer, plan: Plan) -> bool {
+        let Sender { node, target, monitor, .. } = self.sender.clone();
+        if let Target::Points(output) = &target
+            && plan.table.acknowledges
+        {
+            output.expect_acks();
+        }
+        let is_sender = plan.estimates_after.is_some() || !plan.chains.is_empty();
+        let claims = self.sender.delivery().claims();
+        monitor.update(|status| {
+            status.sends_estimates = plan.estimates_after.is_some();
+            status.sends_readings_of = claims.iter().map(ToString::to_string).collect();
+        });
+        let result = transfer.round(plan.chains, plan.estimates_after, self).await;
+        if matches!(&target, Target::Points(output) if output.has_acked()) {
+            self.sender.delivery().on_acknowledged();
+        }
+        // While the target is down, the lag of the last attempt stays.
+        if is_sender || self.next_test == Mono::NEVER {
             let now = node.clock().now();
-            let may_skip = self.hole.is_some_and(|since| now.mono.since(since) >= HOLE_MAX);
-            let read = move || Batch::read(&storage, &group, &cluster, position, now, may_skip);
-            let batch = task::spawn_blocking(read).await.expect("reading does not panic")?;
-            self.hole = batch.has_hole.then(|| self.hole.unwrap_or(now.mono));
-            let Some(last) = batch.last else { return Ok(Ok(())) };
-            match self.to.deliver(&batch.points).await {
-                Ok(delivered) => self.progress.count(PointKind::Estimate, delivered),
-                Err(down) => return Ok(Err(down)),
+            let lag_ms = transfer.oldest().map(|oldest| now.wall.millis_after(oldest).max(0).unsigned_abs());
+            monitor.update(|status| status.lag_ms = lag_ms);
+            self.track_backlog(result.is_ok() && transfer.is_behind(), now.mono);
+        }
+        result.unwrap_or_else(|down| {
+            let again = self.now() + self.backoff.next_delay().max(down.retry_after.unwrap_or_default());
+            self.on_down(&down, again);
+            true
+        })
+    }
+
+    /// Waits for the next plan. Tests a target that has not accepted anything, so that a wrong address is reported early.
+    async fn idle(&mut self) {
+        if self.next_test <= self.now() {
+            match self.sender.target.test().await {
+                Ok(()) => self.on_success(),
+                Err(down) => self.on_down(&down, self.now() + down.retry_after.unwrap_or_default()),
             }
-            self.progress.delivery().on_taken(last);
-            position = last;
+        }
+        tokio::time::sleep(PLAN_INTERVAL).await;
+    }
+
+    fn now(&self) -> Mono {
+        self.sender.node.clock().now().mono
+    }
+
+    fn on_success(&mut self) {
+        self.next_test = Mono::NEVER;
+        self.backoff.reset();
+        self.sender.monitor.on_success();
+    }
+
+    fn on_down(&mut self, down: &Down, until: Mono) {
+        self.next_test = until + TEST_INTERVAL;
+        self.sender.delivery().on_down(until);
+        self.sender.monitor.on_failure(&down.why);
+    }
+
+    fn track_backlog(&mut self, is_behind: bool, now: Mono) {
+        self.behind_since = is_behind.then(|| self.behind_since.unwrap_or(now));
+        match self.behind_since.map(|since| now.since(since)) {
+            Some(time) if time >= BACKLOG_MAX => {
+                let predicate = format!("has had a backlog for {}; `sensorctl outputs` shows its lag", duration(time));
+                self.sender.monitor.report_now(Problem::Behind, &predicate);
+            }
+            _ => self.sender.monitor.clear(Problem::Behind),
         }
     }
 
-    async fn send_readings(&mut self, chains: Vec<ChainTask>) -> Result<(), Down> {
-        let Some(readings) = &self.readings else { return Ok(()) };
-        for task in chains {
-            let on_passed = |passed: &ChainProgress, delivered| {
-                self.progress.delivery().on_passed(passed);
-                self.progress.count(PointKind::Reading, delivered);
-            };
-            readings.send(&mut self.to, task, on_passed).await?;
+    /// Reports gateways with other settings, and gateways whose readings nobody sends.
+    async fn compare_with_others(&mut self, table: &Table) -> Result<(), AskError> {
+        if self.now() < self.next_comparison {
+            return Ok(());
+        }
+        self.next_comparison = self.now() + COMPARE_INTERVAL;
+        let Sender { node, channel, settings, monitor, .. } = self.sender.clone();
+        let table = table.clone();
+        let compare = move |node: &Node, _| {
+            if table.sender.as_ref() != Some(&node.params().node) {
+                return (Vec::new(), Vec::new());
+            }
+            let wanted = if settings.sensors.is_empty() { None } else { Pattern::parse(&settings.sensors).ok() };
+            let unsent = wanted.map(|wanted| unsent(node, &table, &wanted)).unwrap_or_default();
+            (differing_settings(node, &channel, &settings), unsent)
+        };
+        let (differing, unsent) = node.inspect(compare).await?;
+        match list(differing.iter().map(|(node, setting)| format!("{node} ({setting})"))) {
+            Some(names) => {
+                let predicate = format!("has different settings on {names}; write the same on all gateways");
+                monitor.report_now(Problem::Settings, &predicate);
+            }
+            None => monitor.clear(Problem::Settings),
+        }
+        match list(unsent.iter().map(ToString::to_string)) {
+            Some(names) => {
+                let predicate = format!("lacks the readings of {names}; write its [[outputs]] there, too");
+                monitor.report(Problem::NoSender, &predicate);
+            }
+            None => monitor.clear(Problem::NoSender),
         }
         Ok(())
+    }
+
+    fn count(&mut self, tally: &Tally) {
+        if tally.accepted + tally.repeated > 0 {
+            self.on_success();
+        }
+        self.sender.monitor.count(tally);
     }
 }
 
-impl Progress {
-    fn now(&self) -> Mono {
-        self.node.clock().now().mono
+impl Recorder for Task {
+    fn on_readings(&mut self, progress: &ChainProgress, tally: Tally) {
+        self.sender.delivery().on_progress(progress);
+        self.sender.node.metrics().count_told_readings("taken", tally.accepted);
+        self.sender.node.metrics().count_told_readings("refused", tally.skipped);
+        self.count(&tally);
     }
 
-    fn delivery(&self) -> MutexGuard<'_, Delivery> {
-        self.delivery.lock().expect("no holder panics")
+    fn on_estimates(&mut self, index: Index, tally: Tally) {
+        self.sender.delivery().on_taken(index);
+        self.sender.node.metrics().count_told_estimates("taken", tally.accepted);
+        self.sender.node.metrics().count_told_estimates("refused", tally.skipped);
+        self.count(&tally);
     }
+}
 
-    fn on_well(&mut self) {
-        self.health = TargetHealth::Well;
-        self.backoff.reset();
-        self.troubles.end(&self.name);
-    }
-
-    /// A write has failed. The target has the estimates up to `position`.
-    fn on_down(&mut self, position: Option<Index>, Down { why, retry_after }: Down) -> Result<(), OutputError> {
-        let now = self.node.clock().now();
-        if !matches!(self.health, TargetHealth::Down(_)) {
-            warn!(target = self.name, err = %why, "the database takes nothing; it is tried again and again");
-        }
-        let again = now.mono + self.backoff.next_delay().max(retry_after.unwrap_or_default());
-        self.health = TargetHealth::Down(again);
-        self.delivery().on_down(again);
-        let since =
-            position.map(|position| taken_at(self.node.storage(), &self.group, position)).transpose()?.flatten();
-        let waiting = since.map(|since| Duration::from_millis(now.wall.millis_after(since).max(0).unsigned_abs()));
-        let waiting = waiting.map(|time| format!("; the estimates of {} wait", duration(time))).unwrap_or_default();
-        self.troubles.begin(&self.name, &format!("{why}{waiting}"), now.mono);
-        Ok(())
-    }
-
-    /// Counts what became of points, and shows what the target will lack.
-    fn count(&mut self, what: PointKind, Delivered { taken, refused, why }: Delivered) {
-        for (outcome, count) in [("taken", taken), ("refused", refused)] {
-            match what {
-                PointKind::Estimate => self.node.metrics().count_told_estimates(outcome, count),
-                PointKind::Reading => self.node.metrics().count_told_readings(outcome, count),
-            }
-        }
-        if taken > 0 {
-            self.on_well();
-        }
-        let Some(why) = why else { return };
-        warn!(target = self.name, count = refused, err = %why, "values are skipped, and the database lacks them");
-        self.skipped += refused;
-        let (name, skipped) = (&self.name, self.skipped);
-        let sentence =
-            format!("{name} lacks {skipped} of the values for it, which were skipped; the last because {why}");
-        self.troubles.show_until(&format!("skipped for {name}"), sentence, self.now() + SKIPPED_SHOWN);
-    }
+/// The first few names; `None` if there are none.
+fn list(mut names: impl Iterator<Item = String>) -> Option<String> {
+    let first = names.by_ref().take(NAMES_MAX).reduce(|list, name| format!("{list}, {name}"))?;
+    Some(match names.count() {
+        0 => first,
+        more => format!("{first} and {more} more"),
+    })
 }
 
 #[cfg(test)]

@@ -18,7 +18,7 @@ use crate::api::model::SourceStatus;
 use crate::config::{ConfigError, NodeConfig, Origin, SourceConfig};
 use crate::fusion::Fuser;
 use crate::intake::Sensed;
-use crate::outputs::{self, Outputs};
+use crate::outputs::{self, OutputHandle, Outputs};
 use crate::sensors::listener::PendingAdmission;
 use crate::sensors::{self, Positions, Sources};
 use crate::status::troubles::Troubles;
@@ -85,6 +85,24 @@ impl Tasks {
         running.sources.clear();
         running.outputs = None;
         running.receiver_tasks.drain(..).for_each(|task| task.abort());
+    }
+
+    /// Stops the outputs in order, and then lets the node leave, which stores their final progress.
+    pub async fn leave(&self) {
+        let _no_reload = self.is_stopped.lock().await;
+        self.stop_outputs().await;
+        self.wiring.node.leave().await;
+    }
+
+    async fn stop_outputs(&self) {
+        let outputs = self.running().outputs.take();
+        if let Some(outputs) = outputs {
+            outputs.stop().await;
+        }
+    }
+
+    pub fn outputs(&self) -> Vec<OutputHandle> {
+        self.running().outputs.iter().flat_map(Outputs::handles).cloned().collect()
     }
 
     pub fn sources(&self) -> Vec<SourceStatus> {
@@ -178,10 +196,7 @@ impl Tasks {
     }
 
     async fn replace_outputs(&self, config: &NodeConfig) {
-        self.running().outputs = None;
-        // Lets the aborted tasks close their connections.
-        tokio::task::yield_now().await;
-        self.wiring.troubles.clear_ongoing(|name| !Notifier::reports(name));
+        self.stop_outputs().await;
         self.running().outputs = Some(self.wiring.start_outputs(config));
     }
 

@@ -33,11 +33,6 @@ impl Troubles {
         self.lock().insert(trouble.to_owned(), (Mono::ZERO..until, sentence));
     }
 
-    /// Whether this problem is known, shown or not.
-    pub(crate) fn has(&self, trouble: &str) -> bool {
-        self.lock().contains_key(trouble)
-    }
-
     /// Clears a problem.
     pub fn end(&self, trouble: &str) {
         self.lock().remove(trouble);
@@ -50,9 +45,14 @@ impl Troubles {
 
     /// A sentence for each output that has not sent for long.
     pub fn reasons(&self, now: Mono) -> Vec<String> {
+        self.reasons_below("", now)
+    }
+
+    /// The same for the problems whose names begin with `prefix`.
+    pub(crate) fn reasons_below(&self, prefix: &str, now: Mono) -> Vec<String> {
         let troubles = self.lock();
-        let lasting = troubles.values().filter(|(shown, _)| shown.contains(&now));
-        lasting.map(|(_, sentence)| sentence.clone()).collect()
+        let lasting = troubles.iter().filter(|(name, (shown, _))| name.starts_with(prefix) && shown.contains(&now));
+        lasting.map(|(_, (_, sentence))| sentence.clone()).collect()
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Trouble>> {

@@ -4,12 +4,20 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::cluster::state::Cluster;
-use crate::oracles::history::{Times, times};
+use crate::oracles::history::Times;
 use crate::queue::SimEvent;
-use sensorctl_core::delivery::{ChainTask, Delivery, PLAN_INTERVAL, channel};
+use sensorctl_core::delivery::{ChainQueue, ChainTask, Delivery, Lane, PLAN_INTERVAL, Selection, channel};
 use sensorctl_core::event::Event;
 use sensorctl_core::keeping::MemoryHistory;
+use sensorctl_core::series::{Dated, Series, Source};
+use sensorctl_core::system::{ChainProgress, OutputSettings};
+use sensorctl_core::time::Wall;
 
+/// Readings in a request, and requests of each lane for a plan. They are few, so that backlogs outlast seals and faults.
+const REQUEST_SIZE: usize = 4;
+const REQUESTS: usize = 5;
+/// Readings up to this age overtake a backlog, in milliseconds.
+const LIVE_AGE_MS: u64 = 2_000;
 /// A gateway tries a database that is down again after this time.
 const RETRY: Duration = Duration::from_secs(3);
 
@@ -34,7 +42,8 @@ impl Cluster {
     pub(super) fn start_delivery(&mut self, m: usize) {
         let member = &self.members[m];
         let channel = channel(&member.params.region, "database");
-        self.target.deliveries.insert(m, Delivery::new(channel, true, member.clock.now(self.queue.now()).mono));
+        let settings = OutputSettings { name: "database".into(), sensors: "**".into(), address: None };
+        self.target.deliveries.insert(m, Delivery::new(channel, settings, member.clock.now(self.queue.now()).mono));
         self.queue.after(0, SimEvent::Output { member: m, life: member.life });
     }
 
@@ -52,33 +61,50 @@ impl Cluster {
         let plan = delivery.plan(node, now);
         let is_down = [None, Some(m)].iter().any(|whom| down.get(whom).is_some_and(|until| at < *until));
         for mut task in plan.chains {
-            let sent = send(&mut task, &member.disk.past);
+            let sent = send(&mut task, &member.disk.past, now.wall);
             if is_down && !sent.is_empty() {
                 delivery.on_down(now.mono + RETRY);
                 break;
             }
             has.extend(sent);
-            delivery.on_passed(&task.passed);
+            delivery.on_progress(&task.progress);
         }
-        if let Some(serving) = plan.publish {
-            let channel = channel(&member.params.region, "database");
+        for (channel, serving) in plan.publish {
             self.step(m, Event::Serving { channel, serving });
         }
     }
 }
 
-/// All readings of a task.
-fn send(task: &mut ChainTask, past: &MemoryHistory) -> Times {
-    let (chain, mut sent) = (task.passed.chain(), Times::new());
-    let block = |number| past.blocks.get(&(chain.clone(), number));
-    while let Some(group) = task.next_blocks(|number| block(number).map(|block| (block.header.kind, block.covers))) {
-        let payloads = group.blocks.iter().filter_map(|number| block(*number)?.payload.as_deref());
-        sent.extend(payloads.filter(|_| group.is_new).flat_map(times));
-        task.pass_blocks(&group);
+/// A reading on its way to the database.
+struct Row(Source, Wall);
+
+impl Dated for Row {
+    fn time(&self) -> Wall {
+        self.1
     }
-    for piece in task.pieces() {
-        sent.extend(times(&piece.samples));
-        task.pass(piece.place);
+}
+
+/// The readings of the next requests of a task.
+fn send(task: &mut ChainTask, past: &MemoryHistory, now: Wall) -> Times {
+    let selection = Selection { sensors: &|_, _| true, times: ChainProgress::ALL_TIMES };
+    let live_from = Wall::from_millis(now.as_millis().saturating_sub(LIVE_AGE_MS));
+    let rows = |series: Series| {
+        series.iter().flat_map(|(source, all)| all.iter().map(|sample| Row(source.clone(), sample.time))).collect()
+    };
+    let mut queue = ChainQueue::default();
+    let mut sent = Times::new();
+    for _ in 0..REQUESTS {
+        queue.fill(task, past, &selection, (live_from, REQUEST_SIZE), rows);
+        for lane in [Lane::Live, Lane::Backlog] {
+            let waiting = queue.waiting(lane);
+            let Some(last) = waiting.iter().take(REQUEST_SIZE).next_back() else { continue };
+            let count = waiting.partition_point(|row| row.time() <= last.time());
+            sent.extend(waiting[..count].iter().map(|Row(source, time)| (source.clone(), *time)));
+            queue.on_sent(lane, count, &mut task.progress);
+        }
+        if !queue.has_backlog() {
+            break;
+        }
     }
     sent
 }

@@ -89,7 +89,12 @@ pub(super) fn parse_region(name: &str) -> Result<RegionId, Failure> {
 }
 
 pub(super) async fn leave(State(api): State<Api>) -> Json<Value> {
-    api.node.leave().await;
+    if let Some(tasks) = api.tasks() {
+        // A client that hangs up must not leave the gateway running without its outputs.
+        let _ = sensorctl_runtime::task::spawn(async move { tasks.leave().await }).await;
+    } else {
+        api.node.leave().await;
+    }
     Json(json!({ "ok": true }))
 }
 

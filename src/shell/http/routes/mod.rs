@@ -17,6 +17,7 @@ mod history;
 pub(super) mod influx;
 mod login;
 mod metrics;
+mod outputs;
 mod overview;
 mod probes;
 pub(super) mod readings;
@@ -53,6 +54,7 @@ pub(super) fn all() -> Routes {
         .read("/v1/node", status::node)
         .read("/v1/tokens", tokens::list)
         .read("/v1/sensors", status::sensors)
+        .read("/v1/outputs", outputs::list)
         .read("/v1/calibrations", calibrations::list)
         .read("/v1/roster", roster::roster)
         .read("/v1/roster/gateways", roster::backup_of_gateways)
@@ -100,6 +102,8 @@ pub(super) fn all() -> Routes {
         .admin(Method::POST, "/v1/silences", silences::begin)
         .admin(Method::DELETE, "/v1/silences/{id}", silences::end)
         .admin(Method::POST, "/v1/receivers/{name}/test", receivers::test)
+        .admin(Method::POST, "/v1/outputs/{name}/test", outputs::test)
+        .admin(Method::POST, "/v1/outputs/{name}/resend", outputs::resend)
         .admin(Method::POST, "/v1/forget/{*what}", commands::forget)
         .admin(Method::DELETE, "/v1/voters/{node}", commands::remove_voter)
         .admin(Method::PUT, "/v1/voters/{node}", commands::allow_voter)

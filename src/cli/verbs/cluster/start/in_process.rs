@@ -56,9 +56,7 @@ pub async fn run(
     };
     ready(&status).await?;
     show::live(cluster).await;
-    for gateway in &gateways {
-        gateway.node.leave().await;
-    }
+    futures_util::future::join_all(gateways.iter_mut().map(Gateway::leave)).await;
     for gateway in &mut gateways {
         let _ = gateway.run().await;
     }

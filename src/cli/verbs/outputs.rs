@@ -1,0 +1,249 @@
+//! `sensorctl outputs`: lists the outputs of all gateways, tests one, and sends a time span again.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+use futures_util::future::join_all;
+use jiff::Timestamp;
+use reqwest::Method;
+use serde::Serialize;
+use serde_json::json;
+
+use crate::client::Client;
+use crate::context::Context;
+use crate::error::{CliError, Kind};
+use crate::print::order::natural;
+use crate::print::output::{Column, duration_ms, number, or_dash, say, text, wide};
+use crate::print::{output, time};
+use sensorctl_shell::api::model::{NodeStatus, Status};
+use sensorctl_shell::api::outputs::{OutputList, OutputState, OutputStatus, OutputTest, Resend, ResendRequest};
+
+const PATH: &str = "/v1/outputs";
+const TIMEOUT: Duration = Duration::from_secs(10);
+const TEST_TIMEOUT: Duration = Duration::from_secs(70);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+#[derive(Args)]
+pub struct OutputsArgs {
+    #[command(subcommand)]
+    verb: Option<OutputsVerb>,
+}
+
+#[derive(Subcommand)]
+enum OutputsVerb {
+    /// List each output with its senders, lag, counts and last error (the default)
+    #[command(visible_alias = "ls")]
+    List,
+    /// Test the address and credentials of an output, from each gateway that has it
+    Test {
+        /// The output, as `sensorctl outputs` lists it
+        name: String,
+    },
+    /// Send the readings and estimates of a time span again, and wait until they have arrived
+    Resend(ResendArgs),
+}
+
+#[derive(Args)]
+struct ResendArgs {
+    /// The output, as `sensorctl outputs` lists it
+    name: String,
+    /// Beginning of the span: 1h, 7d, yesterday, 14:30, or a date
+    #[arg(long, value_name = "TIME", value_parser = time::moment)]
+    since: Timestamp,
+    /// End of the span; now if not given
+    #[arg(long, value_name = "TIME", value_parser = time::moment)]
+    until: Option<Timestamp>,
+}
+
+/// The outputs of the cluster, each with a client for its gateway.
+#[derive(Default)]
+struct Survey {
+    outputs: Vec<(Client, OutputStatus)>,
+    /// Gateways that did not answer.
+    silent: Vec<String>,
+}
+
+#[derive(Serialize)]
+struct ResendRow {
+    gateway: String,
+    #[serde(flatten)]
+    resend: Resend,
+}
+
+pub async fn run(cx: &Context, args: OutputsArgs) -> Result<(), CliError> {
+    let survey = Survey::of(&cx.client()?).await?;
+    let result = match args.verb.unwrap_or(OutputsVerb::List) {
+        OutputsVerb::List => list(cx, &survey),
+        OutputsVerb::Test { name } => test(cx, &survey, &name).await,
+        OutputsVerb::Resend(args) => resend(cx, &survey, &args).await,
+    };
+    if survey.silent.is_empty() {
+        return result;
+    }
+    let incomplete = format!("incomplete: no answer from {}", survey.silent.join(", "));
+    result.inspect_err(|_| say(&incomplete))?;
+    Err(CliError::unreachable(incomplete))
+}
+
+impl Survey {
+    async fn of(client: &Client) -> Result<Self, CliError> {
+        let status: Status = client.get("/v1/status", TIMEOUT).await?;
+        let regions: BTreeSet<&str> = status.nodes.iter().map(|node| node.region.as_str()).collect();
+        let mut all = Self::default();
+        for part in join_all(regions.into_iter().map(|region| Self::of_region(client, &status, region))).await {
+            all.outputs.extend(part.outputs);
+            all.silent.extend(part.silent);
+        }
+        all.outputs.sort_by(|(_, a), (_, b)| natural(&a.name, &b.name).then_with(|| natural(&a.gateway, &b.gateway)));
+        Ok(all)
+    }
+
+    async fn of_region(client: &Client, status: &Status, region: &str) -> Self {
+        // Only the gateways of a region are sure to know those among them that do not vote.
+        let regional = client.of_region(status, region);
+        let theirs = regional.get::<Status>("/v1/status", TIMEOUT).await.ok().filter(|theirs| theirs.forwards);
+        let is_home = theirs.as_ref().is_none_or(|theirs| theirs.answered_by == status.answered_by);
+        let client = if is_home { client } else { &regional };
+        let status = theirs.as_ref().unwrap_or(status);
+        let nodes: Vec<&NodeStatus> = status.nodes.iter().filter(|node| node.region == region).collect();
+        let mut survey = Self::default();
+        for (node, answer) in nodes.iter().zip(client.ask_each::<OutputList>(status, &nodes, PATH, TIMEOUT).await) {
+            match answer {
+                Ok(list) => {
+                    survey.outputs.extend(list.outputs.into_iter().map(|it| (client.of_gateway(status, node), it)))
+                }
+                Err(_) => survey.silent.push(node.id.clone()),
+            }
+        }
+        survey
+    }
+
+    fn named(&self, name: &str) -> Result<Vec<&(Client, OutputStatus)>, CliError> {
+        let found: Vec<_> = self.outputs.iter().filter(|(_, output)| output.name == name).collect();
+        if found.is_empty() {
+            let error = CliError::failed(format!("no gateway has an output called {name:?}"));
+            return Err(error.hint("`sensorctl outputs` lists their names"));
+        }
+        Ok(found)
+    }
+}
+
+fn list(cx: &Context, survey: &Survey) -> Result<(), CliError> {
+    let rows: Vec<OutputStatus> = survey.outputs.iter().map(|(_, output)| output.clone()).collect();
+    if rows.is_empty() && survey.silent.is_empty() && cx.format.is_for_people() {
+        say("no gateway has an output; add [[outputs]] or [mqtt] to their files");
+        return Ok(());
+    }
+    let whole = json!({ "schema": "sensorctl/outputs/v1", "outputs": rows, "silent": survey.silent });
+    output::print(cx.format, &whole, &rows, COLUMNS)?;
+    if cx.format.is_for_people() {
+        for row in &rows {
+            row.problems.iter().for_each(|problem| say(&format!("{}: {problem}", row.gateway)));
+        }
+    }
+    let is_unhealthy = rows.iter().any(|row| row.state == OutputState::Failing || !row.problems.is_empty());
+    if is_unhealthy { Err(CliError::silent(Kind::Unhealthy)) } else { Ok(()) }
+}
+
+async fn test(cx: &Context, survey: &Survey, name: &str) -> Result<(), CliError> {
+    let path = format!("{PATH}/{name}/test");
+    let test_on = async |(client, output): &(Client, OutputStatus)| {
+        let answer = client.command(Method::POST, &path, None::<&()>, TEST_TIMEOUT).await;
+        answer.unwrap_or_else(|error| OutputTest { gateway: output.gateway.clone(), failed: Some(error.message) })
+    };
+    let tests = join_all(survey.named(name)?.into_iter().map(test_on)).await;
+    let whole = json!({ "schema": "sensorctl/output-test/v1", "tests": tests, "silent": survey.silent });
+    output::print(cx.format, &whole, &tests, TEST_COLUMNS)?;
+    if tests.iter().any(|test| test.failed.is_some()) { Err(CliError::silent(Kind::Failed)) } else { Ok(()) }
+}
+
+async fn resend(cx: &Context, survey: &Survey, args: &ResendArgs) -> Result<(), CliError> {
+    let millis = |time: Timestamp| time.as_millisecond().max(0).unsigned_abs();
+    let from_ms = millis(args.since);
+    let to_ms = millis(args.until.unwrap_or_else(Timestamp::now));
+    if from_ms >= to_ms {
+        return Err(CliError::usage("--since must be in the past, and before --until"));
+    }
+    let outputs = survey.named(&args.name)?;
+    let mut regions: BTreeSet<_> =
+        outputs.iter().filter(|(_, it)| it.sends_estimates).map(|(_, it)| &it.region).collect();
+    let sendings = outputs.iter().map(|(client, output)| {
+        // During a handover no gateway of a region is the sender.
+        let request =
+            ResendRequest { from_ms, to_ms, estimates: output.sends_estimates || regions.insert(&output.region) };
+        async move {
+            let failed = |error: CliError| Resend { error: Some(error.message), ..Resend::default() };
+            let resend = resend_from(client, &output.name, &request).await.unwrap_or_else(failed);
+            ResendRow { gateway: output.gateway.clone(), resend }
+        }
+    });
+    let rows = join_all(sendings).await;
+    let whole = json!({ "schema": "sensorctl/output-resend/v1", "gateways": rows, "silent": survey.silent });
+    output::print(cx.format, &whole, &rows, RESEND_COLUMNS)?;
+    if rows.iter().any(|row| row.resend.error.is_some()) { Err(CliError::silent(Kind::Failed)) } else { Ok(()) }
+}
+
+/// Lets one gateway send a span again, and waits for the end.
+async fn resend_from(client: &Client, name: &str, request: &ResendRequest) -> Result<Resend, CliError> {
+    let mut resend: Resend =
+        client.command(Method::POST, &format!("{PATH}/{name}/resend"), Some(request), TIMEOUT).await?;
+    while !resend.done {
+        tokio::time::sleep(POLL_INTERVAL).await;
+        let list: OutputList = client.get(PATH, TIMEOUT).await?;
+        let current = list.outputs.into_iter().find(|output| output.name == name).and_then(|output| output.resend);
+        resend = current
+            .filter(|current| current.id == resend.id)
+            .ok_or_else(|| CliError::failed("the output was restarted before the end; run this command again"))?;
+    }
+    Ok(resend)
+}
+
+fn sends(row: &OutputStatus) -> String {
+    let readings = match &row.sends_readings_of[..] {
+        [] => None,
+        [only] if *only == row.gateway => Some("own readings".to_owned()),
+        gateways => Some(format!("readings of {}", gateways.join(" "))),
+    };
+    let estimates = row.sends_estimates.then(|| "estimates".to_owned());
+    or_dash(estimates.into_iter().chain(readings).reduce(|first, second| format!("{first}, {second}")))
+}
+
+fn state(row: &OutputStatus) -> String {
+    match row.state {
+        OutputState::Starting => "starting",
+        OutputState::Ok => "ok",
+        OutputState::Failing => "failing",
+    }
+    .to_owned()
+}
+
+fn last_error(row: &OutputStatus) -> String {
+    let error = row.last_error_at.as_ref().zip(row.last_error.as_ref());
+    error.map(|(at, error)| format!("{}: {error}", time::date_time(at))).unwrap_or_default()
+}
+
+const COLUMNS: &[Column<OutputStatus>] = &[
+    text("output", |row| row.name.clone()),
+    wide(text("kind", |row| row.kind.clone())),
+    wide(text("address", |row| row.address.clone())),
+    text("gateway", |row| row.gateway.clone()),
+    text("state", state),
+    text("sends", sends),
+    number("lag", |row| or_dash(row.lag_ms.map(duration_ms))),
+    number("sent", |row| row.sent.to_string()),
+    number("skipped", |row| row.skipped.to_string()),
+    text("last error", last_error),
+];
+
+const TEST_COLUMNS: &[Column<OutputTest>] = &[
+    text("gateway", |test| test.gateway.clone()),
+    text("result", |test| test.failed.as_ref().map_or_else(|| "ok".to_owned(), |why| format!("failed: {why}"))),
+];
+
+const RESEND_COLUMNS: &[Column<ResendRow>] = &[
+    text("gateway", |row| row.gateway.clone()),
+    number("sent", |row| row.resend.sent.to_string()),
+    number("skipped", |row| row.resend.skipped.to_string()),
+    text("error", |row| row.resend.error.clone().unwrap_or_default()),
+];

@@ -1,0 +1,130 @@
+//! The state of one output, as `sensorctl outputs` lists it and `status` reports its problems.
+
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use tracing::warn;
+
+use crate::api::outputs::{OutputState, OutputStatus};
+use crate::api::rfc3339;
+use crate::outputs::output::Tally;
+use crate::status::troubles::Troubles;
+use crate::text::duration;
+use sensorctl_core::time::Mono;
+use sensorctl_runtime::clock::Clock;
+
+/// Skipped values are reported for this long after the last one.
+const SKIPPED_SHOWN: Duration = Duration::from_secs(3600);
+
+/// A kind of problem that lasts until it is cleared.
+#[derive(Clone, Copy, Debug)]
+pub enum Problem {
+    Failing,
+    Behind,
+    NoSender,
+    Settings,
+}
+
+/// Records the state of one output. Cheap to clone.
+#[derive(Clone)]
+pub struct Monitor {
+    /// The output with its address, for messages.
+    title: Arc<str>,
+    status: Arc<Mutex<OutputStatus>>,
+    troubles: Troubles,
+    clock: Clock,
+}
+
+impl Monitor {
+    pub fn new(status: OutputStatus, troubles: Troubles, clock: Clock) -> Self {
+        let title = format!("output {} ({})", status.name, status.address).into();
+        Self { title, status: Arc::new(Mutex::new(status)), troubles, clock }
+    }
+
+    pub fn status(&self) -> OutputStatus {
+        self.update(|status| status.clone())
+    }
+
+    pub fn update<T>(&self, change: impl FnOnce(&mut OutputStatus) -> T) -> T {
+        change(&mut self.status.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// The target has answered as it should.
+    pub fn on_success(&self) {
+        self.update(|status| status.state = OutputState::Ok);
+        self.clear(Problem::Failing);
+    }
+
+    /// The target accepts nothing. That is reported if it lasts.
+    pub fn on_failure(&self, why: &str) {
+        let lag = self.update(|status| status.lag_ms).map(|ms| duration(Duration::from_millis(ms)));
+        let waiting = lag.map(|lag| format!("; values wait, the oldest of {lag} ago")).unwrap_or_default();
+        self.record_failure(why);
+        self.report(Problem::Failing, &format!("cannot be reached: {why}{waiting}"));
+    }
+
+    /// The target refuses this gateway, and will until somebody acts.
+    pub fn on_denied(&self, why: &str) {
+        self.record_failure(why);
+        self.report_now(Problem::Failing, &format!("fails: {why}"));
+    }
+
+    fn record_failure(&self, why: &str) {
+        if self.update(|status| std::mem::replace(&mut status.state, OutputState::Failing)) != OutputState::Failing {
+            warn!(output = &*self.title, err = %why, "an output fails");
+        }
+        self.record_error(why);
+    }
+
+    fn record_error(&self, why: &str) {
+        self.update(|status| {
+            status.last_error = Some(why.to_owned());
+            status.last_error_at = Some(rfc3339(self.clock.now().wall));
+        });
+    }
+
+    /// Counts values, and reports those that the target will lack.
+    pub fn count(&self, tally: &Tally) {
+        let skipped = self.update(|status| {
+            status.sent += tally.accepted as u64;
+            status.skipped += tally.skipped as u64;
+            status.skipped
+        });
+        let Some(why) = &tally.why else { return };
+        let title = &*self.title;
+        warn!(output = title, count = tally.skipped, err = %why, "values are skipped, and the target lacks them");
+        self.record_error(why);
+        let sentence = format!("{title} lacks {skipped} of its values, which were skipped; the last because {why}");
+        self.troubles.show_until(&format!("{title} skipped"), sentence, self.clock.now().mono + SKIPPED_SHOWN);
+    }
+
+    /// Reports a problem once it has lasted for a minute. `predicate` follows the output's name.
+    pub fn report(&self, problem: Problem, predicate: &str) {
+        self.troubles.set(&self.key(problem), format!("{} {predicate}", self.title), self.clock.now().mono);
+    }
+
+    /// The same without delay.
+    pub fn report_now(&self, problem: Problem, predicate: &str) {
+        self.troubles.show_until(&self.key(problem), format!("{} {predicate}", self.title), Mono::NEVER);
+    }
+
+    pub fn clear(&self, problem: Problem) {
+        self.troubles.end(&self.key(problem));
+    }
+
+    /// The output has stopped.
+    pub fn clear_all(&self) {
+        for problem in [Problem::Failing, Problem::Behind, Problem::NoSender, Problem::Settings] {
+            self.clear(problem);
+        }
+    }
+
+    /// The problems that `status` reports of this output.
+    pub fn problems(&self) -> Vec<String> {
+        self.troubles.reasons_below(&self.title, self.clock.now().mono)
+    }
+
+    fn key(&self, problem: Problem) -> String {
+        format!("{} {problem:?}", self.title)
+    }
+}

@@ -1,0 +1,115 @@
+//! Sends a time span again, beside the regular delivery. A restart of the gateway ends it.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use crate::api::outputs::{OutputState, Resend};
+use crate::outputs::monitor::Monitor;
+use crate::outputs::output::Tally;
+use crate::outputs::run::Sender;
+use crate::outputs::transfer::{Recorder, Target, Transfer};
+use sensorctl_core::delivery::{ChainTask, PLAN_INTERVAL};
+use sensorctl_core::id::{Index, Voter};
+use sensorctl_core::node::Node;
+use sensorctl_core::system::ChainProgress;
+use sensorctl_core::time::Wall;
+use sensorctl_runtime::task;
+
+/// Why nothing is sent again.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ResendError {
+    #[error("an MQTT broker gets only current values")]
+    NoHistory,
+    #[error("the output is failing or has a backlog; try again when `sensorctl outputs` shows it as ok, without lag")]
+    NotReady,
+    #[error("another time span is being sent; try again when it is done")]
+    Busy,
+}
+
+/// Begins to send the readings that this gateway is the sender of, and the estimates if `with_estimates`.
+pub fn start(sender: Sender, times: Range<Wall>, with_estimates: bool) -> Result<Resend, ResendError> {
+    let now = sender.node.clock().now().wall;
+    let resend = sender.monitor.update(|status| {
+        if status.resend.as_ref().is_some_and(|resend| !resend.done) {
+            return Err(ResendError::Busy);
+        }
+        // A target that needs order would refuse the backlog after later readings.
+        if status.state != OutputState::Ok || status.lag_ms.is_some() {
+            return Err(ResendError::NotReady);
+        }
+        Ok(status.resend.insert(Resend { id: now.as_millis(), ..Resend::default() }).clone())
+    })?;
+    // A file of estimates that is written again could have fewer rows, since the ledger is thinned.
+    let estimates_after = (with_estimates && matches!(sender.target, Target::Points(_))).then_some(Index(0));
+    let mut progress = Progress { monitor: sender.monitor.clone(), chains: BTreeMap::new(), estimates_after };
+    task::spawn(async move {
+        let times = times.start.min(now)..times.end.min(now);
+        let Some(result) = sender.stop.run_until_cancelled(run(&sender, times, &mut progress)).await else { return };
+        progress.update(|resend| {
+            resend.done = true;
+            resend.error = result.err().or(resend.error.take());
+        });
+    });
+    Ok(resend)
+}
+
+async fn run(sender: &Sender, times: Range<Wall>, progress: &mut Progress) -> Result<(), String> {
+    let Sender { node, target, settings, stop, .. } = sender.clone();
+    let mut owners = sender.delivery().claims();
+    if !settings.sensors.is_empty() {
+        owners.insert(node.params().node.clone());
+    }
+    let mut transfer = Transfer::new(node.clone(), target, settings.sensors, times, stop);
+    loop {
+        let mut known = progress.chains.clone();
+        let owners = owners.clone();
+        let tasks = move |node: &Node, _| {
+            let Some(history) = node.history() else { return Vec::new() };
+            let task = |chain| match known.remove(chain) {
+                Some(progress) => ChainTask::after(history, progress),
+                None => ChainTask::whole(history, chain),
+            };
+            history.held().into_iter().filter(|chain| owners.contains(&chain.node)).map(task).collect()
+        };
+        let tasks = node.inspect(tasks).await.map_err(|error| error.to_string())?;
+        if !transfer.round(tasks, progress.estimates_after, progress).await.map_err(|down| down.why)? {
+            if !transfer.is_behind() {
+                return Ok(());
+            }
+            tokio::time::sleep(PLAN_INTERVAL).await;
+        }
+    }
+}
+
+struct Progress {
+    monitor: Monitor,
+    chains: BTreeMap<Voter, ChainProgress>,
+    estimates_after: Option<Index>,
+}
+
+impl Progress {
+    fn update(&self, change: impl FnOnce(&mut Resend)) {
+        self.monitor.update(|status| change(status.resend.get_or_insert_default()));
+    }
+
+    fn count(&self, tally: Tally) {
+        self.update(|resend| {
+            resend.sent += (tally.accepted + tally.repeated) as u64;
+            resend.skipped += tally.skipped as u64;
+            resend.error = tally.why.or(resend.error.take());
+        });
+    }
+}
+
+impl Recorder for Progress {
+    fn on_readings(&mut self, progress: &ChainProgress, tally: Tally) {
+        // Without a newest time, a target that needs order gets everything in order.
+        self.chains.insert(progress.chain(), ChainProgress { newest: None, ..progress.clone() });
+        self.count(tally);
+    }
+
+    fn on_estimates(&mut self, index: Index, tally: Tally) {
+        self.estimates_after = Some(index);
+        self.count(tally);
+    }
+}
