@@ -19,7 +19,7 @@ use crate::roster::Roster;
 use crate::state::entry::{Entry, Key, Value};
 use crate::system;
 use crate::system::NodeInfo;
-use crate::time::Wall;
+use crate::time::{Mono, Wall};
 use crate::view::Liveness;
 
 /// The node at one moment.
@@ -58,8 +58,8 @@ pub(crate) trait Cluster {
     fn liveness(&self, node: &NodeId) -> Option<Liveness>;
     /// Whether a gateway is known to be of another region.
     fn is_remote(&self, node: &NodeId) -> bool;
-    /// The gateways to which this one has a link.
-    fn peers(&self) -> BTreeSet<NodeId>;
+    /// The gateways to which this one has a link, and when each was last heard on it.
+    fn peers(&self) -> BTreeMap<NodeId, Mono>;
     /// All regions by the newest documents, this one included.
     fn regions(&self, now: Wall) -> BTreeMap<RegionId, RegionState>;
 }

@@ -27,6 +27,8 @@ const REDIAL_WITHIN: Duration = Duration::from_secs(120);
 const OVERDUE_MAX: Duration = Duration::from_secs(120);
 /// A gateway is challenged after this time without a sign of life that is needed.
 const CHALLENGE_AFTER: Duration = Duration::from_secs(10);
+/// A stamp may be this far ahead of our clock, above all just after its gateway has started.
+const STAMP_AHEAD_MAX: Duration = Duration::from_secs(10);
 /// Without news of its region, a gateway's last entry counts as a sign of life for this long.
 const SIGN_VALID: Duration = Duration::from_secs(60);
 /// A region that is no hub reports others only after this time, in which a hub may say that it does.
@@ -164,7 +166,7 @@ fn gateway_of(about: &About) -> Option<NodeId> {
 struct Survey<'a> {
     now: Now,
     inputs: &'a Inputs<'a>,
-    peers: BTreeSet<NodeId>,
+    peers: BTreeMap<NodeId, Mono>,
     /// Gateways that documents know as stopped in order.
     stopped: BTreeSet<NodeId>,
     /// When the alarm about each lost subject began.
@@ -206,7 +208,7 @@ impl Survey<'_> {
         members.retain(|node| !inputs.is_removed(node));
         for node in &members {
             let reporter = if inputs.cluster.is_remote(node) { Reporter::Nobody } else { Reporter::ThisRegion };
-            let status = self.gateway(node, None);
+            let status = self.gateway(node, None, None);
             self.result.gateways.insert(node.clone(), (status, reporter));
         }
         members.retain(|node| !inputs.cluster.is_remote(node));
@@ -217,13 +219,26 @@ impl Survey<'_> {
     fn is_heard_after(&self, node: &NodeId, time: Wall) -> bool {
         // A time in the future is from a clock that was ahead.
         let time = if time > self.now.wall { self.now.wall - CHALLENGE_AFTER } else { time };
-        self.peers.contains(node) || self.inputs.replica.newest_of(node).is_some_and(|stamp| stamp.wall() > time)
+        self.peers.contains_key(node) || self.inputs.replica.newest_of(node).is_some_and(|stamp| stamp.wall() > time)
     }
 
-    /// A gateway's status. To be present it needs a sign of life after `needed`, and after the start of its alarm.
-    fn gateway(&mut self, node: &NodeId, needed: Option<Wall>) -> Status {
+    /// Whether a gateway has certainly run after an alarm about it began. A link may outlast its peer.
+    fn is_back(&self, node: &NodeId, lost_since: Wall) -> bool {
+        // A time in the future is from a clock that was ahead.
+        let since =
+            if lost_since > self.now.wall + STAMP_AHEAD_MAX { self.now.wall - 2 * STAMP_AHEAD_MAX } else { lost_since };
+        self.peers.get(node).is_some_and(|heard| self.now.wall - self.now.mono.since(*heard) > since)
+            || self.inputs.replica.newest_of(node).is_some_and(|stamp| stamp.wall() > since + STAMP_AHEAD_MAX)
+    }
+
+    /// A gateway's status. To be present it needs a sign of life after `needed`, and after the start of its alarm or of its
+    /// region's.
+    fn gateway(&mut self, node: &NodeId, needed: Option<Wall>, region_lost_since: Option<Wall>) -> Status {
         let inputs = self.inputs;
-        if node == inputs.me() || self.peers.contains(node) && inputs.is_alive(node) {
+        let lost_since = self.lost_since.get(&About { gateway: Some(node.to_string()), ..About::default() }).copied();
+        let is_heard = needed.is_none_or(|time| self.is_heard_after(node, time))
+            && lost_since.max(region_lost_since).is_none_or(|since| self.is_back(node, since));
+        if node == inputs.me() || (is_heard && self.peers.contains_key(node) && inputs.is_alive(node)) {
             return Status::Present;
         }
         let Some(info) = inputs.info(node) else {
@@ -233,14 +248,11 @@ impl Survey<'_> {
             let is_overdue = self.has_lasted(Timer::Missing(node.clone()), CONNECT_WITHIN);
             return if is_overdue { Status::Lost } else { Status::Unknown };
         };
-        let lost_since = self.lost_since.get(&About { gateway: Some(node.to_string()), ..About::default() }).copied();
         match inputs.cluster.liveness(node) {
             _ if info.left => Status::Stopped,
             Some(Liveness::Dead) if self.may_be_connecting(node) => Status::Unknown,
             Some(Liveness::Dead) => Status::Lost,
-            Some(Liveness::Alive) if needed.max(lost_since).is_none_or(|time| self.is_heard_after(node, time)) => {
-                Status::Present
-            }
+            Some(Liveness::Alive) if is_heard => Status::Present,
             Some(Liveness::Alive) => {
                 if self.has_lasted(Timer::Unheard(node.clone()), CHALLENGE_AFTER) {
                     self.facts.push(Fact::Challenge(node.clone()));
@@ -271,7 +283,7 @@ impl Survey<'_> {
         }
         let is_hub = |region: &RegionId| regions.get(region).is_some_and(|state| state.is_hub);
         let is_cut_off = !statuses.iter().any(|(region, status)| is_hub(region) && *status == Status::Present)
-            && !self.peers.iter().any(|peer| inputs.cluster.is_remote(peer));
+            && !self.peers.keys().any(|peer| inputs.cluster.is_remote(peer));
         let is_isolated = inputs.leadership == Leadership::None && self.peers.is_empty();
         let is_first = self.is_first_reporter(regions, &statuses);
         for (region, status) in statuses {
@@ -330,20 +342,22 @@ impl Survey<'_> {
         if inputs.roster.is_region_closed(region) {
             return (Status::Closed, nodes().map(|node| (node.clone(), Status::Closed)).collect());
         }
-        let mut needed =
+        let mut needed = None;
+        let lost_since =
             self.lost_since.get(&About { other_region: Some(region.to_string()), ..About::default() }).copied();
         // Sites do not challenge each other, which would cost the square of their number.
         if (state.is_hub || inputs.params.initial_voters.contains_key(&inputs.params.region))
-            && !nodes().any(|node| self.peers.contains(node))
+            && !nodes().any(|node| self.peers.contains_key(node))
         {
             if state.is_overdue != Some(false) {
-                needed = needed.max(Some(self.now.wall - SIGN_VALID));
+                needed = Some(self.now.wall - SIGN_VALID);
             }
             if !state.is_hub && self.now.wall < inputs.started + 2 * SIGN_VALID {
                 needed = needed.max(Some(inputs.started));
             }
         }
-        let voters: Vec<(NodeId, Status)> = nodes().map(|node| (node.clone(), self.gateway(node, needed))).collect();
+        let voters: Vec<(NodeId, Status)> =
+            nodes().map(|node| (node.clone(), self.gateway(node, needed, lost_since))).collect();
         let count = |wanted: Status| voters.iter().filter(|(_, status)| *status == wanted).count();
         let has_no_majority = 2 * (count(Status::Lost) + count(Status::Stopped)) >= voters.len();
         let status = if has_no_majority && count(Status::Lost) == 0 {

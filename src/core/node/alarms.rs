@@ -16,7 +16,7 @@ use crate::ledger::rules_report::{self, RulesReport};
 use crate::node::Node;
 use crate::node::clients::reply;
 use crate::system;
-use crate::time::Wall;
+use crate::time::{Mono, Wall};
 use crate::view::Liveness;
 use crate::work::Looked;
 
@@ -185,8 +185,8 @@ impl Cluster for Node {
         voting.or_else(admitted).is_some_and(|region| *region != self.params.region)
     }
 
-    fn peers(&self) -> BTreeSet<NodeId> {
-        self.sessions.peers().into_iter().collect()
+    fn peers(&self) -> BTreeMap<NodeId, Mono> {
+        self.sessions.peers().into_iter().filter_map(|peer| Some((peer.clone(), self.sessions.heard(&peer)?))).collect()
     }
 
     fn regions(&self, now: Wall) -> BTreeMap<RegionId, RegionState> {
