@@ -58,7 +58,11 @@ pub(super) fn is_origin(text: &str) -> bool {
 /// Whether the text of a configuration holds a token or the address of a webhook.
 pub(super) fn has_secrets(text: &str) -> bool {
     let mut settings = text.lines().filter(|line| !line.trim_start().starts_with('#'));
-    settings.any(|line| line.contains("sctl_") || (line.contains("webhook") && line.contains("://")))
+    settings.any(|line| {
+        line.contains("sctl_")
+            || (line.contains("webhook") && line.contains("://"))
+            || (line.contains("proxy") && line.contains('@'))
+    })
 }
 
 #[cfg(test)]
@@ -78,5 +82,6 @@ mod tests {
     fn comments_and_empty_settings_are_no_secrets() {
         assert!(!has_secrets("# webhook = \"https://example.org/x\"\nwebhook = \"\"\ntoken = \"/run/token\""));
         assert!(has_secrets("webhook = \"https://example.org/x\"") && has_secrets("token = \"sctl_abc\""));
+        assert!(has_secrets("proxy = 'http://u:p@h'") && !has_secrets("proxy = 'http://h'"));
     }
 }
