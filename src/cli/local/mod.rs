@@ -4,3 +4,4 @@ pub(crate) mod edit;
 pub mod files;
 pub mod keys;
 pub mod process;
+pub(crate) mod restore;

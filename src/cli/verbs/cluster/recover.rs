@@ -7,10 +7,10 @@ use clap::Args;
 use crate::backup_file::{self, Contents};
 use crate::context::Context;
 use crate::error::{CliError, Kind, chain};
+use crate::local::restore::Part;
 use crate::local::{keys, process};
 use crate::print::time;
 use crate::verbs::cluster::ClusterName;
-use crate::verbs::restore::history::Part;
 use sensorctl_core::access::USES_MAX;
 use sensorctl_core::hard_state::Record;
 use sensorctl_core::id::{GroupId, Index, PersistSeq, StoreId};
@@ -214,7 +214,7 @@ fn recover(config: &NodeConfig, from: &str, contents: Option<&Contents>) -> Resu
         eprintln!(
             "  OPEN: the file has no roster, so any machine that reaches the cluster can join it, and no token counts"
         );
-        eprintln!("  if it was closed before, run `sensorctl secure` as soon as it runs");
+        eprintln!("  if it was closed before, run `sensorctl secure links` and `sensorctl secure api` once it runs");
     }
     Ok(roster)
 }

@@ -1,7 +1,5 @@
 //! `sensorctl restore`: a new cluster from a backup, or a region's history for a gateway that has replaced another.
 
-pub(super) mod history;
-
 use std::path::PathBuf;
 
 use clap::Args;
@@ -10,6 +8,7 @@ use crate::backup_file::{read, read_file};
 use crate::context::Context;
 use crate::error::CliError;
 use crate::local::process;
+use crate::local::restore::Part;
 use crate::print::output::say;
 use crate::signals::wait_for;
 use crate::values;
@@ -18,8 +17,6 @@ use crate::verbs::membership;
 use sensorctl_core::id::{GroupId, RegionId};
 use sensorctl_runtime::storage::Storage;
 use sensorctl_shell::config::NodeConfig;
-
-use history::Part;
 
 #[derive(Args)]
 pub struct RestoreArgs {
