@@ -245,7 +245,7 @@ pub enum RefusedCommand {
     NoTurn,
     /// The cluster is open.
     #[error(
-        "this cluster is open: whoever reaches it belongs to it, and tokens mean nothing. `sensorctl secure` closes it"
+        "this cluster is open: whoever reaches it belongs to it, and tokens mean nothing. `sensorctl secure links` closes it"
     )]
     IsOpen,
     /// Some gateways have no key, and would be shut out.

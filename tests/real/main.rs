@@ -1,6 +1,7 @@
 //! Real processes over loopback, as a user runs them.
 
 mod access;
+mod advice;
 mod alarms;
 mod alone;
 mod attacks;

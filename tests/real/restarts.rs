@@ -60,7 +60,7 @@ impl Drop for Running {
 /// Ends a gateway, and starts it again.
 fn restart(c: &Cluster, node: &str, in_order: bool, meanwhile: impl FnOnce()) {
     if in_order {
-        let status = c.json(&["status"]);
+        let status = c.until("it answers", || c.status_of(node));
         let nodes = status["nodes"].as_array().unwrap();
         let pid = nodes.iter().find(|row| row["id"] == node).unwrap()["pid"].to_string();
         assert!(Command::new("kill").arg(&pid).status().unwrap().success());

@@ -83,8 +83,9 @@ impl Reports {
                 report.refused.iter().map(|why| format!("{node} cannot use the agreed rules; upgrade it: {why}"));
             let failing = report.receivers.failing.iter();
             found.reasons.extend(refused.chain(failing.map(|(name, failure)| {
+                let argument = name.replace('\'', r"'\''");
                 format!(
-                    "{node} cannot send alarms to {name:?}: {}. `sensorctl alarms test` tries it again",
+                    "{node} cannot send alarms to {name:?}: {}. `sensorctl alarms test '{argument}'` tries it again",
                     failure.why
                 )
             })));
