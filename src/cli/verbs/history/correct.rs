@@ -112,7 +112,10 @@ impl Selection<'_> {
                 return Err(CliError::unreachable(format!(
                     "nobody who keeps them gives readings of {}",
                     pages.missing()
-                )).hint("start it, or end the period before that time; `sensorctl cluster remove-node` is for one that is gone"));
+                ))
+                .hint(
+                    "start it, or end the period before that time; `sensorctl remove NAME` is for one that is gone",
+                ));
             }
             page.rows.retain(self.is_meant);
             if let Some(row) = page.rows.iter().rfind(|row| row.count.is_some()) {

@@ -100,8 +100,7 @@ async fn ask_signer(api: &Api, caller: &Caller, method: Method, gateway: &str, t
 }
 
 fn invalid() -> Response {
-    let text =
-        "It is incomplete, or the gateway that sent it does not answer. Use the page, or `sensorctl alarms seen`.";
+    let text = "It is incomplete, or the gateway that sent it does not answer. Use the page, or `sensorctl alarms seen NUMBER`.";
     page(StatusCode::NOT_FOUND, "This link does not work", text, "")
 }
 
