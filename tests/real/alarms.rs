@@ -210,5 +210,7 @@ fn an_edit_keeps_the_other_keys_of_its_rule_and_a_stale_change_is_refused() {
     let shown: Value = serde_json::from_str(&gateway.ask("GET", "/v1/rules", &[], "").1).unwrap();
     let expected = "[[fusion.sensor]]\nsensors = \"door\"\nmax = 9.0\nsigma = 0.5\n\n\
                     [[alarm]]\nname = \"open\"\nsensor = \"door\"\nabove = 2.0\n";
-    assert_eq!((&shown["text"], &shown["number"]), (&json!(expected), &json!(3)));
+    let (header, text) = shown["text"].as_str().unwrap().split_once("\n\n").unwrap();
+    assert!(header.starts_with("# Includes the rules saved"), "{header}");
+    assert_eq!((text, &shown["number"]), (expected, &json!(3)));
 }

@@ -60,7 +60,7 @@ fn one_answer_from_all_gateways_stands_in_checkpoints_that_anybody_can_recompute
     assert_eq!(agreed["contributions"].as_array().unwrap().len(), 5, "{agreed}");
     let verdict = c.json(&["checkpoint", "verify"]);
     assert!(verdict["ok"] == true && verdict["estimates_checked"].as_u64().unwrap() >= 2, "{verdict}");
-    assert!(c.ok(&["checkpoint", "export", &index]).contains(r#""fused":{"params":{"edition":3,"groups":[{"#));
+    assert!(c.ok(&["checkpoint", "export", &index]).contains(r#""fused":{"params":{"edition":4,"groups":[{"#));
     let none = c.json(&["fuse", "no-such-quantity"]);
     assert_eq!(none["estimates"].as_array().map(Vec::len), Some(0));
 }
@@ -180,9 +180,9 @@ fn records_that_are_fitted_against_a_reference_correct_the_estimate_and_checkpoi
     assert!(c.ok(&args(&["hall", "--dry-run"])).contains("[[fusion.sensor]]"));
     assert_eq!(c.json(&["rules"])["number"], 0);
 
-    // Nothing of the first records stays, and each run is one change.
-    c.ok(&args(&["hall"]));
-    c.ok(&against);
+    // Nothing stays of the first records of the same date, and each run is one change.
+    c.ok(&args(&["hall", "--from", "2026-01-02"]));
+    c.ok(&[&against[..], &["--from", "2026-01-02"]].concat());
     let agreed = c.json(&["--node", "gw-3", "rules"]);
     assert_eq!(
         (&agreed["number"], agreed["text"].as_str().unwrap().matches("[[fusion.sensor]]").count()),
@@ -275,4 +275,59 @@ fn agreed_derived_values_have_no_past_value_while_an_input_is_silent() {
         let values: Vec<_> = past["estimates"].as_array().unwrap().iter().map(|it| it["value"].as_f64()).collect();
         assert_eq!(values, [Some(value), None], "{past}");
     }
+}
+
+#[test]
+fn a_drift_is_explained_and_ends_when_the_sensor_is_declared_moved_or_forgotten() {
+    let c = with(&format!("[defaults.fusion]\ndrift_after = \"1s\"\n{HALL}"));
+    let mut noise = 0.01;
+    let mut diagnosis = |first: f64| {
+        noise = -noise;
+        let reading = |(name, value): (&str, f64)| json!({"channel": format!("hall/{name}/heat"), "value": value + noise, "unit": "°C"});
+        post(&c, &[("a", first), ("b", 20.0), ("c", 20.0)].map(reading));
+        let answer =
+            crate::alone::ask(&c.apis[0], "GET", "/v1/baselines?channel=hall/a/heat", &[("Host", "localhost")], "");
+        serde_json::from_str::<Value>(&answer.unwrap().1).unwrap()["sensors"][0].clone()
+    };
+    for (usual, command) in
+        [(20.0, &["calibrate", "hall/a/heat", "--moved"][..]), (22.5, &["forget", "gw-1:hall/a/heat"])]
+    {
+        c.until("it has a baseline", || diagnosis(usual)["baseline"]["limit"].as_f64());
+        c.until("it is marked", || diagnosis(usual + 2.5)["mark"].as_str().map(drop));
+        c.until("another gateway tells why", || {
+            let said = c.run(&["--node", "gw-2", "fuse", "--group", "hall", "--explain"]).stdout;
+            String::from_utf8_lossy(&said).contains("is usual, give or take").then_some(())
+        });
+        c.ok(&[&["--node", "gw-2"], command].concat());
+        assert_eq!(diagnosis(usual + 2.5)["mark"], Value::Null);
+    }
+}
+
+#[test]
+fn a_record_follows_a_rename_outlasts_a_file_and_ends_with_a_replacement() {
+    let c = with(&format!("{HALL}[[defaults.fusion.sensor]]\nsensors = \"gw-1:hall/a/heat\"\noffset = -3.0\n"));
+    let ok = |args: &[&str]| c.ok(&[&["--node", "gw-1"], args].concat());
+    let value = |more: &[&str]| {
+        c.json(&[&["--node", "gw-1", "fuse", "hall/b/heat"], more].concat())["estimates"][0]["value"].as_f64()
+    };
+    let now = || {
+        ok(&["put", "hall/b/heat", "15", "--unit", "°C"]);
+        value(&[])
+    };
+    post(&c, &[json!({"channel": "hall/a/heat", "value": 15.0, "unit": "°C", "time": "2026-01-01T10:00:00Z"})]);
+    let period = ["--since", "2026-01-01T10:00Z", "--until", "2026-01-01T10:01Z", "--every", "1m"];
+    let rename = ["--node", "gw-1", "history", "rename", "gw-1:hall/a/heat", "hall/b/heat"];
+    c.until("it is renamed", || c.run(&rename).status.success().then_some(()));
+    let file = c.dir("gw-1").with_extension("rules.toml");
+    std::fs::write(&file, "[[fusion.derived]]\nname = \"top\"\noperation = \"maximum\"\nof = [\"hall:heat\"]\n")
+        .unwrap();
+    let apply = ["rules", "apply", file.to_str().unwrap()];
+    let applied = c.json(&[&apply[..], &["--node", "gw-2"]].concat());
+    assert_eq!((&applied["kept"], &applied["warnings"]), (&json!(["fusion.sensor \"gw-1:hall/b/heat\""]), &json!([])));
+    assert_eq!(now(), Some(12.0));
+
+    assert!(ok(&["calibrate", "gw-1:hall/b/heat", "--replaced"]).contains("its calibration record ends"));
+    assert_eq!((now(), value(&period)), (Some(15.0), Some(12.0)));
+    ok(&[&apply[..], &["--prune"]].concat());
+    assert!(!ok(&["rules", "show"]).contains("fusion.sensor"));
 }

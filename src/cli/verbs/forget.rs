@@ -12,8 +12,9 @@ use crate::complete;
 use crate::context::Context;
 use crate::error::CliError;
 use crate::print::output::say;
-use crate::verbs::status;
+use crate::verbs::{calibrate, status};
 use sensorctl_core::spelling::encode;
+use sensorctl_shell::api::calibrations::Calibrations;
 use sensorctl_shell::api::model::{ReadingRow, Readings};
 
 const TIMEOUT: Duration = Duration::from_secs(15);
@@ -31,6 +32,8 @@ pub struct ForgetArgs {
 pub async fn run(cx: &Context, args: ForgetArgs) -> Result<(), CliError> {
     let (client, what) = (cx.client()?, args.what);
     if is_pattern(&what) {
+        let path = format!("/v1/calibrations?pattern={}", encode(&what));
+        let records = client.get::<Calibrations>(&path, TIMEOUT).await.map(|found| found.calibrations);
         let count = forget_matching(&client, &what).await?;
         if count == 0 {
             return Err(
@@ -40,12 +43,17 @@ pub async fn run(cx: &Context, args: ForgetArgs) -> Result<(), CliError> {
         say(&format!(
             "{count} of the channels match, and are being forgotten everywhere; a new reading brings one back"
         ));
+        if records.is_ok_and(|records| !records.is_empty()) {
+            say("their calibration records still apply. For a new sensor: `sensorctl calibrate SENSOR --replaced`");
+        }
         return Ok(());
     }
     forget(&client, &what).await?;
-    match what.contains(':') {
-        true => eprintln!("{what} is being forgotten everywhere; it comes back if somebody writes it again"),
-        false => eprintln!("{what} is being forgotten everywhere; what it wrote before now is refused from here on"),
+    if what.contains(':') {
+        say(&format!("{what} is being forgotten everywhere; it comes back if somebody writes it again"));
+        calibrate::note_record(&client, &what).await;
+    } else {
+        say(&format!("{what} is being forgotten everywhere; what it wrote before now is refused from here on"));
     }
     Ok(())
 }

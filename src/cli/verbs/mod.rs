@@ -91,7 +91,7 @@ pub enum Verb {
     Put(put::PutArgs),
     /// Fuse the sensors of a quantity into one answer, and say how sure it is
     Fuse(fuse::FuseArgs),
-    /// Fit offset and gain for the sensors of a group, against a reference or against each other
+    /// Fit corrections for the sensors of a group, or declare a sensor moved or replaced
     Calibrate(calibrate::CalibrateArgs),
     /// Show the sources of one gateway, and what fails
     Sensors(sensors::SensorsArgs),

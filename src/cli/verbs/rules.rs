@@ -1,7 +1,7 @@
 //! `sensorctl rules`: the fusion groups, sensor settings and alarms that the cluster has agreed on.
 
 use std::io::Write as _;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
@@ -16,9 +16,11 @@ use crate::error::{CliError, Kind};
 use crate::print::output::{Column, number, say, text};
 use crate::print::{output, time};
 use sensorctl_core::event::RefusedCommand;
-use sensorctl_core::ledger::rules::SENSOR;
-use sensorctl_shell::api::rules::{AgreedRules, EditRule, ReplaceRules, RuleChange, RuleDifference, RulesApplied};
-use sensorctl_shell::config::rules;
+use sensorctl_core::ledger::rules::{SENSOR, Table};
+use sensorctl_shell::api::rules::{
+    AgreedRules, EditRule, ReplaceMode, ReplaceRules, RuleChange, RuleDifference, RulesApplied,
+};
+use sensorctl_shell::config::rules::{self, saved};
 
 const PATH: &str = "/v1/rules";
 const TIMEOUT: Duration = Duration::from_secs(45);
@@ -37,7 +39,7 @@ pub struct RulesArgs {
 enum RulesVerb {
     /// Print the agreed rules as a file
     Show,
-    /// Replace the agreed rules by those of a file, on all gateways and without a restart
+    /// Apply the rules of a file on all gateways, without a restart
     Apply(FileArgs),
     /// Check a file, and show what applying it would change
     Diff(FileArgs),
@@ -52,13 +54,16 @@ struct FileArgs {
     /// A file with groups, sensor settings and alarms
     #[arg(value_name = "FILE")]
     file: PathBuf,
+    /// Also remove the rules that were never in a file: calibration records, and rules from the page
+    #[arg(long)]
+    prune: bool,
 }
 
 pub async fn run(cx: &Context, args: RulesArgs) -> Result<(), CliError> {
     match args.verb.unwrap_or(RulesVerb::Show) {
         RulesVerb::Show => show(cx).await,
-        RulesVerb::Apply(args) => replace(cx, &args.file, false).await,
-        RulesVerb::Diff(args) => replace(cx, &args.file, true).await,
+        RulesVerb::Apply(args) => replace(cx, &args, false).await,
+        RulesVerb::Diff(args) => replace(cx, &args, true).await,
         RulesVerb::History => history(cx).await,
         RulesVerb::Undo => {
             let client = cx.client()?;
@@ -71,8 +76,8 @@ pub async fn run(cx: &Context, args: RulesArgs) -> Result<(), CliError> {
 
 /// Sets keys of the agreed `[[fusion.sensor]]` tables with the same `sensors`, and waits until the running gateways use them.
 ///
-/// Null removes a key, and other keys stay. A new table stands first. It begins with the keys of the table in the gateway's
-/// file that has the same `sensors`, since it replaces that. All tables are one change, which one `rules undo` takes back.
+/// Null removes a key, and other keys stay. A calibration record with a new date is added before the earlier ones.
+/// All tables are one change, which one `rules undo` takes back.
 ///
 /// # Errors
 /// If a rule is refused, the cluster cannot agree, or a running gateway is still behind after 15 s.
@@ -106,7 +111,10 @@ async fn agreed(client: &Client) -> Result<AgreedRules, CliError> {
 }
 
 async fn show(cx: &Context) -> Result<(), CliError> {
-    let agreed = agreed(&cx.client()?).await?;
+    let mut agreed = agreed(&cx.client()?).await?;
+    if !agreed.has_modes {
+        agreed.text = saved::render_file(&[], saved::newest(&parse(&agreed).unwrap_or_default())) + &agreed.text;
+    }
     if !cx.format.is_for_people() {
         return output::print(cx.format, &agreed, std::slice::from_ref(&agreed), &[]);
     }
@@ -136,22 +144,48 @@ async fn history(cx: &Context) -> Result<(), CliError> {
     Ok(())
 }
 
-async fn replace(cx: &Context, file: &Path, dry_run: bool) -> Result<(), CliError> {
-    let read = rules::load(file).map_err(|error| CliError::new(Kind::Config, error.to_string()))?;
+async fn replace(cx: &Context, args: &FileArgs, dry_run: bool) -> Result<(), CliError> {
+    let read = rules::load(&args.file).map_err(|error| CliError::new(Kind::Config, error.to_string()))?;
     read.doubts.iter().for_each(|doubt| say(doubt));
     let client = cx.client()?;
-    agreed(&client).await?;
-    let wanted = ReplaceRules { text: rules::render(&read.tables), base: None, dry_run };
-    let applied = change(&client, Method::PUT, &wanted).await?;
+    let before = agreed(&client).await?;
+    let applied = if args.prune || before.has_modes {
+        let text = saved::render_file(&read.tables, read.complete_at);
+        let mode = (!args.prune).then_some(ReplaceMode::Keep);
+        change(&client, Method::PUT, &ReplaceRules { text, base: None, dry_run, mode }).await?
+    } else {
+        // A gateway of an older version replaces all rules, so it is sent the kept ones too.
+        let base = parse(&before)?;
+        let kept = saved::kept(&base, &read);
+        let text = rules::render(&saved::after_apply(&base, &read, &kept));
+        let wanted = ReplaceRules { text, base: Some(before.number), dry_run, mode: None };
+        RulesApplied { kept: saved::names(&kept), ..change(&client, Method::PUT, &wanted).await? }
+    };
     print_differences(cx, &applied)?;
+    print_kept(&applied.kept);
     // The doubts that are said above have their lines in the file.
     applied.warnings.iter().skip(read.doubts.len()).for_each(|warning| say(warning));
     if dry_run { Ok(()) } else { wait_until_in_use(&client, &applied).await }
 }
 
+fn parse(agreed: &AgreedRules) -> Result<Vec<Table>, CliError> {
+    let file = rules::parse(&agreed.text, "the agreed rules").map_err(|error| CliError::failed(error.to_string()))?;
+    Ok(file.tables)
+}
+
+fn print_kept(kept: &[String]) {
+    const NAMED_MAX: usize = 6;
+    if kept.is_empty() {
+        return;
+    }
+    let (named, others) = kept.split_at(kept.len().min(NAMED_MAX));
+    let more = if others.is_empty() { String::new() } else { format!(" and {} more", others.len()) };
+    say(&format!("kept what commands or the page have saved: {}{more}. --prune removes it", named.join(", ")));
+}
+
 fn print_differences(cx: &Context, applied: &RulesApplied) -> Result<(), CliError> {
     if cx.format.is_for_people() && applied.differences.is_empty() {
-        say(if applied.changed { "only the order of the rules differs" } else { "no rule differs" });
+        say(if applied.changed { "only the order or the source of the rules differs" } else { "no rule differs" });
         return Ok(());
     }
     let people = |_| applied.differences.iter().map(lines).collect::<Vec<_>>().join("\n\n");

@@ -128,6 +128,11 @@ impl Derived {
         &self.key
     }
 
+    /// Whether it is a minimum or a maximum. A sensor with a statistical mark may be the true extreme.
+    pub fn is_extreme(&self) -> bool {
+        matches!(self.operation, Operation::Minimum | Operation::Maximum)
+    }
+
     /// Whether a group is one of its inputs.
     pub fn takes(&self, key: &GroupKey) -> bool {
         self.inputs.iter().any(|input| input.takes(key))
@@ -145,6 +150,7 @@ impl Derived {
         estimate.stale = all().map(|input| input.stale).sum();
         estimate.unnamed = all().map(|input| input.unnamed).sum();
         estimate.rejected = all().flat_map(|input| &input.rejected).cloned().collect();
+        estimate.marked = all().flat_map(|input| &input.marked).cloned().collect();
         // Distances are in the units of the inputs.
         estimate.rejected.iter_mut().for_each(|rejected| rejected.off = None);
         estimate.oldest = all().filter_map(|input| input.oldest).min();

@@ -12,7 +12,7 @@ use crate::fusion::params::Edition;
 use crate::fusion::partial::{Member, Partial, Rejected, Sensor, Sketch, Sorted, Terms, rejected, sort};
 use crate::fusion::robust::Datum;
 use crate::fusion::small::{self, Agreement};
-use crate::fusion::sureness::{Prior, Weighed, said, weigh};
+use crate::fusion::sureness::{Prior, Weighed, said};
 use crate::fusion::{first, interval};
 use crate::id::RegionId;
 use crate::time::Wall;
@@ -117,6 +117,10 @@ pub struct Estimate {
     #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub derived: Option<Operation>,
+    /// Sensors whose values count although they have a statistical mark.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub marked: Vec<Rejected>,
 }
 
 fn is_zero(value: &u64) -> bool {
@@ -202,6 +206,11 @@ fn exact<'a>(subject: Subject, sorted: &Sorted<'a>, terms: &Terms, at: Wall) -> 
     estimate.rejected = sorted.faulty.iter().map(|(member, reason)| rejected(member, reason.clone())).collect();
     estimate.oldest = sorted.fresh.iter().map(|(member, _)| member.time).min();
     estimate.newest = sorted.fresh.iter().map(|(member, _)| member.time).max();
+    if let [(member @ Member { fault: Some(mark), .. }, _)] = sorted.fresh[..]
+        && terms.edition >= Edition::ADVISORY_MARKS
+    {
+        estimate.marked.push(rejected(member, mark.clone()));
+    }
     let values = || sorted.fresh.iter().map(|(_, value)| *value);
     estimate.kind = terms.measure.kind.unwrap_or_else(|| Kind::by_values(values()));
     let plain = |(member, _): &(&'a Member, f64)| Part::plain(member, sorted.fresh.len());
@@ -251,22 +260,51 @@ fn by_reference<'a>(estimate: &mut Estimate, voters: &[(&'a Member, f64)], terms
     parts
 }
 
-/// Fills in the estimate of an amount or a direction.
+/// Fills in the estimate of an amount or a direction. Calibrated sensors that agree less than they did side by side are in
+/// different places, and are judged as they would be without the scatter of their records.
 fn average<'a>(estimate: &mut Estimate, voters: &[(&'a Member, f64)], terms: &Terms, at: Wall) -> Vec<Part<'a>> {
+    let before = voters.iter().any(|(member, _)| member.stated_sigma.is_some()).then(|| estimate.clone());
+    let parts = weighted_average(estimate, voters, terms, at);
+    let agreeing = |estimate: &Estimate| if estimate.status == Status::Ok { estimate.used } else { 0 };
+    let Some(mut wider) = before else { return parts };
+    if agreeing(estimate) == voters.len() as u64 {
+        return parts;
+    }
+    let members: Vec<Member> = voters.iter().map(|(member, _)| member.apart()).collect();
+    let apart: Vec<(&Member, f64)> = members.iter().zip(voters).map(|(member, (_, value))| (member, *value)).collect();
+    let wider_parts = weighted_average(&mut wider, &apart, terms, at);
+    if agreeing(&wider) <= agreeing(estimate) {
+        return parts;
+    }
+    *estimate = wider;
+    let both = wider_parts.into_iter().zip(voters);
+    both.map(|(Part { sigma, weight, off, reason, .. }, (member, _))| Part { member, sigma, weight, off, reason })
+        .collect()
+}
+
+/// Fills in the estimate of voters with the uncertainties that they have.
+fn weighted_average<'a>(
+    estimate: &mut Estimate,
+    voters: &[(&'a Member, f64)],
+    terms: &Terms,
+    at: Wall,
+) -> Vec<Part<'a>> {
     let turn = terms.measure.turn.filter(|_| estimate.kind == Kind::Direction);
     let cut = turn.map(|turn| Cut::of(voters.iter().map(|(_, value)| *value), turn));
     let straight = |value: f64| cut.map_or(value, |cut| cut.straight(value));
     let fresh: Vec<(&Member, f64)> = voters.iter().map(|(member, value)| (*member, straight(*value))).collect();
     let priors = said(&fresh, terms, at);
+    let sigmas = small::sigma_range(&priors, terms, estimate.subject.unit.as_deref());
     let has_small_rules = terms.edition >= Edition::SMALL_GROUPS;
     let agreement = match has_small_rules {
         true => small::compare(&priors, terms, estimate.subject.unit.as_deref()),
         false => Agreement::Usual,
     };
     let mut budget = budget(fresh.len() as u64, terms);
-    let Some((weighed, location)) = weigh_and_locate(&priors, agreement, budget) else {
+    let Some((weighed, location)) = weigh_and_locate(&priors, agreement, budget, sigmas) else {
         if let (true, [(member, value)]) = (has_small_rules, voters) {
-            estimate.take(*value, member.shared_sigma, &member.sensor, 1);
+            let sigma = member.shared_sigma.filter(|sigma| *sigma > 0.0 || terms.edition < Edition::QUANTITY_LIMITS);
+            estimate.take(*value, sigma, &member.sensor, 1);
             estimate.shared_sigma = member.shared_sigma;
         }
         return fresh.iter().map(|(member, _)| Part::plain(member, fresh.len())).collect();
@@ -314,7 +352,13 @@ fn shared_sigma(parts: &[Part<'_>]) -> Option<f64> {
 }
 
 /// Gives every value an uncertainty and finds their middle. An outlier of a small group has no part in either.
-fn weigh_and_locate(priors: &[Prior], agreement: Agreement, budget: u64) -> Option<(Weighed, Location)> {
+fn weigh_and_locate(
+    priors: &[Prior],
+    agreement: Agreement,
+    budget: u64,
+    sigmas: Option<[f64; 2]>,
+) -> Option<(Weighed, Location)> {
+    let weigh = |priors: &[Prior]| small::weigh_within(priors, sigmas);
     let Agreement::Outlier(outlier) = agreement else {
         let weighed = weigh(priors);
         return locate(&weighed, budget).map(|location| (weighed, location));
@@ -452,6 +496,7 @@ pub(super) fn blank(subject: Subject, faulty: u64, voters: u64, stale: u64, term
         shared_sigma: None,
         reference: false,
         derived: None,
+        marked: Vec::new(),
     }
 }
 

@@ -139,7 +139,13 @@ impl Groups {
     pub fn estimate(&self, key: &GroupKey, region: Option<&RegionId>, at: Wall) -> Estimate {
         if let Some(derived) = self.derived(key) {
             let inputs = self.inputs(derived, region).map(|key| (key, self.estimate(key, region, at)));
-            return derived.estimate(region, &inputs.collect::<Vec<_>>(), &self.rules.terms(None));
+            let mut inputs: Vec<_> = inputs.collect();
+            if derived.is_extreme() {
+                let marked = inputs.iter_mut().flat_map(|(key, input)| self.take_marked(key, input, at));
+                let marked: Vec<_> = marked.collect();
+                inputs.extend(marked);
+            }
+            return derived.estimate(region, &inputs, &self.rules.terms(None));
         }
         let (partial, unit, terms) = self.partial(key, region, at);
         estimate(key.subject(region, unit), &partial, &terms, at)
@@ -153,6 +159,27 @@ impl Groups {
         }
         let (partial, unit, terms) = self.partial(key, region, at);
         explain(key.subject(region, unit), &partial, &terms, at)
+    }
+
+    /// Takes the sensors that a group's estimate has left out for a statistical mark, and gives each an estimate of its own.
+    fn take_marked<'a>(&self, key: &'a GroupKey, of: &mut Estimate, at: Wall) -> Vec<(&'a GroupKey, Estimate)> {
+        let subject = &of.subject;
+        let terms = self.rules.terms(key.rule.as_deref()).of(key.kind, subject.unit.as_deref());
+        let mut found = Vec::new();
+        for (region, sensors) in self.regions(key, subject.region.as_ref()) {
+            for (sensor, held) in sensors.iter().filter(|(_, held)| held.member.is_only_marked()) {
+                let share = Share::new(vec![held.in_unit(subject.unit.as_deref())], EXACT_MAX, &terms, at);
+                let alone = estimate(subject.clone(), &Partial::of(region.clone(), share), &terms, at);
+                match of.rejected.iter().position(|it| it.node == sensor.node && it.channel == sensor.channel) {
+                    Some(index) => _ = of.rejected.remove(index),
+                    None if of.unnamed > 0 && alone.n > 0 => of.unnamed -= 1,
+                    None => continue,
+                }
+                of.n -= 1;
+                found.push((key, alone));
+            }
+        }
+        found
     }
 
     fn derived(&self, key: &GroupKey) -> Option<&Derived> {
@@ -195,6 +222,7 @@ pub(super) fn spans_regions(rules: &Rules, rule: Option<&str>) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::fusion::derived::{DerivedRule, Operation};
     use crate::fusion::estimate::Status;
     use crate::fusion::kind::Kind;
     use crate::fusion::params::{FusionParams, GroupRule, SensorRule};
@@ -369,6 +397,77 @@ mod tests {
         let reasons: Vec<String> =
             estimate_of(&groups, "eu").rejected.into_iter().map(|rejected| rejected.reason).collect();
         assert_eq!(reasons, ["range", "drift"]);
+    }
+
+    #[test]
+    fn a_marked_sensor_leaves_the_mean_of_its_group_and_nothing_else() {
+        let derived = |name: &str, operation, of: &str| DerivedRule {
+            name: name.into(),
+            operation,
+            of: vec![of.into()],
+            quantity: None,
+        };
+        let derived = vec![
+            derived("hottest", Operation::Maximum, "*/temp"),
+            derived("hottest-group", Operation::Maximum, "racks:temp"),
+            derived("sum", Operation::Sum, "*/temp"),
+        ];
+        let params = FusionParams { groups: vec![rule("racks", "*/temp")], derived, ..FusionParams::default() };
+        let mut groups = Groups::new(Rules::new(params).unwrap());
+        put(&mut groups, "eu", "gw", "b/temp", 24.0, "°C");
+        put(&mut groups, "eu", "gw", "c/temp", 24.0, "°C");
+        let mut under = |mark: &str| {
+            let hot =
+                Reading { quality: Quality::Uncertain, note: Some(format!("{mark}: why")), ..reading(44.0, "°C") };
+            take(&mut groups, "eu", "gw", "a/temp", &hot);
+            ["racks", "eu", "hottest", "hottest-group", "sum"].map(|name| estimate_of(&groups, name))
+        };
+        for mark in ["drift", "spike", "noise"] {
+            let found = under(mark);
+            assert!(found[1..].iter().all(|it| it.marked[0].reason == mark && it.used == it.n), "{found:?}");
+            assert_eq!(found.map(|it| it.value), [24.0, 44.0, 44.0, 44.0, 92.0].map(Some));
+        }
+        assert_eq!(under("range").map(|it| it.value), [Some(24.0), None, Some(24.0), Some(24.0), None]);
+    }
+
+    /// The estimate of sensors that all state this sigma.
+    fn fused(values: &[f64], unit: &str, sigma: Option<f64>) -> Estimate {
+        let mut groups = by_rules(&[]);
+        for (i, value) in values.iter().enumerate() {
+            take(&mut groups, "eu", &format!("gw-{i}"), "x", &Reading { sigma, ..reading(*value, unit) });
+        }
+        estimate_of(&groups, "eu")
+    }
+
+    #[test]
+    fn whether_a_pair_agrees_depends_on_its_quantity_and_unit() {
+        for (unit, first, near, far) in [
+            ("ppm", 400.0, 520.0, 780.0),
+            ("pH", 4.1, 4.6, 9.0),
+            ("V", 12.6, 12.1, 3.1),
+            ("kV", 0.0126, 0.0121, 0.0031),
+            ("µg/m³", 4.0, 15.0, 40.0),
+            ("hPa", 1013.0, 1009.0, 980.0),
+        ] {
+            let status = [near, far].map(|second| fused(&[first, second], unit, None).status);
+            assert_eq!(status, [Status::Ok, Status::Inconsistent], "{unit}");
+        }
+        assert!((2.0..4.0).contains(&fused(&[50.0, 54.0], "%", None).sigma.unwrap()));
+    }
+
+    #[test]
+    fn no_estimate_has_an_uncertainty_of_zero() {
+        for sigma in [None, Some(0.0)] {
+            for values in [&[79.68, 79.681][..], &[79.68, 79.681, 83.0], &[79.68; 3]] {
+                let found = fused(values, "%", sigma);
+                assert!(
+                    found.sigma > Some(0.2) && found.rejected.is_empty() && found.status == Status::Ok,
+                    "{found:?}"
+                );
+            }
+            assert_eq!(fused(&[79.68], "%", sigma).sigma, None);
+            assert!(fused(&[0.0; 5], "W", sigma).sigma > Some(0.1));
+        }
     }
 
     #[test]

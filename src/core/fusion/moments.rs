@@ -40,6 +40,11 @@ impl Moments {
         };
     }
 
+    /// The same with every x greater by so much.
+    pub fn shifted(&self, by: f64) -> Self {
+        Self { x: self.x + by, ..*self }
+    }
+
     /// The number of pairs.
     pub fn count(&self) -> u32 {
         self.count
@@ -62,15 +67,14 @@ impl Moments {
         Some(fitted * (fitted * fitted / (fitted * fitted + variance))).filter(|s| s.is_finite()).unwrap_or(0.0)
     }
 
+    /// The correlation of x and y; 0 if one of them is constant.
+    pub fn correlation(&self) -> f64 {
+        Some(self.xy / (self.xx * self.yy).sqrt()).filter(|r| r.is_finite()).unwrap_or(0.0)
+    }
+
     /// The line's y at `x`.
     pub fn at(&self, x: f64) -> f64 {
         self.y + self.slope() * (x - self.x)
-    }
-
-    /// The standard deviation of y around the line.
-    pub fn scatter(&self) -> f64 {
-        let slope = self.slope();
-        self.deviation(self.yy - 2.0 * slope * self.xy + slope * slope * self.xx)
     }
 
     fn deviation(&self, squares: f64) -> f64 {
@@ -95,7 +99,7 @@ mod tests {
         line.merge(&part(5..20));
         line.merge(&Moments::default());
         assert!((line.slope() + 0.5).abs() < 1e-9 && (line.at(1000.0) - 3.0).abs() < 1e-9, "{line:?}");
-        assert!(line.scatter() < 1e-6 && line.count() == 20, "{line:?}");
+        assert!((line.correlation() + 1.0).abs() < 1e-9 && line.count() == 20, "{line:?}");
     }
 
     #[test]

@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use glob::Pattern as Glob;
 use serde::{Deserialize, Serialize};
 
-use crate::fusion::calibration::Record;
+use crate::fusion::calibration::{Record, date, scale};
 use crate::fusion::derived::{Derived, DerivedRule};
 use crate::fusion::interval::Method;
 use crate::fusion::kind::{Kind, Measure};
@@ -24,6 +24,7 @@ use crate::id::{Channel, NodeId, RegionId};
 use crate::pattern::{OPTIONS, Pattern};
 use crate::reading::Reading;
 use crate::spelling::{check_label, written};
+use crate::time::Wall;
 
 #[doc(hidden)]
 pub use crate::fusion::params::{retention::Retention, ttl::Ttl};
@@ -40,8 +41,14 @@ impl Edition {
     pub(super) const SMALL_GROUPS: Self = Self(3);
     /// The first in which sensors that jump together are not left out as spikes.
     pub(super) const SHARED_JUMPS: Self = Self(3);
+    /// The first in which small groups have limits by quantity, and no uncertainty is zero.
+    pub(super) const QUANTITY_LIMITS: Self = Self(4);
+    /// The first in which a record holds from its date on, keeps to the scale, and does not narrow agreement.
+    pub(super) const DATED_RECORDS: Self = Self(4);
+    /// The first in which a sensor that is alone in its group keeps its value under a statistical mark.
+    pub(super) const ADVISORY_MARKS: Self = Self(4);
     /// That of new ones.
-    pub const NEWEST: Self = Self(3);
+    pub const NEWEST: Self = Self(4);
 }
 
 /// How estimates are computed. What is at its default is not written.
@@ -163,7 +170,8 @@ pub struct SensorRule {
     /// Calibration: the factor. 1 if absent.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub gain: Option<f64>,
-    /// Calibration: the standard uncertainty of a corrected value against its peers. It replaces any sigma.
+    /// Calibration: the standard uncertainty of a corrected value against its peers. It replaces any sigma while
+    /// they agree that well.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub scatter: Option<f64>,
     /// Calibration: the standard uncertainty that corrected values have in common. It replaces that of their group.
@@ -172,7 +180,7 @@ pub struct SensorRule {
     /// Calibration: the least and the greatest raw value that it was made with.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub range: Option<[f64; 2]>,
-    /// Calibration: when it was made.
+    /// Calibration: from when on it holds, as `2026-01-31` or in RFC 3339. With any other text it always does.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub date: Option<String>,
     /// Calibration: what it was made against.
@@ -185,6 +193,12 @@ impl SensorRule {
     #[doc(hidden)]
     pub fn has_record(&self) -> bool {
         self.offset.is_some() || self.gain.is_some()
+    }
+
+    /// From when on its record holds; `None` if it always has.
+    #[doc(hidden)]
+    pub fn holds_from(&self) -> Option<Wall> {
+        date::parse(self.date.as_deref()?)
     }
 
     /// Whether it has settings that are looked up one by one: a record, `ttl` or `reference`.
@@ -395,18 +409,47 @@ impl Rules {
         first.map(|at| &self.params.sensors[*at])
     }
 
-    /// The rule with a sensor's calibration record.
+    /// The rule with the calibration record that a sensor has at a time: the first that holds by then, or a newer one with
+    /// the same `sensors`.
     #[doc(hidden)]
-    pub fn calibration(&self, region: &RegionId, node: &NodeId, channel: &Channel) -> Option<&SensorRule> {
-        self.addition((region, node, channel), SensorRule::has_record)
+    pub fn calibration(&self, region: &RegionId, node: &NodeId, channel: &Channel, at: Wall) -> Option<&SensorRule> {
+        let holds = |rule: &SensorRule| rule.has_record() && rule.holds_from() <= Some(at);
+        let mut found = self.addition((region, node, channel), holds)?;
+        while let Some(newer) = self.addition((region, node, channel), |rule| {
+            rule.sensors == found.sensors && rule.holds_from() > found.holds_from() && holds(rule)
+        }) {
+            found = newer;
+        }
+        Some(found)
     }
 
-    /// A reading's value as the sensor's calibration record corrects it, in the reading's unit. `None` if it has no value,
-    /// or no record applies. Ignores the quality.
+    /// All rules that name a sensor, in order.
+    #[doc(hidden)]
+    pub fn naming(&self, region: &RegionId, node: &NodeId, channel: &Channel) -> Vec<&SensorRule> {
+        let name = self.name_of(channel);
+        let all = self.params.sensors.iter().zip(&self.sensors);
+        all.filter(|(_, pattern)| pattern.matches(region.as_str(), node.as_str(), &name))
+            .map(|(rule, _)| rule)
+            .collect()
+    }
+
+    /// A reading's value as the record of its time corrects it, in the reading's unit and within the quantity's scale.
+    /// `None` if it has no value, or no record applies. Ignores the quality.
     #[doc(hidden)]
     pub fn calibrated(&self, region: &RegionId, node: &NodeId, channel: &Channel, reading: &Reading) -> Option<f64> {
-        let record = Record::of(self.calibration(region, node, channel)?);
-        Some(record.correct(reading.value?)).filter(|value| value.is_finite())
+        let record = Record::of(self.calibration(region, node, channel, reading.time)?);
+        self.correct(&record, self.sensor(region, node, channel), reading)
+    }
+
+    /// The same, given the record and what is `known` of the sensor.
+    pub(super) fn correct(&self, record: &Record, known: Option<&SensorRule>, reading: &Reading) -> Option<f64> {
+        let raw = reading.value?;
+        let value = if self.params.edition >= Edition::DATED_RECORDS {
+            scale::correct(record, raw, reading.unit.as_deref(), known)
+        } else {
+            record.correct(raw)
+        };
+        value.is_finite().then_some(value)
     }
 
     /// Whether a sensor is a reference instrument.
@@ -595,11 +638,11 @@ mod tests {
     #[test]
     fn defaults_are_not_written() {
         let read = |text: &str| serde_json::from_str::<FusionParams>(text).unwrap();
-        assert_eq!(serde_json::to_string(&FusionParams::default()).unwrap(), r#"{"edition":3}"#);
-        assert_eq!(read(r#"{"edition":3}"#), FusionParams::default());
+        assert_eq!(serde_json::to_string(&FusionParams::default()).unwrap(), r#"{"edition":4}"#);
+        assert_eq!(read(r#"{"edition":4}"#), FusionParams::default());
         assert_eq!(read("{}"), FusionParams { edition: Edition::FIRST, ..FusionParams::default() });
-        let newer = Rules::new(read(r#"{"edition":4}"#)).unwrap_err().to_string();
-        assert_eq!(newer, "fusion: edition 4 is newer than this program; take a newer one");
+        let newer = Rules::new(read(r#"{"edition":5}"#)).unwrap_err().to_string();
+        assert_eq!(newer, "fusion: edition 5 is newer than this program; take a newer one");
     }
 
     /// A gateway of an earlier version reads rules strictly, and everything else leniently.

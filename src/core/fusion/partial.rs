@@ -18,6 +18,7 @@ use crate::fusion::robust::{Datum, Moments};
 use crate::fusion::units::Conversion;
 use crate::fusion::{first, sureness};
 use crate::id::{Channel, NodeId, RegionId};
+use crate::reading::is_statistical_mark;
 use crate::time::Wall;
 
 /// Up to this many sensors an estimate is computed from their very values.
@@ -76,6 +77,10 @@ pub struct Member {
     /// How long its reading counts, in milliseconds, if not as long as everywhere.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ttl_ms: Option<u64>,
+    /// If `sigma` is the scatter of a calibration record: the sigma that it has without the record, or 0 for none.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stated_sigma: Option<f64>,
 }
 
 fn is_zero(value: &f64) -> bool {
@@ -97,12 +102,35 @@ impl Member {
             shared_sigma: None,
             reference: false,
             ttl_ms: None,
+            stated_sigma: None,
         }
+    }
+
+    /// The sigma that it has without a calibration record.
+    pub(super) fn own_sigma(&self) -> Option<f64> {
+        self.stated_sigma.or(self.sigma).filter(|sigma| *sigma > 0.0)
+    }
+
+    /// The same, but no surer than without its calibration record. That was made side by side, and says nothing of how
+    /// places differ.
+    #[must_use]
+    pub(super) fn apart(&self) -> Self {
+        let Some((stated, scatter)) = self.stated_sigma.zip(self.sigma) else { return self.clone() };
+        if stated > 0.0 {
+            Self { sigma: Some(stated.max(scatter)), ..self.clone() }
+        } else {
+            Self { sigma: None, spread: self.spread.max(scatter), ..self.clone() }
+        }
+    }
+
+    /// Whether it has a value under a statistical mark.
+    pub(super) fn is_only_marked(&self) -> bool {
+        self.value.is_some() && self.is_sound() && self.fault.as_deref().is_some_and(is_statistical_mark)
     }
 
     /// Whether its numbers are small enough to compute with.
     pub(super) fn is_sound(&self) -> bool {
-        let numbers = [self.value, self.sigma, Some(self.spread), self.shared_sigma];
+        let numbers = [self.value, self.sigma, Some(self.spread), self.shared_sigma, self.stated_sigma];
         numbers.into_iter().flatten().all(|number| number.abs() <= NUMBER_MAX)
     }
 
@@ -115,6 +143,7 @@ impl Member {
         Self {
             value: self.value.map(|value| conversion.value(value)).filter(|value| value.is_finite()),
             sigma: self.sigma.map(|sigma| conversion.sigma(sigma)),
+            stated_sigma: self.stated_sigma.map(|sigma| conversion.sigma(sigma)),
             spread: conversion.sigma(self.spread),
             shared_sigma: self.shared_sigma.map(|sigma| conversion.sigma(sigma)),
             step: self.step.map(|step| conversion.sigma(step)),
@@ -448,6 +477,9 @@ pub(super) fn sort<'a>(members: impl IntoIterator<Item = &'a Member>, terms: &Te
     if terms.edition >= Edition::SHARED_JUMPS {
         sorted.keep_shared_jump();
     }
+    if terms.edition >= Edition::ADVISORY_MARKS {
+        sorted.keep_lone_sensor();
+    }
     if terms.edition > Edition::FIRST && sorted.fresh.iter().any(|(member, _)| member.device.is_some()) {
         sorted.drop_copies();
     }
@@ -473,6 +505,17 @@ impl Sorted<'_> {
             self.faulty.retain(|(member, reason)| !is_jump(member, reason) || member.value.is_none());
             self.fresh.extend(jumped);
             self.fresh.sort_by(|a, b| a.0.sensor.cmp(&b.0.sensor));
+        }
+    }
+
+    /// Takes back a sensor with a statistical mark if the group has no other: its estimate is that sensor's own value.
+    fn keep_lone_sensor(&mut self) {
+        let Some(&(first, _)) = self.faulty.first() else { return };
+        let is_copy = |member: &Member| member.device.is_some() && member.device == first.device;
+        let mut others = self.faulty[1..].iter().map(|(member, _)| *member).chain(self.stale.iter().copied());
+        if self.fresh.is_empty() && others.all(is_copy) {
+            let marked = self.faulty.extract_if(.., |(member, _)| member.is_only_marked());
+            self.fresh.extend(marked.filter_map(|(member, _)| Some((member, member.value?))));
         }
     }
 
@@ -510,7 +553,9 @@ pub(super) fn voters<'a>(sorted: &Sorted<'a>, terms: &Terms, at: Wall) -> Vec<(&
 impl Sketch {
     /// Of members at `at`.
     pub fn of(members: &[Member], terms: &Terms, at: Wall) -> Self {
-        let sorted = sort(members, terms, at);
+        let has_records = members.iter().any(|member| member.stated_sigma.is_some());
+        let apart: Option<Vec<Member>> = has_records.then(|| members.iter().map(Member::apart).collect());
+        let sorted = sort(apart.as_deref().unwrap_or(members), terms, at);
         let voters = voters(&sorted, terms, at);
         let ends = |d: &Datum| Interval::around(d.value, terms.coverage * d.sigma);
         let data = || voters.iter().map(|(_, datum)| datum);

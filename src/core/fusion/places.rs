@@ -161,22 +161,27 @@ pub(super) fn member(rules: &Rules, region: &RegionId, sensor: Sensor, reading: 
     // Edition 1 knows neither; its summaries are compared to the byte.
     let later = rules.params().edition > Edition::FIRST;
     let Sensor { node, channel } = &sensor;
-    let record = rules.calibration(region, node, channel).map(Record::of);
+    let record = rules.calibration(region, node, channel, reading.time).map(Record::of);
+    // No measurement is exact: a sigma or a step of zero states none.
+    let edition = rules.params().edition;
+    let is_stated = |number: &f64| *number > 0.0 || edition < Edition::QUANTITY_LIMITS;
+    let record = record.map(|record| Record { scatter: record.scatter.filter(is_stated), ..record });
     let member = Member {
         reference: rules.is_reference(region, node, channel),
         ttl_ms: Some(rules.ttl_ms(region, node, channel)).filter(|ttl_ms| *ttl_ms != rules.params().ttl_ms),
         sensor,
         value: reading.value,
-        sigma: reading.sigma.or_else(|| known.and_then(|rule| rule.sigma)),
+        sigma: reading.sigma.filter(is_stated).or_else(|| known?.sigma.filter(is_stated)),
+        stated_sigma: None,
         spread: known.and_then(|rule| rule.spread).unwrap_or(0.0),
-        step: reading.step.filter(|_| later),
+        step: reading.step.filter(|step| later && is_stated(step)),
         device: reading.device.clone().filter(|_| later),
         time: reading.time,
         fault,
         shared_sigma: None,
     };
     match record {
-        Some(record) => record.apply(member),
+        Some(record) => record.apply(member, rules.correct(&record, known, reading), edition),
         None => member,
     }
 }

@@ -52,6 +52,9 @@ pub struct Table {
     pub regions: BTreeSet<RegionId>,
     /// A [`GroupRule`], a [`SensorRule`] or a [`Rule`].
     pub keys: Map<String, Value>,
+    /// When a command or the page has made it. Absent or 0 if it came from a file.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub saved: Option<Wall>,
 }
 
 /// Who has changed the rules, when and how.
@@ -93,6 +96,11 @@ impl Table {
     /// Whether it applies in this region.
     pub fn applies_in(&self, region: &RegionId) -> bool {
         self.regions.is_empty() || self.regions.contains(region)
+    }
+
+    /// Whether it says the same as another, wherever they came from.
+    pub fn is_same(&self, other: &Self) -> bool {
+        self.kind == other.kind && self.regions == other.regions && self.keys == other.keys
     }
 
     fn read<T: DeserializeOwned>(&self) -> Result<T, String> {
@@ -231,7 +239,7 @@ mod tests {
 
     fn table(kind: &str, regions: &[&str], keys: Value) -> Table {
         let regions = regions.iter().map(|name| RegionId::new(name).unwrap()).collect();
-        Table { kind: kind.into(), regions, keys: keys.as_object().unwrap().clone() }
+        Table { kind: kind.into(), regions, keys: keys.as_object().unwrap().clone(), saved: None }
     }
 
     fn next(set: &RuleSet, tables: &[Table]) -> RuleSet {

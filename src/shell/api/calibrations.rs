@@ -2,6 +2,7 @@
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
 
 /// `GET /v1/calibrations`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -31,7 +32,7 @@ pub struct CalibrationRow {
     pub shared_sigma: Option<f64>,
     /// The least and the greatest raw value that the record was made with.
     pub range: Option<[f64; 2]>,
-    /// When it was made.
+    /// From when on it holds.
     pub date: Option<String>,
     /// What it was made against.
     pub origin: Option<String>,
@@ -41,4 +42,17 @@ pub struct CalibrationRow {
     pub holds: bool,
     /// Why it does not hold, or that the value is far outside `range`.
     pub note: Option<String>,
+}
+
+/// `GET /v1/calibrations/{sensor}`.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct SensorRecords {
+    /// `sensorctl/sensor-records/v1`.
+    pub schema: String,
+    /// The time of the gateway that answered.
+    pub time: String,
+    /// The calibration records that the sensor has had, oldest first, with the keys of `[[fusion.sensor]]`.
+    pub records: Vec<Map<String, Value>>,
+    /// The other rules that name it: its groups, and sensor settings.
+    pub rules: Vec<String>,
 }

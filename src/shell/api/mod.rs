@@ -4,6 +4,8 @@ pub mod alarms;
 #[doc(hidden)]
 pub mod calibrations;
 #[doc(hidden)]
+pub mod baselines;
+#[doc(hidden)]
 pub mod corrections;
 pub mod events;
 #[doc(hidden)]

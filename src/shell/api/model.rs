@@ -639,6 +639,9 @@ pub struct EstimateRow {
     /// The operation of a derived value: `sum`, `difference`, `minimum`, `maximum` or `dew-point`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub derived: Option<String>,
+    /// Sensors whose values count although they are marked as `drift`, `spike` or `noise`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub marked: Vec<RejectedRow>,
     /// The part of each sensor, if asked for.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub contributions: Vec<ContributionRow>,
@@ -693,6 +696,10 @@ pub struct ContributionRow {
     pub weight: f64,
     /// How many of its own uncertainties it lies from the estimate.
     pub residual: Option<f64>,
+    /// Its baseline and the reason for its mark, which `fuse --explain` adds from `/v1/baselines`.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub diagnosis: Option<crate::api::baselines::DiagnosisRow>,
     /// Age of its reading.
     pub age_ms: u64,
     /// Why it is no part of it: `stale`, `outlier`, or what is wrong with it.

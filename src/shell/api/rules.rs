@@ -21,6 +21,9 @@ pub struct AgreedRules {
     pub behind: Vec<String>,
     /// The gateways that do not answer. They keep the rules that they have until they are back.
     pub offline: Vec<String>,
+    /// Whether this gateway takes `mode` in `PUT /v1/rules`. An older version does not.
+    #[serde(default)]
+    pub has_modes: bool,
 }
 
 /// One change of the agreed rules.
@@ -46,6 +49,19 @@ pub struct ReplaceRules {
     /// Check and compare, and change nothing.
     #[serde(default)]
     pub dry_run: bool,
+    /// Without it the text replaces all rules, as a file.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub mode: Option<ReplaceMode>,
+}
+
+/// How a text of rules treats the saved ones, which a command or the page has made.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum ReplaceMode {
+    /// It is a file. Saved rules that it has never had are kept.
+    Keep,
+    /// It has all rules, and those that it adds are saved rules.
+    Edit,
 }
 
 /// `PATCH /v1/rules`: keys of one rule.
@@ -77,6 +93,9 @@ pub struct RulesApplied {
     pub differences: Vec<RuleDifference>,
     /// What is allowed and probably not meant.
     pub warnings: Vec<String>,
+    /// The saved rules that the text lacks and that were kept, by kind and name.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub kept: Vec<String>,
 }
 
 /// A rule that a change adds, changes or removes.

@@ -2,6 +2,8 @@
 //!
 //! The tables are those of a gateway's file and are checked by the same code. Each may also have `regions`.
 
+pub mod saved;
+
 use std::collections::BTreeSet;
 use std::path::Path;
 
@@ -13,6 +15,7 @@ use crate::config::raw::RawNode;
 use crate::config::{ConfigError, error, fusion, text};
 use sensorctl_core::id::RegionId;
 use sensorctl_core::ledger::rules::{ALARM, Table};
+use sensorctl_core::time::Wall;
 
 /// Most bytes of the rules as `rules show` prints them. With its quotes escaped that must pass between gateways in one piece.
 pub const TEXT_BYTES_MAX: usize = 48 * 1024;
@@ -27,6 +30,8 @@ pub struct RulesFile {
     pub tables: Vec<Table>,
     /// What is allowed and probably not meant.
     pub doubts: Vec<String>,
+    /// If it began as the output of `rules show`: up to when it had all saved rules.
+    pub complete_at: Option<Wall>,
 }
 
 /// Reads and checks a file of rules.
@@ -66,7 +71,7 @@ pub fn parse(text: &str, file: &str) -> Result<RulesFile, ConfigError> {
     ConfigError::from_findings(found)?;
     let bytes = render(&tables).len();
     if bytes > TEXT_BYTES_MAX {
-        let hint = "let one rule stand for many with `*` or `{room}`";
+        let hint = "let one rule stand for many with `*` or `{room}`, or remove old calibration records";
         return Err(ConfigError::new(format!(
             "{file}: the rules have {bytes} bytes, and {TEXT_BYTES_MAX} are allowed; {hint}"
         )));
@@ -74,7 +79,9 @@ pub fn parse(text: &str, file: &str) -> Result<RulesFile, ConfigError> {
     let doubt = |(path, why): (Vec<String>, String)| {
         format!("{}: fusion.{why}", at.place(&[vec!["fusion".into()], path].concat()))
     };
-    Ok(RulesFile { tables, doubts: fusion::doubts(&raw, &rules).into_iter().map(doubt).collect() })
+    // The inputs of a derived value may be groups in the gateways' files, which only a gateway can tell.
+    let doubts = fusion::doubts(&raw, &rules).into_iter().filter(|(path, _)| path[0] != "derived");
+    Ok(RulesFile { tables, doubts: doubts.map(doubt).collect(), complete_at: saved::complete_at(text) })
 }
 
 /// For each kind of table, where each one applies.
@@ -123,7 +130,7 @@ fn tables(raw: &RawNode, mut scopes: Scopes) -> Vec<Table> {
         let list = kind.strip_prefix("fusion.").map_or(&alarms, |key| &fusion[key]);
         let keys = list.as_array().into_iter().flatten().filter_map(Value::as_object);
         keys.zip(regions)
-            .map(|(keys, regions)| Table { kind: kind.clone(), regions, keys: keys.clone() })
+            .map(|(keys, regions)| Table { kind: kind.clone(), regions, keys: keys.clone(), saved: None })
             .collect::<Vec<_>>()
     };
     scopes.into_iter().flat_map(of_kind).collect()
@@ -214,9 +221,9 @@ impl Difference<'_> {
 
 /// The rules that were added, changed or removed. There are none if only their order differs.
 pub fn differences<'a>(before: &'a [Table], after: &'a [Table]) -> Vec<Difference<'a>> {
-    let mut gone: Vec<&Table> = before.iter().filter(|table| !after.contains(table)).collect();
+    let mut gone: Vec<&Table> = before.iter().filter(|table| !after.iter().any(|it| it.is_same(table))).collect();
     let mut all = Vec::new();
-    for table in after.iter().filter(|table| !before.contains(table)) {
+    for table in after.iter().filter(|table| !before.iter().any(|it| it.is_same(table))) {
         let same = gone.iter().position(|old| old.kind == table.kind && old.name() == table.name());
         all.push(Difference { before: same.map(|at| gone.remove(at)), after: Some(table) });
     }
@@ -233,6 +240,7 @@ pub fn summary(before: &[Table], after: &[Table]) -> String {
         .map(|(how, table)| format!("{how} {} {:?}", table.kind, table.name().chars().take(60).collect::<String>()));
     let named = named.collect::<Vec<_>>().join(", ");
     match all.len() {
+        0 if before.iter().zip(after).all(|(a, b)| a.is_same(b)) => "took saved rules into a file".to_owned(),
         0 => "changed the order of the rules".to_owned(),
         1..=NAMED_MAX => named,
         count => format!("{named}, and {} more", count - NAMED_MAX),

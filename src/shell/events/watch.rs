@@ -201,15 +201,15 @@ fn of_sensors(view: &View, rules: &Rules, rooms: &[EstimateView]) -> Vec<Standin
                     delay: DOUBTED_AFTER,
                     covered: is_lost,
                 });
-            } else {
-                let why = why(part, reason, subject.unit.as_deref());
-                standing.push(Standing {
-                    begins: of(about("warn", "sensor_doubted", format!("{name}: {sensor} is rejected, {why}"))),
-                    ends: ("sensor_believed", format!("{name}: {sensor} is accepted again")),
-                    delay: DOUBTED_AFTER,
-                    covered: is_lost || (contradict && reason == OUTLIER),
-                });
             }
+            let why = why(part, reason, subject.unit.as_deref());
+            standing.push(Standing {
+                begins: of(about("warn", "sensor_doubted", format!("{name}: {sensor} is rejected, {why}"))),
+                ends: ("sensor_believed", format!("{name}: {sensor} is accepted again")),
+                delay: DOUBTED_AFTER,
+                // Silence neither begins nor ends a rejection.
+                covered: is_lost || reason == "stale" || (contradict && reason == OUTLIER),
+            });
         }
     }
     for (node, all) in silent {

@@ -51,6 +51,11 @@ impl Failure {
         Self::new(StatusCode::SERVICE_UNAVAILABLE, BUSY, message)
     }
 
+    /// Whether the request was not understood.
+    pub fn is_bad_request(&self) -> bool {
+        self.status == StatusCode::BAD_REQUEST
+    }
+
     /// Adds to what it says.
     pub fn adding(mut self, more: &str) -> Self {
         self.error.message.push_str(more);

@@ -18,7 +18,9 @@ use crate::config::fusion::FusionConfig;
 use crate::fusion::Fuser;
 use crate::intake::diagnosis::store::{Saved, Store};
 use crate::offload::offload;
-use sensorctl_core::fusion::diagnosis::{Comparison, Diagnosis, Fault, Learned, Levels, Limits, Observation, Verdict};
+use sensorctl_core::fusion::diagnosis::{
+    Baseline, Comparison, Diagnosis, Fault, Learned, Levels, Limits, Observation, Verdict,
+};
 use sensorctl_core::fusion::groups::quantity;
 use sensorctl_core::fusion::kind::Kind;
 use sensorctl_core::fusion::params::Rules;
@@ -124,6 +126,10 @@ impl Diagnoser {
         }
         let mut leapt = Vec::new();
         for (at, (channel, reading)) in readings.iter_mut().enumerate() {
+            // Without its unit, a failed reading would be in a group of its own.
+            if reading.value.is_none() && reading.unit.is_none() {
+                reading.unit = sensors.by_channel.get(channel).and_then(|it| it.diagnosis.unit()).map(str::to_owned);
+            }
             let Some(value) = reading.value.filter(|_| reading.quality.is_good() && !excludes(channel)) else {
                 continue;
             };
@@ -154,6 +160,26 @@ impl Diagnoser {
     /// Writes down what was learned.
     pub(crate) async fn save(&self) {
         self.0.save(|_, _| true).await;
+    }
+
+    /// Drops what was learned of a sensor, and with that its marks.
+    pub(crate) async fn reset(&self, channel: &Channel) {
+        let was_saved = {
+            let mut sensors = self.0.sensors();
+            self.0.levels().reset(&self.0.node.params().node, channel);
+            let learned = sensors.by_channel.remove(channel).and_then(|sensor| sensor.diagnosis.learned());
+            let was_saved = sensors.stored.remove(channel).or(learned).is_some();
+            sensors.has_news |= was_saved;
+            was_saved
+        };
+        if was_saved {
+            self.0.save(|_, has_news| has_news).await;
+        }
+    }
+
+    /// The baseline of a sensor that has peers.
+    pub(crate) fn baseline(&self, channel: &Channel) -> Option<Baseline> {
+        self.0.sensors().by_channel.get(channel)?.diagnosis.baseline()
     }
 
     /// Drops the sensors whose channels the node has dropped.
@@ -262,6 +288,7 @@ impl Shared {
         for channel in gone.iter().filter(|channel| !sensors.awaited.contains_key(*channel)) {
             let had_learned = sensors.by_channel.remove(channel).is_some_and(|sensor| sensor.compared.is_some());
             sensors.has_news |= sensors.stored.remove(channel).is_some() || had_learned;
+            self.levels().remove(&self.node.params().node, channel);
         }
         Ok(())
     }

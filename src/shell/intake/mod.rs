@@ -138,6 +138,11 @@ impl Intake {
         self.diagnoser.save().await;
     }
 
+    /// What watches the own sensors.
+    pub(crate) fn diagnoser(&self) -> &Diagnoser {
+        &self.diagnoser
+    }
+
     /// The faults of own sensors that stand, by channel.
     pub fn standing_faults(&self) -> Vec<StandingFault> {
         self.diagnoser.standing()

@@ -125,7 +125,7 @@ impl Cluster {
         let Some(node) = &self.members[m].node else { return };
         let keys =
             [("sensors".to_owned(), "**".into()), ("sigma".to_owned(), (id as f64).into())].into_iter().collect();
-        let table = Table { kind: SENSOR.to_owned(), regions: Default::default(), keys };
+        let table = Table { kind: SENSOR.to_owned(), regions: Default::default(), keys, saved: None };
         let set =
             node.newest_rules().next(vec![table], Default::default(), "the operator".into(), String::new()).into();
         self.queue.after(1_000, SimEvent::Operate { at: Some(m), command: Command::ApplyRules { set } });

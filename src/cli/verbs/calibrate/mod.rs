@@ -1,5 +1,6 @@
 //! `sensorctl calibrate`: fits a calibration record for each sensor of a group, from a period of the history.
 
+mod changes;
 mod report;
 mod series;
 
@@ -10,7 +11,7 @@ use std::time::Duration;
 use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
 use jiff::Timestamp;
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 
 use crate::client::Client;
 use crate::complete;
@@ -21,8 +22,8 @@ use crate::print::time;
 use crate::verbs::calibrate::report::{Errors, Report, SensorRow};
 use crate::verbs::calibrate::series::{Period, Series, between};
 use crate::verbs::rules;
-use sensorctl_core::fusion::calibration::Record;
-use sensorctl_core::fusion::calibration::fit::{Fitted, Table, fit};
+use sensorctl_core::fusion::calibration::fit::{Fitted, Model, Table, fit};
+use sensorctl_core::fusion::calibration::{KEYS, Record, date};
 use sensorctl_core::fusion::kind::{Kind, Measure};
 use sensorctl_core::fusion::params::SensorRule;
 use sensorctl_core::spelling::encode;
@@ -30,6 +31,7 @@ use sensorctl_shell::api::calibrations::{CalibrationRow, Calibrations};
 use sensorctl_shell::api::model::{EstimateRow, Estimates};
 use sensorctl_shell::config::Span;
 
+pub(super) use crate::verbs::calibrate::changes::{follow_rename, note_record};
 pub use crate::verbs::calibrate::report::describe;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -41,7 +43,8 @@ const ORIGIN_MAX: usize = 100;
 
 #[derive(Args)]
 pub struct CalibrateArgs {
-    /// The name of a [[fusion.group]], or a channel that several gateways have. Its sensors must have been in one place
+    /// The name of a [[fusion.group]], or a channel that several gateways have. Its sensors must have been in one place.
+    /// With --moved or --replaced: a sensor, as NODE:CHANNEL or a pattern
     group: String,
     /// The reference instrument, as CHANNEL or NODE:CHANNEL [default: the mean of the group, which leaves a shared error in it]
     #[arg(long, value_name = "CHANNEL", add = ArgValueCompleter::new(complete::channels))]
@@ -64,7 +67,18 @@ pub struct CalibrateArgs {
     /// Only show the fit, and print the records as tables for a file of rules
     #[arg(long)]
     dry_run: bool,
+    /// The time from which the records hold, or at which the sensor was replaced [default: now]
+    #[arg(long, value_name = "TIME", value_parser = past_moment)]
+    from: Option<Timestamp>,
+    /// Accept the sensor's new position: end its mark and learn a new baseline. Its record stays
+    #[arg(long, conflicts_with_all = FIT_FLAGS, conflicts_with_all = ["replaced", "from"])]
+    moved: bool,
+    /// Declare the sensor replaced: end its mark and its record, and learn a new baseline
+    #[arg(long, conflicts_with_all = FIT_FLAGS)]
+    replaced: bool,
 }
+
+const FIT_FLAGS: [&str; 7] = ["against", "since", "until", "every", "quantity", "region", "dry_run"];
 
 /// A reference instrument with its values.
 struct Reference {
@@ -73,8 +87,12 @@ struct Reference {
 }
 
 pub async fn run(cx: &Context, args: CalibrateArgs) -> Result<(), CliError> {
+    if args.moved || args.replaced {
+        return changes::declare(cx, &args).await;
+    }
     let (client, period) = (cx.client()?, period(&args)?);
-    let mut groups = groups(&client, &args).await?;
+    let current = groups(&client, &args).await?;
+    let mut groups = current.estimates.clone();
     let mut reference = None;
     if let Some(pattern) = &args.against {
         let is_angle = groups.iter().all(|group| group.kind == "direction");
@@ -103,11 +121,19 @@ pub async fn run(cx: &Context, args: CalibrateArgs) -> Result<(), CliError> {
         let mut sensors = BTreeMap::new();
         let names = group.contributions.iter().map(|part| format!("{}:{}", part.node, part.channel));
         for name in names.filter(|name| Some(name) != report.against.as_ref()) {
-            let series = period.read(&client, &name, group.kind == "direction").await?.remove(&name);
+            // What another sensor has measured under the same name says nothing about this one.
+            let since = changes::replaced_at(&client, &name).await?.map_or(period.since, |at| at.max(period.since));
+            if since >= period.until {
+                sensors.insert(name, Series { unit: group.unit.clone(), ..Series::default() });
+                continue;
+            }
+            let series =
+                Period { since, ..period }.read(&client, &name, group.kind == "direction").await?.remove(&name);
             sensors.insert(name, series.unwrap_or_else(|| Series { unit: group.unit.clone(), ..Series::default() }));
         }
         fit_group(&mut report, group, &sensors, reference.as_ref(), &before.calibrations);
     }
+    set_dates(&mut report, &current, &before.calibrations, args.from);
     report.print(cx.format)?;
     let tables: Vec<SensorRule> = report.sensors.into_iter().filter_map(|row| row.record).collect();
     if tables.is_empty() {
@@ -117,7 +143,14 @@ pub async fn run(cx: &Context, args: CalibrateArgs) -> Result<(), CliError> {
     if args.dry_run {
         return print_tables(cx, &tables);
     }
-    rules::set_sensor_keys(&client, tables.iter().map(record_keys)).await
+    rules::set_sensor_keys(&client, tables.iter().map(|table| record_keys(&table.sensors, &json!(table)))).await?;
+    if cx.format.is_for_people() {
+        if args.from.is_none() {
+            say("the records hold from now on; --from also corrects the past");
+        }
+        say("after moving the sensors to their places, run `sensorctl calibrate PATTERN --moved`");
+    }
+    Ok(())
 }
 
 /// The records as `[[fusion.sensor]]` tables, for those who keep their rules in files.
@@ -131,10 +164,49 @@ fn print_tables(cx: &Context, tables: &[SensorRule]) -> Result<(), CliError> {
 }
 
 /// All keys of a record, null for those that it lacks, so that nothing of an earlier record stays.
-fn record_keys(table: &SensorRule) -> Map<String, Value> {
-    let keys = ["sensors", "offset", "gain", "scatter", "shared_sigma", "range", "date", "origin"];
-    let table = serde_json::to_value(table).expect("rules are JSON");
-    keys.into_iter().map(|key| (key.to_owned(), table[key].clone())).collect()
+fn record_keys(sensor: &str, record: &Value) -> Map<String, Value> {
+    let keys = KEYS.into_iter().map(|key| (key.to_owned(), record[key].clone()));
+    keys.chain([("sensors".to_owned(), sensor.into())]).collect()
+}
+
+fn date_text(time: Timestamp) -> String {
+    time.strftime("%Y-%m-%dT%H:%M:%SZ").to_string()
+}
+
+/// Says from when on the records hold. Without `from` that is each sensor's current reading, so the past stays as it is.
+fn set_dates(report: &mut Report, current: &Estimates, before: &[CalibrationRow], from: Option<Timestamp>) {
+    let now = current.time.parse().unwrap_or_else(|_| Timestamp::now());
+    let parts = || current.estimates.iter().flat_map(|group| &group.contributions);
+    for rule in report.sensors.iter_mut().filter_map(|row| row.record.as_mut()) {
+        let is_it = |node: &str, channel: &str| rule.sensors.split_once(':') == Some((node, channel));
+        let part = parts().find(|part| is_it(&part.node, &part.channel) && part.reason.as_deref() != Some("stale"));
+        let read = part.and_then(|part| now.checked_sub(Duration::from_millis(part.age_ms)).ok()).unwrap_or(now);
+        let last = before.iter().find(|row| is_it(&row.node, &row.channel));
+        let last = last.and_then(|row| date::parse(row.date.as_deref()?));
+        let last = last.and_then(|at| Timestamp::from_millisecond(at.as_millis() as i64).ok()).unwrap_or_default();
+        if from.is_some_and(|from| from < last) {
+            say(&format!("{} has a record from {}; the new one holds only until then", rule.sensors, date_text(last)));
+        }
+        rule.date = Some(date_text(from.unwrap_or(read.max(last))));
+    }
+}
+
+/// Reads `--from`.
+fn past_moment(text: &str) -> Result<Timestamp, String> {
+    let time = time::moment(text)?;
+    let is_past = (Timestamp::UNIX_EPOCH..=Timestamp::now()).contains(&time);
+    if is_past { Ok(time) } else { Err("it must lie between 1970 and now".to_owned()) }
+}
+
+/// What a fit has left out, for people.
+fn note(fitted: &Fitted) -> Option<String> {
+    let model = match fitted.model {
+        Model::Unchanged => Some("no correction is better than its raw values".to_owned()),
+        Model::Offset => Some("offset only: the data prove no gain".to_owned()),
+        Model::Gain => None,
+    };
+    let outliers = (fitted.outliers > 0).then(|| format!("outliers left out: {}", fitted.outliers));
+    model.into_iter().chain(outliers).reduce(|a, b| format!("{a}; {b}"))
 }
 
 fn period(args: &CalibrateArgs) -> Result<Period, CliError> {
@@ -150,7 +222,7 @@ fn period(args: &CalibrateArgs) -> Result<Period, CliError> {
 }
 
 /// The estimates that are meant, each of one quantity and one region, with their sensors.
-async fn groups(client: &Client, args: &CalibrateArgs) -> Result<Vec<EstimateRow>, CliError> {
+async fn groups(client: &Client, args: &CalibrateArgs) -> Result<Estimates, CliError> {
     let only = |name: &str, value: &Option<String>| value.as_ref().map(|value| format!("&{name}={}", encode(value)));
     let [quantity, region] =
         [only("quantity", &args.quantity), only("region", &args.region)].map(Option::unwrap_or_default);
@@ -158,12 +230,13 @@ async fn groups(client: &Client, args: &CalibrateArgs) -> Result<Vec<EstimateRow
     let ask =
         async |which: String| client.get::<Estimates>(&format!("/v1/fuse?explain=true&{which}{region}"), TIMEOUT).await;
     let is_of_channel = |row: &EstimateRow| row.region.as_ref() == Some(&row.group);
-    let mut found = ask(format!("group={name}{quantity}")).await?.estimates;
-    found.retain(|row| !is_of_channel(row));
-    if found.is_empty() {
-        found = ask(format!("quantity={name}")).await?.estimates;
-        found.retain(is_of_channel);
+    let mut answer = ask(format!("group={name}{quantity}")).await?;
+    answer.estimates.retain(|row| !is_of_channel(row));
+    if answer.estimates.is_empty() {
+        answer = ask(format!("quantity={name}")).await?;
+        answer.estimates.retain(is_of_channel);
     }
+    let found = &mut answer.estimates;
     if found.is_empty() {
         let why = format!("no group or channel {} has such sensors", args.group);
         return Err(CliError::failed(why).hint("`sensorctl fuse` lists the groups with their quantities and regions"));
@@ -177,7 +250,7 @@ async fn groups(client: &Client, args: &CalibrateArgs) -> Result<Vec<EstimateRow
         let why = format!("{} has too many sensors to list", args.group);
         return Err(CliError::failed(why).hint("calibrate them in smaller groups"));
     }
-    Ok(found)
+    Ok(answer)
 }
 
 async fn read_reference(
@@ -259,14 +332,14 @@ fn fit_group(
         sensors: &sensors.values().map(column).collect::<Vec<_>>(),
         records: &sensors.iter().map(|(name, series)| record_of(name, series)).collect::<Vec<_>>(),
         reference: truth.as_deref(),
+        unit,
         turn: Measure::of(Some(Kind::Direction), unit).turn.filter(|_| group.kind == "direction"),
     });
     report.mean =
         fitted.mean.map(|mean| Errors { raw: mean.raw, cross_validated: mean.corrected, unit: group.unit.clone() });
     let origin = reference
         .map_or_else(|| format!("peers in {}", group.group), |reference| format!("reference {}", reference.name));
-    let (date, origin) =
-        (Timestamp::now().strftime("%Y-%m-%dT%H:%M:%SZ"), origin.chars().take(ORIGIN_MAX).collect::<String>());
+    let origin: String = origin.chars().take(ORIGIN_MAX).collect();
     for ((name, series), fitted) in sensors.iter().zip(fitted.sensors) {
         let unit = series.unit.clone();
         let mut row =
@@ -274,10 +347,11 @@ fn fit_group(
         match (conversions(series), fitted) {
             (None, _) => row.note = Some("its unit does not convert to that of the group".to_owned()),
             (_, Err(why)) => row.note = Some(why.to_string()),
-            (Some((to_group, to_own)), Ok(Fitted { record, rows, errors })) => {
+            (Some((to_group, to_own)), Ok(fitted @ Fitted { record, rows, errors, .. })) => {
+                row.note = note(&fitted);
                 let shared_sigma = record.shared_sigma.map(|sigma| sigma.hypot(of_reference.unwrap_or(0.0)));
                 let rule = rounded(Record { shared_sigma, ..record }.converted(to_own, to_group)).to_rule(name.clone());
-                row.record = Some(SensorRule { date: Some(date.to_string()), origin: Some(origin.clone()), ..rule });
+                row.record = Some(SensorRule { origin: Some(origin.clone()), ..rule });
                 row.errors = Some(Errors {
                     raw: to_own.sigma(errors.raw),
                     cross_validated: to_own.sigma(errors.corrected),

@@ -1,7 +1,9 @@
 //! `sensorctl fuse`: one value from many sensors, how sure it is, and which sensors were rejected.
 
+mod diagnosis;
 pub mod history;
 
+use std::io::{Write as _, stdout};
 use std::time::Duration;
 
 use clap::Args;
@@ -34,7 +36,7 @@ pub struct FuseArgs {
     /// Show only this group: a region, or the name that a [[fusion.group]] gives it
     #[arg(long)]
     group: Option<String>,
-    /// List every sensor with its weight, and why it was rejected
+    /// List every sensor with its weight and baseline, and why it was rejected
     #[arg(long)]
     explain: bool,
     /// Show the estimates of this checkpoint: its index or hash
@@ -55,7 +57,10 @@ pub async fn run(cx: &Context, args: FuseArgs) -> Result<(), CliError> {
     if let Some(since) = args.past.since {
         return history::run(cx.format, &client, &query(&args), since, &args.past).await;
     }
-    let estimates: Estimates = client.get(&format!("/v1/fuse?{}", query(&args)), TIMEOUT).await?;
+    let mut estimates: Estimates = client.get(&format!("/v1/fuse?{}", query(&args)), TIMEOUT).await?;
+    if args.explain && args.at.is_none() && cx.format != Format::Csv {
+        diagnosis::add(&client, &mut estimates).await;
+    }
     match cx.format.is_for_people() && args.explain {
         true => explained(&estimates)?,
         false => print(cx, &args, &estimates)?,
@@ -173,7 +178,7 @@ const FIELDS: &[&str] = &[
 async fn watch(cx: &Context, client: &Client, args: &FuseArgs) -> Result<(), CliError> {
     let response = client.stream(&format!("/v1/fuse/watch?{}", query(args))).await?;
     if cx.format == Format::Csv {
-        println!("{}", FIELDS.join(","));
+        writeln!(stdout(), "{}", FIELDS.join(","))?;
     }
     let mut bytes = response.bytes_stream();
     let mut buffer = Vec::new();
@@ -187,9 +192,9 @@ async fn watch(cx: &Context, client: &Client, args: &FuseArgs) -> Result<(), Cli
             }
             let Ok(row) = serde_json::from_slice::<EstimateRow>(data.as_bytes()) else { continue };
             match cx.format {
-                Format::Table | Format::Wide => println!("{}", output::printable(&line(&row))),
-                Format::Json | Format::Ndjson => println!("{}", json_line("sensorctl/fuse-watch/v1", &row)),
-                Format::Csv => print!("{}", flat::csv_row(FIELDS, &row)),
+                Format::Table | Format::Wide => writeln!(stdout(), "{}", output::printable(&line(&row)))?,
+                Format::Json | Format::Ndjson => writeln!(stdout(), "{}", json_line("sensorctl/fuse-watch/v1", &row))?,
+                Format::Csv => write!(stdout(), "{}", flat::csv_row(FIELDS, &row))?,
             }
         }
         match bytes.next().await {
@@ -265,6 +270,10 @@ pub fn notes(row: &EstimateRow) -> String {
         let more = if more > 0 { format!(" and {more} more") } else { String::new() };
         notes.push(format!("{count} rejected: {}{more}", named.join(", ")));
     }
+    if !row.marked.is_empty() {
+        let named = row.marked.iter().take(NAMED_MAX).map(|it| format!("{}:{} ({})", it.node, it.channel, it.reason));
+        notes.push(format!("{} marked and used: {}", row.marked.len(), named.collect::<Vec<_>>().join(", ")));
+    }
     if row.stale > 0 {
         notes.push(format!("{} stale", row.stale));
     }
@@ -335,7 +344,7 @@ fn off_text(residual: f64) -> String {
 }
 
 /// Columns of `--explain`.
-fn parts<'a>() -> [Column<Part<'a>>; 8] {
+fn parts<'a>() -> [Column<Part<'a>>; 9] {
     [
         text("  node", |(part, _)| format!("  {}", part.node)),
         text("channel", |(part, _)| part.channel.clone()),
@@ -350,7 +359,15 @@ fn parts<'a>() -> [Column<Part<'a>>; 8] {
         number("weight", |(part, _)| format!("{:.1}%", part.weight * 100.0)),
         number("off by", |(part, _)| or_dash(part.residual.map(off_text))),
         number("age", |(part, _)| duration_ms(part.age_ms)),
+        text("baseline", |(part, of)| {
+            or_dash(part.diagnosis.as_ref().and_then(|row| diagnosis::baseline_text(row, of.unit.as_deref())))
+        }),
         text("reason", |(part, of)| {
+            if let Some(mark) = part.diagnosis.as_ref().and_then(|row| row.mark.as_ref())
+                && part.reason.as_deref().is_none_or(|reason| mark.starts_with(reason))
+            {
+                return mark.clone();
+            }
             let off = part.value.zip(of.value).map(|(value, of)| value - of).filter(|_| of.derived.is_none());
             match part.reason.as_deref() {
                 Some(why) => reason(why, off, of),
@@ -362,7 +379,6 @@ fn parts<'a>() -> [Column<Part<'a>>; 8] {
 }
 
 fn explained(estimates: &Estimates) -> Result<(), CliError> {
-    use std::io::Write as _;
     let mut out = anstream::stdout().lock();
     for row in &estimates.estimates {
         writeln!(out, "\x1b[1m{}\x1b[0m", output::printable(&line(row)))?;

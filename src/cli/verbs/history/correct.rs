@@ -288,6 +288,7 @@ pub async fn rename(cx: &Context, args: RenameArgs) -> Result<(), CliError> {
     if args.common.dry_run {
         return report(cx, &what, &affected, true);
     }
+    crate::verbs::calibrate::follow_rename(&client, &format!("{}:{}", old.node, old.channel), &target).await?;
     let mut corrector = Corrector { client: &client, what: &what, ids: BTreeMap::new() };
     selection.each(&client, async |rows| corrector.write(node, &channel, &rows).await).await.map_err(unfinished)?;
     selection.each(&client, async |rows| corrector.strike(rows).await).await.map_err(|error| {

@@ -1,11 +1,14 @@
 //! Fits calibration records to a table of simultaneous values, against a reference or against the peers.
 //!
 //! The error of a fit is cross-validated: each half of the time is corrected with the fit of the other half.
+//!
+//! Invariant: no record has a larger cross-validated error than the raw values.
 
 use crate::fusion::calibration::Record;
+use crate::fusion::calibration::regression::{Pair, has_range, is_unrelated, moments, without_outliers};
 use crate::fusion::circle::shortest;
-use crate::fusion::moments::Moments;
 use crate::fusion::robust::median_of;
+use crate::fusion::units;
 
 /// A sensor needs so many values at the times of the reference or the peers.
 pub const ROWS_MIN: usize = 12;
@@ -15,6 +18,10 @@ const ERRATIC: f64 = 4.0;
 const ROUNDING: f64 = 1e-9;
 /// The coarsest step in which sensors measure.
 const STEP_MAX: f64 = 1.0;
+/// Within so many kelvins, draughts and lag look like a thermometer's gain.
+const KELVINS_MIN: f64 = 3.0;
+/// A gain must bring the residuals down to this part of those of an offset.
+const GAIN_PAYS: f64 = 0.9;
 /// Errors that sensors do not show in the time of a fit make their later scatter so many times as large.
 const LATER: f64 = 2.0;
 
@@ -29,6 +36,8 @@ pub struct Table<'a> {
     pub reference: Option<&'a [Option<f64>]>,
     /// A full turn, if the values are angles. These get an offset and no gain.
     pub turn: Option<f64>,
+    /// The unit of all values.
+    pub unit: Option<&'a str>,
 }
 
 /// The records for a table.
@@ -47,8 +56,23 @@ pub struct Fitted {
     pub record: Record,
     /// Number of values that it was made with.
     pub rows: usize,
+    /// Number of values that were left out as outliers.
+    pub outliers: usize,
+    /// What it corrects.
+    pub model: Model,
     /// Its error against the reference or the peers.
     pub errors: Errors,
+}
+
+/// What a record corrects.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Model {
+    /// Nothing, since no correction was better than the raw values. It only has their uncertainties.
+    Unchanged,
+    /// An offset.
+    Offset,
+    /// An offset and a gain.
+    Gain,
 }
 
 /// Root mean square errors.
@@ -104,6 +128,8 @@ pub fn fit(table: &Table<'_>) -> Fit {
             ..line.record
         },
         rows: line.raw.iter().flatten().count(),
+        outliers: line.outliers,
+        model: line.model,
         errors: line.errors,
     };
     Fit { sensors: lines.iter().map(|line| line.as_ref().map(complete).map_err(|why| *why)).collect(), mean }
@@ -112,6 +138,8 @@ pub fn fit(table: &Table<'_>) -> Fit {
 /// The fit of one sensor, with its errors at each time.
 struct Line {
     record: Record,
+    model: Model,
+    outliers: usize,
     errors: Errors,
     /// Of the raw values.
     raw: Column,
@@ -123,40 +151,75 @@ struct Line {
 
 impl Table<'_> {
     fn line(&self, raw: &[Option<f64>], target: &[Option<f64>]) -> Result<Line, Unfit> {
-        let pairs = raw.iter().zip(target).enumerate();
-        let pairs: Vec<(usize, f64, f64)> = pairs.filter_map(|(row, (x, y))| Some((row, (*x)?, (*y)?))).collect();
+        let all = self.pairs(raw, target);
+        if all.len() < ROWS_MIN {
+            return Err(Unfit::TooFew(all.len()));
+        }
+        let pairs = without_outliers(&all, self.turn.is_some());
         if pairs.len() < ROWS_MIN {
             return Err(Unfit::TooFew(pairs.len()));
         }
-        let (early, late) = pairs.split_at(pairs.len() / 2);
-        let (record, of_early, of_late) = (self.record(&pairs), self.record(early), self.record(late));
-        let errors = |correct: &dyn Fn(usize, f64) -> f64| {
-            let mut errors = vec![None; raw.len()];
-            pairs.iter().for_each(|(row, x, y)| errors[*row] = Some(shortest(correct(*row, *x) - y, self.turn)));
-            errors
-        };
-        let validated = errors(&|row, x| if row < late[0].0 { of_late } else { of_early }.correct(x));
-        let (raw, residual) = (errors(&|_, x| x), errors(&|_, x| record.correct(x)));
-        let errors = Errors { raw: rms(&raw).unwrap_or(0.0), corrected: rms(&validated).unwrap_or(0.0) };
         // A coarse sensor beside a steady reference may well hold its value, which is then no more than a step away.
-        let [low, high] = ends(pairs.iter().map(|pair| pair.2));
-        let is_stuck = pairs.iter().all(|pair| pair.1 == pairs[0].1) && high - low > STEP_MAX;
-        match record.gain > 0.0 && (errors.raw + errors.corrected).is_finite() && !is_stuck {
-            true => Ok(Line { record, errors, raw, residual, validated }),
-            false => Err(Unfit::Unrelated),
+        if is_unrelated(&pairs, STEP_MAX) {
+            return Err(Unfit::Unrelated);
         }
+        let line =
+            |model: Model| Line { outliers: all.len() - pairs.len(), ..self.validated(&pairs, raw.len(), model) };
+        let is_better_than_none = |line: &Line| line.errors.corrected < line.errors.raw;
+        let mut best = line(Model::Offset);
+        let kelvin = self.unit.and_then(units::find).and_then(|unit| unit.kelvin());
+        if self.turn.is_none() && has_range(&pairs, KELVINS_MIN * kelvin.unwrap_or(0.0)) {
+            let with_gain = line(Model::Gain);
+            let pays = rms(&with_gain.residual) < rms(&best.residual).map(|residual| GAIN_PAYS * residual);
+            if pays && is_better_than_none(&with_gain) {
+                best = with_gain;
+            }
+        }
+        if !is_better_than_none(&best) {
+            best = line(Model::Unchanged);
+        }
+        let is_sound = best.record.gain > 0.0 && (best.errors.raw + best.errors.corrected).is_finite();
+        if is_sound { Ok(best) } else { Err(Unfit::Unrelated) }
     }
 
-    /// The line through pairs of a raw value and its target, each with its row.
-    fn record(&self, pairs: &[(usize, f64, f64)]) -> Record {
-        // Angles that are off by half a turn would average to nothing.
-        let first = shortest(pairs[0].2 - pairs[0].1, self.turn);
-        let mut moments = Moments::default();
-        for (_, x, y) in pairs {
-            moments.add(if self.turn.is_some() { 0.0 } else { *x }, first + shortest(y - x - first, self.turn));
+    fn pairs(&self, raw: &[Option<f64>], target: &[Option<f64>]) -> Vec<Pair> {
+        let mut pairs: Vec<Pair> = Vec::new();
+        for (row, (raw, target)) in raw.iter().zip(target).enumerate() {
+            let Some((raw, target)) = raw.zip(*target) else { continue };
+            // Angles that are off by half a turn would average to nothing.
+            let first = pairs.first().map_or(0.0, |first| first.correction);
+            pairs.push(Pair { row, raw, correction: first + shortest(target - raw - first, self.turn) });
         }
-        let range = self.turn.is_none().then(|| ends(pairs.iter().map(|pair| pair.1)));
-        Record { offset: moments.at(0.0), gain: 1.0 + moments.slope(), scatter: None, shared_sigma: None, range }
+        pairs
+    }
+
+    /// Fits one model, and finds its errors in a table of so many rows.
+    fn validated(&self, pairs: &[Pair], rows: usize, model: Model) -> Line {
+        let (early, late) = pairs.split_at(pairs.len() / 2);
+        let [record, of_early, of_late] = [pairs, early, late].map(|pairs| self.record(pairs, model));
+        let errors = |correct: &dyn Fn(&Pair) -> f64| {
+            let mut errors = vec![None; rows];
+            for pair in pairs {
+                errors[pair.row] = Some(shortest(correct(pair) - pair.raw - pair.correction, self.turn));
+            }
+            errors
+        };
+        let validated = errors(&|pair| if pair.row < late[0].row { of_late } else { of_early }.correct(pair.raw));
+        let raw = errors(&|pair| pair.raw);
+        let residual = errors(&|pair| record.correct(pair.raw));
+        let errors = Errors { raw: rms(&raw).unwrap_or(0.0), corrected: rms(&validated).unwrap_or(0.0) };
+        Line { record, model, outliers: 0, errors, raw, residual, validated }
+    }
+
+    fn record(&self, pairs: &[Pair], model: Model) -> Record {
+        let line = moments(pairs.iter().map(|pair| (pair.raw, pair.correction)));
+        let (offset, gain) = match model {
+            Model::Unchanged => (0.0, 1.0),
+            Model::Offset => (line.means().1, 1.0),
+            Model::Gain => (line.at(0.0), 1.0 + line.slope()),
+        };
+        let range = self.turn.is_none().then(|| ends(pairs.iter().map(|pair| pair.raw)));
+        Record { offset, gain, scatter: None, shared_sigma: None, range }
     }
 
     /// The mean of the sensors that follow each other, at each time at which two of them have a value. It stays the same

@@ -2,11 +2,14 @@
 //!
 //! A record is a set of keys of a sensor's rule, so documents carry it and readings stay raw. [`fit`] makes records.
 //!
-//! Invariant: nothing here changes a record. The numbers here belong to edition 3, and checkpoints are verified with them.
+//! Invariant: nothing here changes a record. The numbers here belong to editions 3 and 4, and checkpoints are verified with them.
 
+pub mod date;
 pub mod fit;
+mod regression;
+pub(super) mod scale;
 
-use crate::fusion::params::SensorRule;
+use crate::fusion::params::{Edition, SensorRule};
 use crate::fusion::partial::{Member, NUMBER_MAX};
 use crate::fusion::units::Conversion;
 use crate::spelling::check_label;
@@ -25,6 +28,11 @@ pub struct Record {
     /// The least and the greatest raw value that it was made with.
     pub range: Option<[f64; 2]>,
 }
+
+/// The keys of a sensor's rule that are its record.
+pub const KEYS: [&str; 7] = ["offset", "gain", "scatter", "shared_sigma", "range", "date", "origin"];
+/// The `origin` of the record that corrects nothing, with which those of a replaced sensor end.
+pub const REPLACED: &str = "sensor replaced";
 
 /// A variance has doubled at this many widths of the range from its middle.
 const DOUBLES_AT: f64 = 0.8;
@@ -104,12 +112,14 @@ impl Record {
         self.range.is_some_and(|[low, high]| (raw - (low + high) / 2.0).abs() > DOUBLES_AT * (high - low))
     }
 
-    /// A member with corrected numbers.
-    pub(super) fn apply(&self, member: Member) -> Member {
+    /// A member with the corrected `value`, and the uncertainties of that.
+    pub(super) fn apply(&self, member: Member, value: Option<f64>, edition: Edition) -> Member {
+        let keeps_stated = self.scatter.is_some() && edition >= Edition::DATED_RECORDS;
         let scale = |sigma: f64| self.gain.abs() * sigma;
         let at_value = |sigma: f64| member.value.map_or(sigma, |raw| self.grown(sigma, raw));
         Member {
-            value: member.value.map(|raw| self.correct(raw)).filter(|value| value.is_finite()),
+            value,
+            stated_sigma: keeps_stated.then(|| member.sigma.map_or(0.0, scale).min(f64::MAX)),
             sigma: self.scatter.map(at_value).or(member.sigma.map(scale)).map(|sigma| sigma.min(f64::MAX)),
             step: member.step.map(|step| scale(step).min(f64::MAX)),
             shared_sigma: self.shared_sigma.map(|sigma| at_value(sigma).min(f64::MAX)),

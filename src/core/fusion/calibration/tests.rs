@@ -1,6 +1,6 @@
-use super::fit::{Fit, Table, Unfit, fit};
+use super::fit::{Fit, Model, Table, Unfit, fit};
 use super::*;
-use crate::fusion::estimate::Estimate;
+use crate::fusion::estimate::{Estimate, Status};
 use crate::fusion::groups::Groups;
 use crate::fusion::params::{FusionParams, GroupRule, Rules};
 use crate::id::{Channel, NodeId, RegionId};
@@ -31,13 +31,13 @@ fn a_record_corrects_the_value_and_hides_no_other_rule() {
         sensors: "**".into(),
         sigma: Some(2.0),
         max: Some(15.0),
-        offset: Some(9.0),
+        offset: Some(3.0),
         ..SensorRule::default()
     };
     let found = alone(vec![record.clone(), general.clone()], 10.0);
     assert_eq!((found.value, found.sigma), (Some(19.0), Some(5.0)), "twice its sigma, and that of the group");
     assert_eq!(alone(vec![record.clone(), general.clone()], 16.0).rejected[0].reason, "range");
-    assert_eq!(alone(vec![general, record], 10.0).value, Some(19.0), "the first record counts");
+    assert_eq!(alone(vec![general, record], 10.0).value, Some(13.0), "the first record counts");
 }
 
 #[test]
@@ -66,7 +66,7 @@ fn column(seed: u64, of: impl Fn(f64) -> f64) -> Vec<Option<f64>> {
 }
 
 fn against(sensors: &[Vec<Option<f64>>], reference: Option<&[Option<f64>]>) -> Fit {
-    fit(&Table { sensors, records: &[], reference, turn: None })
+    fit(&Table { sensors, records: &[], reference, turn: None, unit: None })
 }
 
 fn corrects(found: &Fit, sensor: usize, raw: f64, to: f64) -> bool {
@@ -86,7 +86,7 @@ fn a_reference_gives_offset_and_gain_and_sensors_that_cannot_be_fitted_are_named
 
 #[test]
 fn the_error_is_that_of_each_half_with_the_fit_of_the_other() {
-    let mut moved = column(1, |x| x);
+    let mut moved = column(1, |x| x + 3.0);
     moved[48..].iter_mut().flatten().for_each(|value| *value += 1.0);
     let record = against(&[moved], Some(&column(9, |x| x))).sensors[0].unwrap().record;
     assert!((record.shared_sigma.unwrap() - 1.0).abs() < 0.02, "the fit of all is only 0.5 off: {record:?}");
@@ -106,7 +106,7 @@ fn against_the_peers_the_level_stays_also_when_one_is_missing_for_a_time() {
 fn renewing_against_the_peers_keeps_the_level_of_their_records() {
     let record = Some(Record { offset: -2.0, shared_sigma: Some(0.3), ..PLAIN });
     let sensors = [column(1, |x| x + 5.0), column(2, |x| x + 2.0), column(3, |x| x + 2.0)];
-    let found = fit(&Table { sensors: &sensors, records: &[record; 3], reference: None, turn: None });
+    let found = fit(&Table { sensors: &sensors, records: &[record; 3], reference: None, turn: None, unit: None });
     assert!(corrects(&found, 0, 25.0, 20.0) && corrects(&found, 1, 22.0, 20.0), "{found:?}");
     assert_eq!(found.sensors[0].unwrap().record.shared_sigma, Some(0.3));
 }
@@ -115,7 +115,106 @@ fn renewing_against_the_peers_keeps_the_level_of_their_records() {
 fn a_vane_gets_an_offset_across_north() {
     let vane = |seed: u64, offset: f64| column(seed, |x| (10.0 * (x - 20.0) + offset).rem_euclid(360.0));
     let (sensors, reference) = ([vane(1, -15.0), vane(2, 180.0)], vane(9, 0.0));
-    let found = fit(&Table { sensors: &sensors, records: &[], reference: Some(&reference), turn: Some(360.0) });
+    let found =
+        fit(&Table { sensors: &sensors, records: &[], reference: Some(&reference), turn: Some(360.0), unit: None });
     assert!(corrects(&found, 0, 100.0, 115.0), "{found:?}");
     assert!((found.sensors[1].unwrap().record.offset.abs() - 180.0).abs() < 0.02, "{found:?}");
+}
+
+#[test]
+fn a_steady_room_gives_no_gain() {
+    for seed in 0..20 {
+        let mut rng = Rng::new(seed);
+        let reference = column(9, |x| 21.0 + (x - 20.0) * 0.04);
+        let sensors = [-0.3, 0.1, 0.4].map(|error| {
+            let read = |truth: &Option<f64>| Some((((*truth)? + error + 0.2 * rng.unit()) * 10.0).round() / 10.0);
+            reference.iter().map(read).collect::<Vec<_>>()
+        });
+        for found in [against(&sensors, Some(&reference)), against(&sensors, None)] {
+            assert!(found.sensors.iter().all(|fitted| fitted.unwrap().record.gain == 1.0), "{seed}: {found:?}");
+        }
+    }
+}
+
+#[test]
+fn hours_in_which_a_sensor_was_still_cold_are_left_out() {
+    let mut sensors = [column(1, |x| x + 0.5), column(2, |x| x - 0.5), column(3, |x| x)];
+    sensors[0][..4].fill(Some(5.0));
+    let found = against(&sensors, Some(&column(9, |x| x)));
+    assert!(corrects(&found, 0, -17.5, -18.0) && found.sensors[0].unwrap().outliers == 4, "{found:?}");
+    let records = against(&sensors, None).sensors.into_iter().map(|fitted| fitted.unwrap().record);
+    let corrected: Vec<f64> = records.zip([0.5, -0.5, 0.0]).map(|(record, raw)| record.correct(raw)).collect();
+    assert!(corrected.iter().all(|value| (value - corrected[2]).abs() < 0.02 && value.abs() < 0.3), "{corrected:?}");
+}
+
+#[test]
+fn a_correction_that_is_worse_than_none_is_not_made() {
+    let mut unsteady = column(1, |x| x - 0.2);
+    unsteady[48..].iter_mut().flatten().for_each(|value| *value += 0.6);
+    let fitted = against(&[unsteady], Some(&column(9, |x| x))).sensors[0].unwrap();
+    assert_eq!((fitted.model, fitted.record.correct(20.0)), (Model::Unchanged, 20.0));
+}
+
+/// The value of `a/temp` on a day of 1970, corrected by these rules as a checkpoint carries them.
+fn calibrated(sensors: &[SensorRule], raw: f64, unit: &str, day: u64) -> Option<f64> {
+    let stored = serde_json::to_string(rules(sensors.to_vec()).unwrap().params()).unwrap();
+    let rules = Rules::new(serde_json::from_str(&stored).unwrap()).unwrap();
+    let reading = Reading { unit: Some(unit.into()), ..Reading::new(raw, Wall::from_millis((day - 1) * 86_400_000)) };
+    rules.calibrated(
+        &RegionId::new("eu").unwrap(),
+        &NodeId::new("gw").unwrap(),
+        &Channel::new("a/temp").unwrap(),
+        &reading,
+    )
+}
+
+#[test]
+fn a_record_holds_from_its_date_on_in_whichever_order_they_are_written() {
+    let from = |date: &str, offset: f64| SensorRule {
+        date: Some(date.into()),
+        ..Record { offset, ..PLAIN }.to_rule("a/temp".into())
+    };
+    let mut records = [from("1970-01-10", 1.0), from("1970-01-20", 2.0)];
+    for _ in 0..2 {
+        assert_eq!(
+            [9, 10, 19, 20].map(|day| calibrated(&records, 5.0, "°C", day)),
+            [None, Some(6.0), Some(6.0), Some(7.0)]
+        );
+        records.reverse();
+    }
+    assert_eq!(calibrated(&[from("last spring", 1.0)], 5.0, "°C", 1), Some(6.0));
+}
+
+#[test]
+fn a_corrected_value_stays_within_the_scale() {
+    let offset = |offset: f64| Record { offset, ..PLAIN }.to_rule("a/temp".into());
+    assert_eq!(calibrated(&[offset(12.0)], 97.0, "%", 1), Some(100.0));
+    assert_eq!(calibrated(&[offset(-4.0)], 0.3, "µg/m³", 1), Some(0.0));
+    assert_eq!(calibrated(&[offset(-4.0)], 1.0, "°C", 1), Some(-3.0));
+    assert_eq!(calibrated(&[offset(20.0)], 350.0, "°", 1), Some(10.0));
+    assert_eq!(calibrated(&[SensorRule { min: Some(0.0), ..offset(-4.0) }], 1.0, "NTU", 1), Some(0.0));
+    let counts = SensorRule { gain: Some(0.125), min: Some(400.0), ..offset(0.0) };
+    assert_eq!(calibrated(&[counts], 800.0, "L", 1), Some(100.0), "its minimum is one of raw counts");
+}
+
+#[test]
+fn sensors_that_were_calibrated_side_by_side_agree_in_a_room_as_they_do_without_records() {
+    let fused = |values: &[f64], sigma: Option<f64>| {
+        let mut groups =
+            Groups::new(rules(vec![Record { scatter: Some(0.06), ..PLAIN }.to_rule("**".into())]).unwrap());
+        let (region, node, now) = (RegionId::new("eu").unwrap(), NodeId::new("gw").unwrap(), Wall::from_millis(1));
+        for (i, value) in values.iter().enumerate() {
+            let reading = Reading { unit: Some("°C".into()), sigma, ..Reading::new(*value, now) };
+            groups.put(&region, &node, &Channel::new(&format!("{i}/temp")).unwrap(), &reading);
+        }
+        let estimate = groups.estimate(&groups.subjects().pop().unwrap().0, Some(&region), now);
+        (estimate.status, estimate.used as usize)
+    };
+    for sigma in [None, Some(0.3)] {
+        for room in [&[20.6, 21.7][..], &[20.6, 21.1, 21.7], &[21.0, 21.02, 21.6], &[20.5, 20.8, 21.0, 21.3, 21.6]] {
+            assert_eq!(fused(room, sigma), (Status::Ok, room.len()), "{room:?}");
+        }
+        assert_eq!(fused(&[20.6, 21.1, 30.0], sigma), (Status::Ok, 2));
+        assert_eq!(fused(&[20.6, 30.0], sigma).0, Status::Inconsistent);
+    }
 }

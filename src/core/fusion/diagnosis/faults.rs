@@ -2,6 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::fusion::diagnosis::MEMORY;
+use crate::reading::is_statistical_mark;
 use crate::time::Wall;
 
 /// A kind of fault.
@@ -29,6 +31,11 @@ impl Fault {
     pub const ALL: [Self; 7] =
         [Self::Range, Self::Stuck, Self::Spike, Self::Noise, Self::Drift, Self::Silent, Self::Battery];
 
+    /// Whether readings with this mark keep their value.
+    pub(super) fn is_statistical(self) -> bool {
+        is_statistical_mark(self.as_str())
+    }
+
     /// The word used in JSON, in notes and on the screen.
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -47,8 +54,6 @@ impl Fault {
 pub const CONDEMNED: f64 = 0.5;
 /// Below this score it stands no more.
 pub const ABSOLVED: f64 = 0.1;
-/// Readings after which a score has moved most of the way to its evidence.
-const MEMORY: f64 = 8.0;
 
 /// The score of each kind of fault, between 0 and 1, and since when it stands.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
@@ -66,12 +71,12 @@ impl Scores {
         f64::from(self.scores[fault as usize])
     }
 
-    /// The fault that stands, with its score and since when; the one with the highest score if there are several. A
-    /// stuck sensor is away from its peers too, which is no second fault.
-    pub fn standing(&self) -> Option<(Fault, f64, Wall)> {
-        let is_told = |fault: &Fault| self.stands(*fault) && !(*fault == Fault::Drift && self.stands(Fault::Stuck));
-        let stands = Fault::ALL.into_iter().filter(is_told);
-        stands.map(|fault| (fault, self.of(fault), self.since[fault as usize])).max_by(|a, b| a.1.total_cmp(&b.1))
+    /// The wanted fault that stands, with its score and since when. A statistical mark never hides another fault.
+    pub fn standing(&self, is_wanted: impl Fn(Fault) -> bool) -> Option<(Fault, f64, Wall)> {
+        let stands = Fault::ALL.into_iter().filter(|fault| self.stands(*fault) && is_wanted(*fault));
+        let fault = stands
+            .max_by(|a, b| b.is_statistical().cmp(&a.is_statistical()).then(self.of(*a).total_cmp(&self.of(*b))))?;
+        Some((fault, self.of(fault), self.since[fault as usize]))
     }
 
     /// Whether a fault stands.
@@ -82,7 +87,7 @@ impl Scores {
     /// Moves a score towards 1 or 0.
     pub fn weigh(&mut self, fault: Fault, evidence: bool, at: Wall) {
         let score = self.of(fault);
-        self.set(fault, score + (f64::from(u8::from(evidence)) - score) / MEMORY, at);
+        self.set(fault, score + (f64::from(u8::from(evidence)) - score) / f64::from(MEMORY), at);
     }
 
     /// Sets a score.

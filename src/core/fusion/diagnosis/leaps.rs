@@ -4,11 +4,8 @@
 //! stays. Neither is a fault: only leaps that last for a reading or two are.
 
 use crate::fusion::diagnosis::pace::Passed;
+use crate::fusion::diagnosis::{CONFIRMED, RECENT};
 
-/// So many readings at a new place make it a level, and no spike.
-const STAYS: u8 = 3;
-/// Leaps over which it is learned whether they last.
-const MEMORY: f32 = 4.0;
 /// After a silence of so many usual times between readings, any value may follow.
 const LONG_SILENCE: f64 = 20.0;
 
@@ -45,7 +42,7 @@ pub enum Step {
 impl Leaps {
     /// Of a sensor that has just spoken for the first time.
     pub fn new(value: f64) -> Self {
-        Self { level: value, slope: 0.0, other: value, doubted: value, doubts: 0, stayed: STAYS, spikes: 0.6 }
+        Self { level: value, slope: 0.0, other: value, doubted: value, doubts: 0, stayed: CONFIRMED, spikes: 0.6 }
     }
 
     /// The last value that was believed.
@@ -66,7 +63,7 @@ impl Leaps {
     /// Takes the value that is doubted for a new level.
     pub fn believe(&mut self) {
         if self.doubts > 0 {
-            *self = Self { level: self.doubted, other: self.level, slope: 0.0, doubts: 0, stayed: STAYS, ..*self };
+            *self = Self { level: self.doubted, other: self.level, slope: 0.0, doubts: 0, stayed: CONFIRMED, ..*self };
         }
     }
 
@@ -93,37 +90,37 @@ impl Leaps {
         let known = near(value, self.other) && self.other != self.level;
         let again = self.doubts > 0 && foretold(self.doubted, self.doubted - self.level);
         // A sensor whose leaps are mostly over at once is not believed when it leaps again, even to a known place.
-        let known_well = known && (self.spikes < 0.5 || self.stayed < STAYS);
-        let believed = again || known_well || self.doubts + 1 >= STAYS;
+        let known_well = known && (self.spikes < 0.5 || self.stayed < CONFIRMED);
+        let believed = again || known_well || self.doubts + 1 >= CONFIRMED;
         if !believed {
             self.doubts += 1;
             self.doubted = value;
             return (Step::Doubted, 0);
         }
         // Back from a place where it was for a reading or two only.
-        let back = if known && self.stayed < STAYS { self.stayed } else { 0 };
+        let back = if known && self.stayed < CONFIRMED { self.stayed } else { 0 };
         if back > 0 {
             self.learn(true);
         }
         self.other = self.level;
         self.slope = if again { value - self.doubted } else { 0.0 };
         self.level = value;
-        self.stayed = if back > 0 { STAYS } else { 1 + self.doubts };
+        self.stayed = if back > 0 { CONFIRMED } else { 1 + self.doubts };
         self.doubts = 0;
         (Step::Switched, back)
     }
 
     /// A reading more at the same level.
     fn stay(&mut self) {
-        if self.stayed < STAYS {
+        if self.stayed < CONFIRMED {
             self.stayed += 1;
-            if self.stayed == STAYS {
+            if self.stayed == CONFIRMED {
                 self.learn(false);
             }
         }
     }
 
     fn learn(&mut self, spike: bool) {
-        self.spikes += (if spike { 1.0 } else { 0.0 } - self.spikes) / MEMORY;
+        self.spikes += (if spike { 1.0 } else { 0.0 } - self.spikes) / RECENT;
     }
 }

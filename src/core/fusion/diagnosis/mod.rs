@@ -2,13 +2,12 @@
 //!
 //! Reading order: [`faults`] the kinds of faults and how sure they are; [`nature`] what a quantity can do, [`impossible`]
 //! which values it cannot have; then one file for each thing that is learned of a sensor: [`pace`] how often it speaks,
-//! [`leaps`], [`scatter`], [`runs`], [`baseline`] and [`distance`]; [`peers`] what it is compared with; [`words`] why.
+//! [`leaps`], [`scatter`], [`runs`] and [`baseline`]; [`peers`] what it is compared with; [`words`] why.
 //!
 //! Invariant: being far from the peers is no fault, and neither is anything that a healthy sensor does every day. What
 //! is judged is how a sensor differs from what it was.
 
 mod baseline;
-mod distance;
 mod faults;
 mod impossible;
 mod leaps;
@@ -24,7 +23,7 @@ mod words;
 use serde::{Deserialize, Serialize};
 
 use crate::fusion::circle::shortest;
-use crate::fusion::diagnosis::distance::{AVERAGES, Apart, Distance, Gauge};
+use crate::fusion::diagnosis::baseline::{AVERAGES, SIGMAS, Tolerance, Tracker};
 use crate::fusion::diagnosis::faults::Scores;
 use crate::fusion::diagnosis::leaps::{Leaps, Step};
 use crate::fusion::diagnosis::nature::Nature;
@@ -37,6 +36,8 @@ use crate::fusion::kind::Kind;
 use crate::fusion::units::Conversion;
 use crate::time::Wall;
 
+#[doc(hidden)]
+pub use crate::fusion::diagnosis::baseline::Baseline;
 pub use crate::fusion::diagnosis::faults::{ABSOLVED, CONDEMNED, Fault};
 #[doc(hidden)]
 pub use crate::fusion::diagnosis::peers::{Comparison, Levels};
@@ -113,21 +114,23 @@ pub struct Verdict {
 }
 
 /// Before this many readings nothing is usual.
-const WARM: u32 = 20;
+const WARM: u8 = 20;
+/// Readings over which the present noise, and the share of leaps that are spikes, are averaged.
+const RECENT: f32 = 4.0;
+/// Readings over which the score of a fault, and the time between two readings, are averaged.
+const MEMORY: f32 = 8.0;
+/// What has happened so often is no chance: readings at a new level, a difference, readings that are older than the last.
+const CONFIRMED: u8 = 3;
 /// A leap is farther than so many times the usual noise, ...
 const LEAP_NOISE: f64 = 10.0;
-/// ... so many times what the sensor claims, ...
+/// ... and so many times what the sensor claims.
 const LEAP_CLAIMED: f64 = 5.0;
-/// ... and so many of its steps.
-const LEAP_STEPS: f64 = 3.0;
 /// A spike moves its score by this part of the way to 1. Three in a short time are a fault, or one in seven readings.
 const SPIKE_COUNTS: f64 = 0.25;
 /// A reading without a spike takes this part of the score away.
 const SPIKE_FORGOTTEN: f64 = 1.0 / 24.0;
 /// Leaps that follow each other within so many readings are noise too.
 const LEAPS_APART: u8 = 1;
-/// A sensor that follows its peers is stuck if it holds a value at so many times its usual scatter from them.
-const STUCK_SCATTERS: f64 = 3.0;
 
 /// What one sensor has been like, in 640 bytes at most.
 #[derive(Clone, Debug)]
@@ -150,8 +153,11 @@ pub struct Diagnosis {
     leaps: Leaps,
     scatter: Scatter,
     runs: Runs,
-    distance: Distance,
-    /// What the distance was learned on: see [`Comparison::basis`].
+    /// As of the last comparison.
+    baseline: Option<Baseline>,
+    /// Learns it from the `peers` of [`Diagnosis::observe`]. In a gateway [`Levels`] does that.
+    tracker: Option<Box<Tracker>>,
+    /// What the baseline was learned on: see [`Comparison::basis`].
     basis: u64,
     scores: Scores,
 }
@@ -166,7 +172,7 @@ pub struct Learned {
     steps: Steps,
     scatter: Scatter,
     runs: Runs,
-    distance: Distance,
+    baseline: Option<Baseline>,
     basis: u64,
     scores: Scores,
 }
@@ -190,7 +196,8 @@ impl Diagnosis {
             leaps: Leaps::new(value),
             scatter: Scatter::new(value),
             runs: Runs::new(arrived),
-            distance: Distance::new(arrived),
+            baseline: None,
+            tracker: None,
             basis: 0,
             scores: Scores::default(),
         }
@@ -199,19 +206,19 @@ impl Diagnosis {
     /// Of a sensor that is about to say its first word after a restart. In another unit it begins anew.
     #[doc(hidden)]
     pub fn resume(heard: &Observation<'_>, learned: Learned) -> Self {
-        let Learned { unit, last, ends: [least, greatest], steps, scatter, runs, distance, basis, mut scores } =
+        let Learned { unit, last, ends: [least, greatest], steps, scatter, runs, baseline, basis, mut scores } =
             learned;
         if heard.unit != unit.as_deref() && !is_same_unit(heard.unit, unit.as_deref()) {
             return Self::new(heard);
         }
         scores.set(Fault::Silent, 0.0, heard.arrived);
-        Self { last, least, greatest, steps, scatter, runs, distance, basis, scores, ..Self::new(heard) }
+        Self { last, least, greatest, steps, scatter, runs, baseline, basis, scores, ..Self::new(heard) }
     }
 
     /// What it has learned; nothing if a few readings would teach that again.
     #[doc(hidden)]
     pub fn learned(&self) -> Option<Learned> {
-        let Self { last, least, greatest, steps, scatter, runs, distance, basis, scores, .. } = *self;
+        let Self { last, least, greatest, steps, scatter, runs, baseline, basis, scores, .. } = *self;
         let (unit, ends) = (self.unit.clone(), [least, greatest]);
         (basis != 0 || self.lasting_fault().is_some()).then_some(Learned {
             unit,
@@ -220,7 +227,7 @@ impl Diagnosis {
             steps,
             scatter,
             runs,
-            distance,
+            baseline,
             basis,
             scores,
         })
@@ -236,15 +243,18 @@ impl Diagnosis {
     /// which for a slow sensor is a whole interval earlier.
     #[doc(hidden)]
     pub fn compare(&mut self, comparison: &Comparison, limits: &Limits) {
-        if std::mem::replace(&mut self.basis, comparison.basis) != comparison.basis {
-            self.distance = Distance::new(self.heard);
+        // One peer does not prove that a set point or a full battery should move.
+        let may_be_constant = comparison.group.1 == 2 && self.nature == Nature::Steady && !self.steps.has_varied();
+        if std::mem::replace(&mut self.basis, comparison.basis) != comparison.basis || may_be_constant {
             self.runs.forget_peers();
-            self.scores.set(Fault::Drift, 0.0, self.heard);
         }
-        self.learn_beside(comparison.value, comparison.peers, limits);
-        if comparison.is_reference {
-            self.scores.set(Fault::Drift, 0.0, self.heard);
-        }
+        self.learn_beside(comparison.value, comparison.peers, comparison.baseline, limits);
+    }
+
+    /// Its baseline, once it has been compared with peers.
+    #[doc(hidden)]
+    pub fn baseline(&self) -> Option<Baseline> {
+        self.baseline
     }
 
     /// By how much the last reading leapt, if it is doubted as a spike.
@@ -264,7 +274,7 @@ impl Diagnosis {
     pub fn share_leap(&mut self) -> Option<Verdict> {
         self.leaps.believe();
         self.scatter.leap(self.leaps.level());
-        self.standing().filter(|verdict| verdict.fault != Fault::Silent)
+        self.mark()
     }
 
     /// Judges a reading: its own fault if it has one, or else the fault of the sensor that stands. A sensor that speaks
@@ -283,13 +293,18 @@ impl Diagnosis {
             None => self.learn(heard, limits, peers).map(|reason| (Fault::Spike, reason)),
         };
         self.scores.weigh(Fault::Range, matches!(own, Some((Fault::Range, _))), heard.arrived);
-        match own {
-            Some((fault, reason)) => {
-                let why = Words(reason, heard.unit).to_string();
-                Some(Verdict { fault, score: self.scores.of(fault), since: heard.arrived, why })
-            }
-            None => self.standing().filter(|verdict| verdict.fault != Fault::Silent),
+        let mark = self.mark();
+        let Some((fault, reason)) = own else { return mark };
+        if fault.is_statistical() && mark.as_ref().is_some_and(|mark| !mark.fault.is_statistical()) {
+            return mark;
         }
+        let why = Words(reason, heard.unit).to_string();
+        Some(Verdict { fault, score: self.scores.of(fault), since: heard.arrived, why })
+    }
+
+    /// The fault that stands and marks the readings: any but silence.
+    fn mark(&self) -> Option<Verdict> {
+        self.verdict(|fault| fault != Fault::Silent)
     }
 
     /// Looks whether the sensor has fallen silent.
@@ -305,9 +320,13 @@ impl Diagnosis {
         self.scores.weigh(Fault::Battery, low, at);
     }
 
-    /// The fault that stands, the one with the highest score if there are several.
+    /// The fault that stands, of several the surest one that makes readings invalid, or else the surest.
     pub fn standing(&self) -> Option<Verdict> {
-        let (fault, score, since) = self.scores.standing()?;
+        self.verdict(|_| true)
+    }
+
+    fn verdict(&self, is_wanted: impl Fn(Fault) -> bool) -> Option<Verdict> {
+        let (fault, score, since) = self.scores.standing(is_wanted)?;
         Some(Verdict { fault, score, since, why: Words(self.reason(fault), self.unit.as_deref()).to_string() })
     }
 
@@ -355,7 +374,8 @@ impl Diagnosis {
         (self.least, self.greatest) = (self.least.min(value as f32), self.greatest.max(value as f32));
         // What was kept back does not compare with what the peers say now.
         if let Some(peers) = peers.filter(|_| passed.live) {
-            self.learn_beside(value, peers, limits);
+            let baseline = self.track(value, peers, limits);
+            self.learn_beside(value, peers, baseline, limits);
         }
         None
     }
@@ -391,37 +411,44 @@ impl Diagnosis {
         }
     }
 
+    /// Learns the baseline from peers that the caller has found.
+    fn track(&mut self, value: f64, peers: Peers, limits: &Limits) -> Baseline {
+        let turn = self.nature.turn();
+        let tolerance = Tolerance {
+            sigma: self.claimed(limits),
+            step: self.steps.likely(self.last),
+            spread: limits.spread,
+            drift_after_ms: limits.drift_after_ms,
+            can_drift: self.nature.is_smooth(),
+            turn,
+        };
+        let tracker = self.tracker.get_or_insert_default();
+        if !self.runs.is_stuck {
+            tracker.next(self.heard, shortest(value - peers.value, turn), peers, &tolerance);
+        }
+        tracker.baseline(turn)
+    }
+
     /// What the peers tell: stuck and drift.
-    fn learn_beside(&mut self, value: f64, peers: Peers, limits: &Limits) {
+    fn learn_beside(&mut self, value: f64, peers: Peers, baseline: Baseline, limits: &Limits) {
         if matches!(self.nature, Nature::Leaps { .. }) {
             return;
         }
-        let (at, turn, step) = (self.heard, self.nature.turn(), self.steps.likely(self.last));
-        let distance = shortest(value - peers.value, turn);
+        let turn = self.nature.turn();
+        let step = self.steps.likely(self.last);
+        self.baseline = Some(baseline);
         self.runs.beside(peers.value, turn);
-        // The distance of an angle does not depend on where it points.
-        let level = Peers { value: if turn.is_some() { 0.0 } else { peers.value }, ..peers };
-        if let Some(scatter) = self.distance.baseline().following(level.value, turn) {
-            let off = (distance - self.distance.baseline().expected(level.value)).abs();
+        if let Some(scatter) = baseline.following {
+            let off = shortest(value - peers.value - baseline.offset, turn).abs();
             let stated = limits.sigma.unwrap_or(0.0) + limits.spread;
-            let enough = (STUCK_SCATTERS * scatter).max(2.0 * stated) + 1.5 * step;
+            let enough = (SIGMAS * scatter.max(peers.sigma)).max(2.0 * stated) + 1.5 * step;
             self.runs.was_away |= off > enough && self.runs.moved().abs() > enough / 2.0;
         }
         self.runs.is_stuck |= self.is_stuck(peers, step, limits);
         if self.runs.is_stuck {
-            return self.scores.set(Fault::Stuck, 1.0, at);
+            self.scores.set(Fault::Stuck, 1.0, self.heard);
         }
-        let sigma = self.claimed(limits).max(self.scatter.usual().unwrap_or(0.0)).max(step / 2.0);
-        let gauge = Gauge {
-            sigma,
-            is_claimed: self.claimed(limits) > 0.0,
-            spread: limits.spread,
-            drift_after_ms: limits.drift_after_ms,
-        };
-        self.distance.next(at, distance, level, &gauge);
-        // Wind and light differ with the direction that they come from, for days.
-        let drifts = self.nature.is_smooth() && self.distance.state().0 != Apart::Usual;
-        self.scores.set(Fault::Drift, f64::from(drifts), at);
+        self.scores.set(Fault::Drift, f64::from(baseline.drifts_since.is_some()), self.heard);
     }
 
     /// Leaps and noise. Whether the value is doubted.
@@ -429,9 +456,9 @@ impl Diagnosis {
         let step = self.steps.likely(value);
         let smallest = self.nature.smallest_leap(value).max(LEAP_CLAIMED * claimed);
         let usual = match (self.scatter.usual(), smallest > 0.0) {
-            _ if self.seen <= WARM => f64::INFINITY,
+            _ if self.seen <= u32::from(WARM) => f64::INFINITY,
             (None, false) => f64::INFINITY,
-            (noise, _) => (LEAP_NOISE * noise.unwrap_or(0.0)).max(smallest).max(LEAP_STEPS * step),
+            (noise, _) => (LEAP_NOISE * noise.unwrap_or(0.0)).max(smallest).max(SIGMAS * step),
         };
         let (leap, spikes) = self.leaps.next(value, usual, passed);
         if leap != Step::Doubted {
@@ -463,16 +490,17 @@ impl Diagnosis {
                 |end: f64| (self.last - end).abs() * 100.0 <= max - min && (peers.value - end).abs() * 5.0 <= max - min;
             is_at(min) || is_at(max)
         });
-        let averages = self.heard.millis_after(self.runs.since()) as f64 * AVERAGES / limits.drift_after_ms as f64;
+        let averages =
+            self.heard.millis_after(self.runs.since()) as f64 * f64::from(AVERAGES) / limits.drift_after_ms as f64;
         let has_left = self.runs.was_away && averages >= 2.0 && self.runs.is_longer(2.0, 1.5);
         let sigma = self.claimed(limits).min(4.0 * peers.sigma).max(peers.sigma);
-        let mut enough = (3.0 * sigma).max(limits.spread) + 1.5 * step;
+        let mut enough = (SIGMAS * sigma).max(limits.spread) + 1.5 * step;
         if self.nature.ordinary_sigma().is_none() {
             // Nothing is known of the quantity, so a small part of its range is no movement.
             enough = enough.max(f64::from(self.greatest - self.least) / 10.0);
         }
         // A sheltered place may be calm or dark for all of a day.
-        let is_long = averages >= if self.nature.is_smooth() { 1.0 } else { 2.0 * AVERAGES };
+        let is_long = averages >= if self.nature.is_smooth() { 1.0 } else { f64::from(2 * AVERAGES) };
         let is_left_behind = is_long && self.runs.is_longer(12.0, 3.0) && self.runs.moved().abs() > enough;
         (has_left || is_left_behind) && !at_end
     }
@@ -486,11 +514,10 @@ impl Diagnosis {
             }
             Fault::Spike => Reason::OftenLeaps,
             Fault::Noise => Reason::Scatters { now: self.scatter.now(), usual: self.scatter.usual().unwrap_or(0.0) },
-            Fault::Drift => {
-                let (state, from) = self.distance.state();
-                let (distance, usual) = (self.distance.last(), self.distance.usual());
-                Reason::Apart { distance, usual, for_ms: since(from), grows: state == Apart::Grows }
-            }
+            Fault::Drift => self.baseline.map_or(Reason::LeftBaseline, |baseline| {
+                let Baseline { distance, offset, limit, drifts_since, .. } = baseline;
+                Reason::Apart { distance, offset, limit, for_ms: drifts_since.map_or(0.0, since) }
+            }),
             Fault::Silent => Reason::Silent { for_ms: self.looked.millis_after(self.heard).max(0) as f64 },
             Fault::Battery => Reason::BatteryLow,
         }

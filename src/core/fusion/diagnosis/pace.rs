@@ -1,16 +1,13 @@
 //! How much time passes between readings, although a sensor's clock may be wrong.
 
+use crate::fusion::diagnosis::{CONFIRMED, MEMORY};
 use crate::time::Wall;
 
 /// A sensor's clock may be this much ahead of the gateway's.
 const AHEAD_MAX_MS: i64 = 60_000;
 /// Older readings than this have not been kept back: the sensor's clock was never set.
 const OLD_MAX_MS: i64 = 366 * 86_400_000;
-/// After so many readings in a row that are older than the last, the sensor's clock was set back.
-const LATE_MAX: u8 = 3;
-/// Readings over which the usual time between two is learned.
-const MEMORY: f32 = 8.0;
-/// The same value again after less than this part of it is the same reading, sent more than once.
+/// The same value again after less than this part of the usual time between two is the same reading, sent more than once.
 const REPEATED: f32 = 0.125;
 
 /// When a sensor spoke last, and how often it does.
@@ -42,7 +39,7 @@ impl Pace {
     pub fn next(&mut self, time: Wall, arrived: Wall, same_value: bool) -> Option<Passed> {
         let time = possible(time, arrived);
         let measured = time.millis_after(self.time);
-        if measured < 0 && self.late < LATE_MAX {
+        if measured < 0 && self.late < CONFIRMED {
             self.late += 1;
             return None;
         }

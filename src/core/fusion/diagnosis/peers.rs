@@ -1,36 +1,33 @@
 //! What the peers of a sensor say: a level for each group that stays put when one of its sensors leaves or goes wrong.
 //!
 //! An estimate cannot serve for that. It moves with a faulty sensor until that is an outlier, and jumps by a part of a
-//! sensor's offset whenever one comes or goes. The level is the median of the values, each less its usual distance.
-//! These distances are used for finding faults only, and never in estimates.
+//! sensor's offset whenever one comes or goes. The level is the median of the values, each less the offset of its
+//! [`Baseline`]. These offsets are used for finding faults only, and never in estimates.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::fusion::calibration::Record;
 use crate::fusion::circle::shortest;
+use crate::fusion::diagnosis::baseline::{Baseline, Tolerance, Tracker};
+use crate::fusion::diagnosis::nature::Nature;
 use crate::fusion::diagnosis::{Fault, Peers};
 use crate::fusion::groups::{GroupKey, Groups};
-use crate::fusion::kind::{Kind, Measure};
+use crate::fusion::kind::Kind;
 use crate::fusion::moments::Moments;
 use crate::fusion::params::Rules;
 use crate::fusion::partial::{Member, Sensor};
-use crate::fusion::robust::median_of;
+use crate::fusion::robust::{MAD_TO_SIGMA, median_of};
 use crate::fusion::units::Conversion;
-use crate::id::RegionId;
+use crate::id::{Channel, NodeId, RegionId};
 use crate::time::Wall;
 
-/// Sensors that a group needs to judge one of them.
+/// Sensors that a group needs to tell which of them drifts.
 const SENSORS_MIN: usize = 3;
-/// Sensors that make the level of a large group.
-const SENSORS_MAX: usize = 32;
-/// Distances are learned this often in `drift_after`, ...
-const SAMPLES: u64 = 24;
-/// ... and for so many times `drift_after`.
-const LEARNED_FOR: u64 = 4;
+/// Sensors of other gateways that count in the level of a large group.
+const REMOTE_MAX: usize = 32;
 /// A level is dropped when its group has had too few values for this long: 90 days.
 const KEPT_MS: i64 = 90 * 86_400_000;
 
@@ -48,8 +45,8 @@ pub struct Comparison {
     pub group: (u64, usize),
     /// Changes with the group, its level's origin and the sensor's record: what was learned before holds no longer.
     pub basis: u64,
-    /// Whether it is a reference instrument. Its peers may drift together, so they cannot say that it does.
-    pub is_reference: bool,
+    /// Its baseline.
+    pub baseline: Baseline,
 }
 
 /// The levels of the groups that have sensors of one gateway.
@@ -63,19 +60,26 @@ struct Level {
     unit: Option<String>,
     /// Since when it is known.
     since: Wall,
-    /// When distances were last due to be learned.
+    /// When it was last computed.
     learned_at: Wall,
     /// By `NODE:CHANNEL`.
-    sensors: BTreeMap<String, Usual>,
+    sensors: BTreeMap<String, Tracked>,
 }
 
-/// A sensor's usual distance from the level.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-struct Usual {
+/// What is known of one sensor of a group.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+struct Tracked {
     /// Identifies the calibration record that it was learned with.
     record: u64,
-    /// Of the sensor's value and its distance.
-    line: Moments,
+    /// The time of the last reading that was taken.
+    time: Option<Wall>,
+    /// Whether that reading is from before a reset, and says nothing about the sensor as it is now.
+    is_reset: bool,
+    tracker: Tracker,
+    /// What earlier versions have stored in place of `tracker`, until the sensor's next reading.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    line: Option<Moments>,
 }
 
 /// A group at one moment.
@@ -84,9 +88,8 @@ struct Snapshot {
     unit: Option<String>,
     since: Wall,
     voters: BTreeMap<Sensor, Voter>,
-    peers: Peers,
-    /// How many of the voters are not marked.
-    sound: usize,
+    /// By the name of each own voter.
+    compared: BTreeMap<String, (Peers, Baseline)>,
 }
 
 /// A sensor with a fresh value.
@@ -97,13 +100,27 @@ struct Voter {
     record: u64,
     /// Offset and gain of that record.
     correction: (f64, f64),
-    is_marked: bool,
-    is_reference: bool,
-    device: Option<Arc<str>>,
+    mark: Option<Fault>,
+    tolerance: Tolerance,
+    /// Whether this gateway has it.
+    is_own: bool,
+    /// Whether another voter is the same device. That has one vote, and each gateway that hears it judges it.
+    is_copy: bool,
+}
+
+/// What the voters of a group have in common.
+struct Scope<'a> {
+    rules: &'a Rules,
+    region: &'a RegionId,
+    /// This gateway.
+    node: &'a NodeId,
+    nature: Nature,
+    drift_after_ms: u64,
+    at: Wall,
 }
 
 impl Levels {
-    /// Compares each sensor, in its unit, with its peers; nothing for one that has too few.
+    /// Compares each sensor of one gateway, in its unit, with its peers; nothing for one that has none.
     pub fn compare(
         &mut self,
         groups: &Groups,
@@ -115,16 +132,33 @@ impl Levels {
         let mut seen: BTreeMap<&GroupKey, Option<Snapshot>> = BTreeMap::new();
         let mut compare = |(sensor, unit): &(Sensor, Option<String>)| {
             let (key, region) = group_of(groups, sensor)?;
-            let look = || self.look(groups, (key, region), drift_after_ms, at);
-            seen.entry(key).or_insert_with(look).as_ref()?.compare(sensor, unit.as_deref())
+            let snapshot = || self.snapshot(groups, (key, region), sensor, drift_after_ms, at);
+            seen.entry(key).or_insert_with(snapshot).as_ref()?.compare(sensor, unit.as_deref())
         };
         sensors.iter().map(&mut compare).collect()
     }
 
-    fn look(
+    /// Drops the baseline of a sensor, which learns a new one from its next reading on.
+    pub fn reset(&mut self, node: &NodeId, channel: &Channel) {
+        let name = format!("{node}:{channel}");
+        for tracked in self.0.values_mut().filter_map(|level| level.sensors.get_mut(&name)) {
+            *tracked = Tracked { time: tracked.time, is_reset: true, ..Tracked::default() };
+        }
+    }
+
+    /// Drops what is known of a sensor that is gone.
+    pub fn remove(&mut self, node: &NodeId, channel: &Channel) {
+        let name = format!("{node}:{channel}");
+        for level in self.0.values_mut() {
+            level.sensors.remove(&name);
+        }
+    }
+
+    fn snapshot(
         &mut self,
         groups: &Groups,
         (key, region): (&GroupKey, &RegionId),
+        own: &Sensor,
         drift_after_ms: u64,
         at: Wall,
     ) -> Option<Snapshot> {
@@ -133,86 +167,118 @@ impl Levels {
         let new =
             || Level { unit: groups.unit_of(key, Some(region)), since: at, learned_at: at, sensors: BTreeMap::new() };
         let level = self.0.entry(name).or_insert_with(new);
-        let members = groups.members(key, region, level.unit.as_deref());
-        let voters: BTreeMap<Sensor, Voter> = members
-            .iter()
-            .filter_map(|member| Some((member.sensor.clone(), Voter::of(member, groups.rules(), region, at)?)))
-            .collect();
-        // A device that several gateways hear has one vote, and each of them judges it.
+        let nature = Nature::of(key.kind.unwrap_or_default(), own.channel.as_str(), level.unit.as_deref());
+        let scope = Scope { rules: groups.rules(), region, node: &own.node, nature, drift_after_ms, at };
         let mut devices = BTreeSet::new();
-        let all: Vec<&Voter> =
-            voters.values().filter(|voter| voter.device.as_ref().is_none_or(|device| devices.insert(device))).collect();
+        let mut voters = BTreeMap::new();
+        for member in groups.members(key, region, level.unit.as_deref()) {
+            let Some(voter) = Voter::of(&member, &scope) else { continue };
+            if level.sensors.get(&voter.name).is_some_and(|it| it.is_reset && it.time == Some(voter.time)) {
+                continue;
+            }
+            let is_copy = member.device.is_some_and(|device| !devices.insert(device));
+            voters.insert(member.sensor, Voter { is_copy, ..voter });
+        }
+        let all: Vec<&Voter> = voters.values().collect();
         let kind = key.kind.unwrap_or_else(|| Kind::by_values(all.iter().map(|voter| voter.value)));
-        if all.len() < SENSORS_MIN || kind == Kind::State {
+        if all.iter().filter(|voter| !voter.is_copy).count() < 2 || kind == Kind::State {
             return None;
         }
-        let turn = Measure::of(key.kind, level.unit.as_deref()).turn.filter(|_| key.kind == Some(Kind::Direction));
-        let peers = level.next(&all, turn, drift_after_ms, at)?;
-        let sound = all.iter().filter(|voter| !voter.is_marked).count();
-        Some(Snapshot { id, unit: level.unit.clone(), since: level.since, voters, peers, sound })
+        level.update_members(&all, &scope);
+        let compared = level.compare(&all, &scope)?;
+        Some(Snapshot { id, unit: level.unit.clone(), since: level.since, voters, compared })
     }
 }
 
 impl Level {
-    /// The level of these values, from which it learns.
-    fn next(&mut self, voters: &[&Voter], turn: Option<f64>, drift_after_ms: u64, at: Wall) -> Option<Peers> {
+    /// Drops the baselines that hold no longer, and migrates those of earlier versions.
+    fn update_members(&mut self, voters: &[&Voter], scope: &Scope<'_>) {
         for voter in voters {
-            if self.sensors.get(&voter.name).is_some_and(|usual| usual.record != voter.record) {
+            let Some(tracked) = self.sensors.get_mut(&voter.name) else { continue };
+            let drifts = voter.mark == Some(Fault::Drift);
+            if let Some(line) = tracked.line.take() {
+                tracked.tracker = Tracker::migrated(&line, drifts.then_some(scope.at));
+            }
+            // Its own gateway decides about a sensor. Once that accepts it again, its offset is learned anew here.
+            let has_left = !voter.is_own && (drifts || tracked.tracker.drifts());
+            if has_left || tracked.is_reset || tracked.record != voter.record {
                 self.sensors.remove(&voter.name);
             }
         }
-        let known: Vec<(&Voter, &Usual)> =
-            voters.iter().filter_map(|voter| Some((*voter, self.sensors.get(&voter.name)?))).collect();
-        // With fewer than two that are not marked, the marked ones vote too: else none could ever be found right again.
-        let is_enough = known.iter().filter(|(voter, _)| !voter.is_marked).count() >= 2;
-        let counted: Vec<_> = known.into_iter().filter(|(voter, _)| !voter.is_marked || !is_enough).collect();
-        let mut values: Vec<f64> = counted.iter().map(|(voter, usual)| voter.value - usual.offset()).collect();
-        let sigma = median_of(counted.iter().map(|(_, usual)| usual.line.scatter())).unwrap_or(0.0);
-        if values.is_empty() {
-            values = voters.iter().map(|voter| voter.value).collect();
-            (self.since, self.sensors) = (at, BTreeMap::new());
+        if self.remote(scope.node) >= REMOTE_MAX {
+            let present: BTreeSet<&str> = voters.iter().map(|voter| &*voter.name).collect();
+            self.sensors.retain(|name, _| is_of(name, scope.node) || present.contains(&**name));
         }
+    }
+
+    /// The number of baselines of other gateways' sensors.
+    fn remote(&self, own: &NodeId) -> usize {
+        self.sensors.keys().filter(|name| !is_of(name, own)).count()
+    }
+
+    /// The level of these values, and how much they scatter around it: usually, or now if that is more.
+    fn peers(&mut self, voters: &[&Voter], scope: &Scope<'_>) -> Option<Peers> {
+        let voting = || voters.iter().filter(|voter| !voter.is_copy);
+        let mut known: Vec<(&Voter, &Tracker)> =
+            voting().filter_map(|voter| Some((*voter, &self.sensors.get(&voter.name)?.tracker))).collect();
+        // If all are marked they vote nevertheless: else none could ever be found right again.
+        if known.iter().any(|(voter, _)| voter.mark.is_none()) {
+            known.retain(|(voter, _)| voter.mark.is_none());
+        }
+        let usual = median_of(known.iter().map(|(_, tracker)| tracker.scatter()));
+        let mut values: Vec<f64> = known.iter().map(|(voter, tracker)| voter.value - tracker.offset()).collect();
+        if values.is_empty() {
+            values = voting().map(|voter| voter.value).collect();
+            self.since = scope.at;
+            self.sensors.clear();
+        }
+        let turn = scope.nature.turn();
         let first = *values.first()?;
         let value = first + median_of(values.iter().map(|value| shortest(value - first, turn)))?;
-        let is_due = at.millis_after(self.learned_at).unsigned_abs() >= drift_after_ms / SAMPLES;
-        if is_due {
-            self.learned_at = at;
-        }
-        let present: BTreeSet<&str> = voters.iter().map(|voter| &*voter.name).collect();
-        let mut absent: Vec<String> = self.sensors.keys().filter(|name| !present.contains(&***name)).cloned().collect();
-        for voter in voters.iter().filter(|voter| !voter.is_marked) {
-            let Some(usual) = self.usual_of(voter, &mut absent) else { continue };
-            if usual.line.count() == 0 || is_due && u64::from(usual.line.count()) < LEARNED_FOR * SAMPLES {
-                let (x, before) = (if turn.is_some() { 0.0 } else { voter.value }, usual.offset());
-                usual.line.add(x, before + shortest(voter.value - value - before, turn));
-            }
-        }
-        Some(Peers { value, sigma })
+        // The distance of two is no scatter: one of them may be wrong.
+        let off = values.iter().map(|other| shortest(other - value, turn).abs());
+        let now = if values.len() >= SENSORS_MIN { MAD_TO_SIGMA * median_of(off)? } else { 0.0 };
+        Some(Peers { value, sigma: usual.map_or(0.0, |usual| usual.max(now)) })
     }
 
-    /// What is known of a voter, if there is room for it. One that is `absent` makes room.
-    fn usual_of(&mut self, voter: &Voter, absent: &mut Vec<String>) -> Option<&mut Usual> {
-        if !self.sensors.contains_key(&voter.name) {
-            if self.sensors.len() >= SENSORS_MAX {
-                self.sensors.remove(&absent.pop()?);
+    /// Gives each new reading to its sensor's tracker. Returns the peers and the baseline of each own sensor.
+    fn compare(&mut self, voters: &[&Voter], scope: &Scope<'_>) -> Option<BTreeMap<String, (Peers, Baseline)>> {
+        let peers = self.peers(voters, scope)?;
+        self.learned_at = scope.at;
+        let turn = scope.nature.turn();
+        let sound = voters.iter().filter(|voter| voter.mark.is_none() && !voter.is_copy).count();
+        let mut remote = self.remote(scope.node);
+        let mut compared = BTreeMap::new();
+        for voter in voters {
+            if !voter.is_own && !self.sensors.contains_key(&voter.name) {
+                if voter.mark.is_some() || remote >= REMOTE_MAX {
+                    continue;
+                }
+                remote += 1;
             }
-            self.sensors.insert(voter.name.clone(), Usual { record: voter.record, line: Moments::default() });
+            let new = || Tracked { record: voter.record, ..Tracked::default() };
+            let Tracked { time, tracker, .. } = self.sensors.entry(voter.name.clone()).or_insert_with(new);
+            let off = |tracker: &Tracker| shortest(voter.value - peers.value - tracker.offset(), turn);
+            if time.replace(voter.time) != Some(voter.time) && voter.mark != Some(Fault::Stuck) {
+                let can_drift = voter.tolerance.can_drift && (sound >= SENSORS_MIN || tracker.drifts());
+                let tolerance = Tolerance { can_drift, ..voter.tolerance };
+                tracker.next(scope.at, tracker.offset() + off(tracker), peers, &tolerance);
+            }
+            if voter.is_own {
+                // The level of two is halfway between them, and each is compared with the other.
+                let is_pair = sound == 2 && voter.mark.is_none();
+                let value = if is_pair { peers.value - off(tracker) } else { peers.value };
+                compared.insert(voter.name.clone(), (Peers { value, ..peers }, tracker.baseline(turn)));
+            }
         }
-        self.sensors.get_mut(&voter.name)
-    }
-}
-
-impl Usual {
-    /// The mean distance. The slope of the line only serves to tell its scatter.
-    fn offset(&self) -> f64 {
-        self.line.means().1
+        Some(compared)
     }
 }
 
 impl Snapshot {
     fn compare(&self, sensor: &Sensor, unit: Option<&str>) -> Option<Comparison> {
-        // Two cannot tell which of them is wrong.
-        let voter = self.voters.get(sensor).filter(|voter| voter.is_marked || self.sound >= SENSORS_MIN)?;
+        let voter = self.voters.get(sensor)?;
+        let (peers, baseline) = self.compared.get(&voter.name)?;
         let to_own = Conversion::between(self.unit.as_deref(), unit.unwrap_or_default()).ok()?;
         let basis = [self.id, self.since.as_millis(), voter.record].map(u64::to_le_bytes);
         let (offset, gain) = voter.correction;
@@ -220,45 +286,62 @@ impl Snapshot {
         Some(Comparison {
             value: raw(voter.value),
             time: voter.time,
-            peers: Peers { value: raw(self.peers.value), sigma: to_own.sigma(self.peers.sigma) / gain.abs() },
+            peers: Peers { value: raw(peers.value), sigma: to_own.sigma(peers.sigma) / gain.abs() },
             group: (self.id, self.voters.len()),
             basis: xxh3_64(basis.as_flattened()),
-            is_reference: voter.is_reference,
+            baseline: baseline.converted(raw),
         })
     }
 }
 
 impl Voter {
     /// Nothing for a member whose value is old or says nothing about the sensor's level.
-    fn of(member: &Member, rules: &Rules, region: &RegionId, at: Wall) -> Option<Self> {
-        let lasting = [Fault::Drift, Fault::Stuck, Fault::Noise, Fault::Battery].map(Fault::as_str);
-        let has_level = member.fault.as_deref().is_none_or(|fault| lasting.contains(&fault));
+    fn of(member: &Member, scope: &Scope<'_>) -> Option<Self> {
+        let Scope { rules, region, nature, drift_after_ms, at, .. } = *scope;
+        let lasting = [Fault::Drift, Fault::Stuck, Fault::Noise, Fault::Battery];
+        let mark = lasting.into_iter().find(|fault| member.fault.as_deref() == Some(fault.as_str()));
         let is_fresh = at.millis_after(member.time) <= member.ttl_ms.unwrap_or(rules.params().ttl_ms) as i64;
+        if !is_fresh || !member.is_sound() || mark.is_none() && member.fault.is_some() {
+            return None;
+        }
         let Sensor { node, channel } = &member.sensor;
-        let value = member.value.filter(|_| has_level && is_fresh && member.is_sound())?;
-        let rule = rules.calibration(region, node, channel);
+        let rule = rules.calibration(region, node, channel, member.time);
         let record = rule.map(|rule| (rule.offset, rule.gain, &rule.date));
         let text = |record| serde_json::to_vec(&record).expect("numbers and texts are JSON");
+        let sigma = member.own_sigma().or(nature.ordinary_sigma()).unwrap_or(0.0);
+        // The peers of a reference may drift together. Wind and light differ with their direction, for days.
+        let can_drift = !member.reference && nature.is_smooth();
+        let step = member.step.unwrap_or(0.0);
         Some(Self {
             name: format!("{node}:{channel}"),
-            value,
+            value: member.value?,
             time: member.time,
             record: record.map_or(0, |record| xxh3_64(&text(record))),
             correction: rule.map(Record::of).map_or((0.0, 1.0), |record| (record.offset, record.gain)),
-            is_marked: member.fault.is_some(),
-            is_reference: member.reference,
-            device: member.device.clone(),
+            mark,
+            tolerance: Tolerance { sigma, step, spread: member.spread, drift_after_ms, can_drift, turn: nature.turn() },
+            is_own: node == scope.node,
+            is_copy: false,
         })
     }
 }
 
-/// The group in which a sensor is judged. What a rule puts together belongs together more surely than what has the same name.
+/// Whether a sensor, `NODE:CHANNEL`, is of this gateway.
+fn is_of(name: &str, node: &NodeId) -> bool {
+    name.split(':').next() == Some(node.as_str())
+}
+
+/// The group in which a sensor is judged: a pair only if it has no larger one. What a rule puts together belongs together
+/// more surely than what has the same name.
 fn group_of<'a>(groups: &'a Groups, sensor: &Sensor) -> Option<&'a (GroupKey, RegionId)> {
-    groups.of(sensor).iter().rev().find(|(key, region)| {
-        let is_derived = key.rule.as_deref().is_some_and(|name| groups.rules().is_derived(name));
-        let has_mean = matches!(key.kind, None | Some(Kind::Amount | Kind::Direction));
-        has_mean && !is_derived && groups.len_of(key, Some(region)) >= SENSORS_MIN
-    })
+    let of_at_least = |size: usize| {
+        groups.of(sensor).iter().rev().find(|(key, region)| {
+            let is_derived = key.rule.as_deref().is_some_and(|name| groups.rules().is_derived(name));
+            let has_mean = matches!(key.kind, None | Some(Kind::Amount | Kind::Direction));
+            has_mean && !is_derived && groups.len_of(key, Some(region)) >= size
+        })
+    };
+    of_at_least(SENSORS_MIN).or_else(|| of_at_least(2))
 }
 
 fn name_of(key: &GroupKey) -> String {

@@ -3,10 +3,9 @@
 use serde::{Deserialize, Serialize};
 
 use crate::fusion::circle::shortest;
+use crate::fusion::diagnosis::CONFIRMED;
 use crate::time::Wall;
 
-/// A difference must have been seen so often before it is taken for the sensor's step.
-const STEP_SEEN: u8 = 3;
 /// After so many changes, a sensor without a step has shown that it has none.
 const CHANGES: u8 = 8;
 /// Runs over which it is forgotten how long they can get.
@@ -41,13 +40,18 @@ impl Steps {
 
     /// The step, once it is known.
     pub fn known(&self) -> Option<f64> {
-        (self.seen >= STEP_SEEN).then_some(self.smallest)
+        (self.seen >= CONFIRMED).then_some(self.smallest)
+    }
+
+    /// Whether the value has changed often enough to tell how the sensor moves.
+    pub fn has_varied(&self) -> bool {
+        self.seen >= CONFIRMED || self.changes >= CHANGES
     }
 
     /// At most so much the step is, as far as is known. While nothing is, the coarsest that fits `value`: 21.5 may come
     /// from a sensor of half degrees.
     pub fn likely(&self, value: f64) -> f64 {
-        if self.seen >= STEP_SEEN || self.changes >= CHANGES {
+        if self.has_varied() {
             return self.smallest;
         }
         let fits = |step: &&f64| value != 0.0 && (value / **step - (value / **step).round()).abs() < 1e-6;

@@ -2,18 +2,15 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::fusion::diagnosis::baseline::SIGMAS;
+use crate::fusion::diagnosis::{RECENT, WARM};
+
 /// Mean of |x''| of white noise of standard deviation 1: the root of 6 times the root of 2 over pi.
 pub const SECOND_DIFFERENCE: f64 = 1.954_410_047_6;
-/// Readings over which the noise of now is averaged.
-const MEMORY: f64 = 4.0;
 /// Readings over which the usual noise is learned.
 const USUAL_MEMORY: f64 = 200.0;
-/// Readings that differ before the usual noise is known.
-const WARM: u8 = 20;
-/// So many times the usual noise is a fault ...
+/// So many times the usual noise is a fault, if it is also beyond what the sensor claims.
 const NOISY: f64 = 6.0;
-/// ... if it is also so many times what the sensor claims.
-const NOISY_CLAIMED: f64 = 3.0;
 /// No single reading counts for more than this many times that.
 const CAP: f64 = 2.0;
 
@@ -51,14 +48,14 @@ impl Scatter {
     pub fn next(&mut self, value: f64, claimed: f64) -> bool {
         let rough = (value - 2.0 * self.recent[1] + self.recent[0]).abs() / SECOND_DIFFERENCE;
         self.recent = [self.recent[1], value];
-        let limit = self.usual().map(|usual| (NOISY * usual).max(NOISY_CLAIMED * claimed));
+        let limit = self.usual().map(|usual| (NOISY * usual).max(SIGMAS * claimed));
         let rough = limit.map_or(rough, |limit| rough.min(CAP * limit));
-        self.now += (rough - self.now) / MEMORY;
+        self.now += (rough - self.now) / f64::from(RECENT);
         let noisy = limit.is_some_and(|limit| self.now > limit);
         // A load that is off, or a dark room, teaches nothing about noise.
         if !noisy && rough > 0.0 {
             self.taught = self.taught.saturating_add(1);
-            self.usual += (rough - self.usual) / if self.taught > WARM { USUAL_MEMORY } else { MEMORY };
+            self.usual += (rough - self.usual) / if self.taught > WARM { USUAL_MEMORY } else { f64::from(RECENT) };
         }
         noisy
     }

@@ -272,16 +272,15 @@ fn a_sensor_is_remembered_in_a_few_hundred_bytes() {
 #[test]
 fn reasons_name_the_place_that_is_usual_and_fit_into_a_note() {
     let hours = 3_600_000.0;
-    let say = |distance: f64, usual: [f64; 2], hours_apart: f64, grows: bool| {
-        Words(Reason::Apart { distance, usual, for_ms: hours_apart * hours, grows }, Some("°C")).to_string()
+    let say = |distance: f64, offset: f64, hours_apart: f64| {
+        Words(Reason::Apart { distance, offset, limit: 0.9, for_ms: hours_apart * hours }, Some("°C")).to_string()
     };
-    assert_eq!(say(3.42, [-0.3, 0.4], 5.0, true), "3.4 °C above the others and growing for 5 h");
-    assert_eq!(say(-2.0, [-7.3, -6.7], 6.2, true), "2 °C below the others and moving for 6 h; 7 °C below is usual");
-    assert_eq!(say(-7.0, [-0.3, 0.4], 49.0, false), "7 °C below the others for 2 days");
+    assert_eq!(say(3.42, 0.05, 5.0), "3.4 °C above the others for 5 h; 0.05 above is usual, give or take 0.9");
+    assert_eq!(say(-9.0, -7.0, 49.0), "9 °C below the others for 2 days; 7 below is usual, give or take 0.9");
     let unit = "u".repeat(crate::reading::UNIT_BYTES_MAX);
     for value in [f64::MAX, -9_876_543_210.123_456, 1.0 / 3.0, -1e-300] {
         for reason in [
-            Reason::Apart { distance: value, usual: [value, value], for_ms: 1e12, grows: true },
+            Reason::Apart { distance: value, offset: value, limit: value.abs(), for_ms: 1e12 },
             Reason::Held { value, for_ms: 1e12, moved: value },
             Reason::TooLow { value, min: value },
             Reason::Scatters { now: value.abs(), usual: value.abs() },

@@ -15,7 +15,8 @@ pub enum Reason {
     OftenLeaps,
     Held { value: f64, for_ms: f64, moved: f64 },
     Scatters { now: f64, usual: f64 },
-    Apart { distance: f64, usual: [f64; 2], for_ms: f64, grows: bool },
+    Apart { distance: f64, offset: f64, limit: f64, for_ms: f64 },
+    LeftBaseline,
     Silent { for_ms: f64 },
     BatteryLow,
 }
@@ -46,21 +47,13 @@ impl fmt::Display for Words<'_> {
             Reason::Scatters { now, usual } => {
                 write!(f, "scatters by {}, {} is usual", of(rounded(now)), of(rounded(usual)))
             }
-            Reason::Apart { distance, usual: [least, greatest], for_ms, grows } => {
-                let middle = (least + greatest) / 2.0;
-                let side = |distance: f64| if distance > 0.0 { "above" } else { "below" };
-                write!(f, "{} {} the others", of(rounded(distance.abs())), side(distance))?;
-                match () {
-                    // Away from where the others are, and not from a place that differs.
-                    () if grows && distance.abs() > middle.abs() => write!(f, " and growing for {}", Time(for_ms))?,
-                    () if grows => write!(f, " and moving for {}", Time(for_ms))?,
-                    () => write!(f, " for {}", Time(for_ms))?,
-                }
-                match least > 0.0 || greatest < 0.0 {
-                    true => write!(f, "; {} {} is usual", of(rounded(middle.abs())), side(middle)),
-                    false => Ok(()),
-                }
+            Reason::Apart { distance, offset, limit, for_ms } => {
+                let side = |distance: f64| if distance < 0.0 { "below" } else { "above" };
+                write!(f, "{} {} the others for {}", of(rounded(distance.abs())), side(distance), Time(for_ms))?;
+                let usual = Amount(rounded(offset.abs()), None);
+                write!(f, "; {usual} {} is usual, give or take {}", side(offset), Amount(rounded(limit), None))
             }
+            Reason::LeftBaseline => write!(f, "has left its usual distance from the others"),
             Reason::Silent { for_ms } => write!(f, "has said nothing for {}", Time(for_ms)),
             Reason::BatteryLow => write!(f, "its battery is low"),
         }

@@ -575,10 +575,13 @@ fn a_jump_that_most_sensors_share_is_no_spike() {
     };
     let value = |jumped: &[f64], stayed: &[f64]| explained(members(jumped, stayed)).0.value.map(f64::round);
     assert_eq!((value(&[40.0, 40.1, 39.9], &[]), value(&[40.0, 40.1], &[20.0])), (Some(40.0), Some(40.0)));
-    assert_eq!((value(&[40.0], &[]), value(&[40.0, 40.1], &[20.0, 20.1])), (None, Some(20.0)));
+    assert_eq!((value(&[40.0], &[20.0]), value(&[40.0, 40.1], &[20.0, 20.1])), (Some(20.0), Some(20.0)));
     assert_eq!(value(&[40.0, 0.0], &[20.0]), Some(20.0), "not the same way");
     let heard_twice = members(&[40.0, 40.0], &[]).into_iter().map(|m| Member { device: Some("radio".into()), ..m });
-    assert_eq!(explained(heard_twice.collect()).0.value, None);
+    assert_eq!(explained(heard_twice.chain([member(2, 20.0)]).collect()).0.value, Some(20.0));
+    let third = Terms { edition: serde_json::from_str("3").unwrap(), ..terms() };
+    let alone = [third, terms()].map(|terms| estimate(subject(), &of(members(&[40.0], &[])), &terms, NOW).value);
+    assert_eq!(alone, [None, Some(40.0)], "a sensor that is alone keeps its value from edition 4 on");
     let second = Terms { edition: serde_json::from_str("2").unwrap(), ..terms() };
     assert_eq!(estimate(subject(), &of(members(&[40.0, 40.1, 39.9], &[])), &second, NOW).value, None);
 }

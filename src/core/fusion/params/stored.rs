@@ -2,12 +2,13 @@
 //!
 //! Gateways of earlier versions refuse a document whose rules have a field that they do not know, and skip one beside the
 //! rules. So every newer setting stands beside them, by the place of its rule. What no estimate depends on is not
-//! written: labels, and date and origin of calibration records.
+//! written: labels, the origin of a calibration record, and a date that is only text.
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use crate::fusion::calibration::date;
 use crate::fusion::derived::DerivedRule;
 use crate::fusion::interval::Method;
 use crate::fusion::kind::Kind;
@@ -44,8 +45,8 @@ pub(super) struct StoredParams {
     exclude: Vec<String>,
 }
 
-/// The settings of a group or a sensor that edition 3 adds.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+/// The settings of a group or a sensor that editions 3 and 4 add.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 struct Settings {
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -64,6 +65,8 @@ struct Settings {
     shared_sigma: Option<f64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     range: Option<[f64; 2]>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    date: Option<String>,
 }
 
 impl Default for StoredParams {
@@ -77,7 +80,7 @@ impl From<FusionParams> for StoredParams {
         let FusionParams { edition, ttl_ms, walk, coverage, method, mut groups, mut sensors, derived, exclude } =
             params;
         groups.iter_mut().for_each(|rule| rule.label = None);
-        sensors.iter_mut().for_each(|rule| (rule.date, rule.origin) = (None, None));
+        sensors.iter_mut().for_each(|rule| rule.origin = None);
         let if_any = |settings: Settings| (settings != Settings::default()).then_some(settings);
         let group_settings = take(&mut groups, |rule| {
             if_any(Settings { ttl: rule.ttl.take(), shared_sigma: rule.shared_sigma.take(), ..Settings::default() })
@@ -92,6 +95,7 @@ impl From<FusionParams> for StoredParams {
                 scatter: rule.scatter.take(),
                 shared_sigma: rule.shared_sigma.take(),
                 range: rule.range.take(),
+                date: rule.date.take().filter(|text| date::parse(text).is_some()),
             })
         });
         Self {
@@ -120,9 +124,9 @@ impl From<StoredParams> for FusionParams {
         put_back(&mut groups, stored.group_settings, |rule, s| (rule.ttl, rule.shared_sigma) = (s.ttl, s.shared_sigma));
         put_back(&mut sensors, stored.sensor_kinds, |rule, kind| rule.kind = Some(kind));
         put_back(&mut sensors, stored.sensor_settings, |rule, settings| {
-            let Settings { ttl, keep, reference, offset, gain, scatter, shared_sigma, range } = settings;
-            *rule =
-                SensorRule { ttl, keep, reference, offset, gain, scatter, shared_sigma, range, ..std::mem::take(rule) };
+            let Settings { ttl, keep, reference, offset, gain, scatter, shared_sigma, range, date } = settings;
+            let rest = std::mem::take(rule);
+            *rule = SensorRule { ttl, keep, reference, offset, gain, scatter, shared_sigma, range, date, ..rest };
         });
         Self { edition, ttl_ms, walk, coverage, method, groups, sensors, derived, exclude }
     }

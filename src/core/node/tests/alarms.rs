@@ -152,6 +152,7 @@ fn agreed_rules_reach_a_region_that_was_away_and_ring_only_where_their_group_is(
         kind: kind.into(),
         regions: Default::default(),
         keys: serde_json::from_str(keys).unwrap(),
+        saved: None,
     };
     let tables = vec![
         table(GROUP, r#"{"name":"cold","channels":["temp"]}"#),

@@ -31,6 +31,10 @@ const TABLES: [(&str, usize, f64, f64); 11] = [
     ("mast-direction", 6, 3.0, 0.0),
 ];
 
+/// Tables on which no limit of diagnosis is chosen. With `TABLES=tuning` they are left out, with `TABLES=held-out` all
+/// others are.
+const HELD_OUT: [&str; 5] = ["ispra-humidity", "ispra-co2", "epa-temp", "epa-pm25", "mast-direction"];
+
 type Column = Vec<Option<f64>>;
 
 struct Recording {
@@ -39,6 +43,7 @@ struct Recording {
     hour: usize,
     sheet: f64,
     fault_size: f64,
+    spread: f64,
     reference: Column,
     sensors: Vec<Column>,
     /// The row from which a sensor is known to be broken, and that sensor.
@@ -101,6 +106,8 @@ fn faults_are_named_and_healthy_sensors_are_not() {
     for table in recordings() {
         if let Some(broken) = table.broken {
             hours.entry("real").or_default().push(table.hours_until_named(&table.sensors, broken));
+            let pair = [broken.1, usize::from(broken.1 == 0)].map(|sensor| table.sensors[sensor].clone());
+            hours.entry("real, in a pair").or_default().push(table.hours_until_named(&pair, (broken.0, 0)));
             continue;
         }
         let all = &table.sensors[..];
@@ -129,16 +136,63 @@ fn faults_are_named_and_healthy_sensors_are_not() {
         }
         println!();
     }
-    let mut is_met = average(&healthy) <= 0.4;
-    println!("healthy: {:.2}% of readings marked", average(&healthy));
-    for (kind, least, within) in [("step", 17, 8.0), ("drift", 18, 26.0), ("stuck", 17, 6.0), ("real", 2, 3.0)] {
+    let mut is_met = average(&healthy) <= 0.4 && worst(&healthy) <= 10.0;
+    println!("healthy: {:.2}% of readings marked, {:.1}% of the worst sensor", average(&healthy), worst(&healthy));
+    for (kind, missed, within) in
+        [("step", 2, 8.0), ("drift", 1, 26.0), ("stuck", 2, 6.0), ("real", 0, 3.0), ("real, in a pair", 0, 6.0)]
+    {
         let mut named: Vec<f64> = hours[kind].iter().flatten().copied().collect();
         named.sort_by(f64::total_cmp);
         let median = named.get(named.len() / 2).copied().unwrap_or(f64::INFINITY);
         println!("{kind}: {} of {} named, median {median:.1} h", named.len(), hours[kind].len());
-        is_met &= named.len() >= least && median <= within;
+        is_met &= named.len() + missed >= hours[kind].len() && median <= within;
     }
-    assert!(is_met);
+    // The limits are those of all tables together.
+    assert!(is_met || std::env::var_os("TABLES").is_some());
+}
+
+#[test]
+#[ignore = "reads ../shared/data/side-by-side"]
+fn without_records_the_estimate_is_about_as_good_as_the_mean() {
+    let mut ratios = Vec::new();
+    for table in recordings().iter().filter(|table| table.broken.is_none()) {
+        let estimates = table.play(&table.sensors, Vec::new(), None);
+        let errors = (table.first()..estimates.len()).filter_map(|row| {
+            let truth = table.reference[row]?;
+            Some((estimates[row].value? - truth, mean_at(&table.sensors, row)? - truth))
+        });
+        let ratio = rms(errors.clone().map(|row| row.0)) / rms(errors.map(|row| row.1));
+        println!("{:15} without records {ratio:.2} of the mean's error", table.name);
+        ratios.push(ratio);
+    }
+    println!("without records on average {:.2}, at worst {:.2}", average(&ratios), worst(&ratios));
+    assert!(average(&ratios) <= 1.05 && worst(&ratios) <= 1.15);
+}
+
+#[test]
+#[ignore = "reads ../shared/data/house-temp.csv"]
+fn the_rooms_of_a_house_do_not_drift_from_winter_to_spring() {
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../shared/data/house-temp.csv");
+    let text = std::fs::read_to_string(path).unwrap();
+    let room = |at: usize| text.lines().skip(1).map(|line| line.split(',').nth(at)?.parse().ok()).collect();
+    let marked = |spread: f64, size: usize| {
+        let house = Recording {
+            name: "house-temp",
+            unit: "°C".into(),
+            hour: 1,
+            sheet: 0.3,
+            fault_size: 0.0,
+            spread,
+            reference: Vec::new(),
+            sensors: (1..=8).map(room).collect(),
+            broken: None,
+        };
+        let marked: Vec<f64> = house.sensors.chunks_exact(size).flat_map(|rooms| house.marked(rooms, None)).collect();
+        println!("house in groups of {size}, spread {spread}: {:.2}% marked", average(&marked));
+        average(&marked)
+    };
+    let [without, with] = [0.0, 1.0].map(|spread| worst(&[8, 3, 2].map(|size| marked(spread, size))));
+    assert!(with <= 2.0 && without <= 10.0);
 }
 
 impl Recording {
@@ -154,8 +208,10 @@ impl Recording {
     fn records(&self, sensors: &[Column], has_reference: bool) -> Vec<SensorRule> {
         let sensors: Vec<Column> = sensors.iter().map(|column| column[..self.first()].to_vec()).collect();
         let reference = has_reference.then(|| &self.reference[..self.first()]);
-        let fitted =
-            fit(&Table { sensors: &sensors, records: &[], reference, turn: None }).sensors.into_iter().enumerate();
+        let fitted = fit(&Table { sensors: &sensors, records: &[], reference, turn: None, unit: Some(&self.unit) })
+            .sensors
+            .into_iter()
+            .enumerate();
         fitted.filter_map(|(i, fitted)| Some(fitted.ok()?.record.to_rule(self.channel(i)))).collect()
     }
 
@@ -163,7 +219,7 @@ impl Recording {
     fn play(&self, columns: &[Column], mut rules: Vec<SensorRule>, sigma: Option<f64>) -> Vec<Estimate> {
         let (region, node) = (RegionId::new("main").unwrap(), NodeId::new("gw").unwrap());
         let row_ms = 3_600_000 / self.hour as u64;
-        rules.push(SensorRule { sensors: "**".into(), sigma, ..SensorRule::default() });
+        rules.push(SensorRule { sensors: "**".into(), sigma, spread: Some(self.spread), ..SensorRule::default() });
         let group = GroupRule { name: "all".into(), channels: vec!["**".into()], ..GroupRule::default() };
         let params = FusionParams {
             ttl_ms: row_ms * 17 / 10,
@@ -175,7 +231,7 @@ impl Recording {
         let (mut groups, mut levels) = (Groups::new(Rules::new(params).unwrap()), Levels::default());
         let limits = Limits {
             sigma,
-            spread: 0.0,
+            spread: self.spread,
             min: None,
             max: None,
             drift_after_ms: 43_200_000,
@@ -253,12 +309,18 @@ fn recordings() -> Vec<Recording> {
             hour,
             sheet,
             fault_size,
+            spread: 0.0,
             reference: column(1),
             sensors: (2..end).map(column).collect(),
             broken,
         }
     };
-    TABLES.map(read).into()
+    let is_wanted = |name: &str| match std::env::var("TABLES").as_deref() {
+        Ok("tuning") => !HELD_OUT.contains(&name),
+        Ok("held-out") => HELD_OUT.contains(&name),
+        _ => true,
+    };
+    TABLES.into_iter().filter(|table| is_wanted(table.0)).map(read).collect()
 }
 
 fn mean_at(columns: &[Column], row: usize) -> Option<f64> {
@@ -268,6 +330,10 @@ fn mean_at(columns: &[Column], row: usize) -> Option<f64> {
 
 fn average(values: &[f64]) -> f64 {
     values.iter().sum::<f64>() / values.len() as f64
+}
+
+fn worst(values: &[f64]) -> f64 {
+    values.iter().copied().fold(0.0, f64::max)
 }
 
 fn rms(errors: impl Iterator<Item = f64>) -> f64 {

@@ -55,7 +55,7 @@ macro_rules! modules {
 
 /// All scripts. The browser gets them as one.
 const MODULES: &[(&str, &str)] = modules! {
-    "alarms.js" "ask.js" "calibrations.js" "chart.js" "closed.js" "dom.js" "dots.js" "events.js" "gateways.js" "history.js"
+    "alarms.js" "ask.js" "baselines.js" "calibrations.js" "chart.js" "closed.js" "dom.js" "dots.js" "events.js" "gateways.js" "history.js"
     "limit.js" "line.js" "login.js" "marks.js" "names.js" "needs.js" "now.js" "page.js" "period.js" "place.js"
     "room.js" "rules.js" "sensor.js" "sensors.js" "spark.js" "table.js" "time.js" "top.js" "topology.js" "words.js"
 };

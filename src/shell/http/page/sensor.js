@@ -1,6 +1,7 @@
 // One sensor, or several that are compared: their latest readings and a chart for each unit.
 
 import { ask } from './ask.js';
+import { askBaselines, baselines } from './baselines.js';
 import { askCalibrations, calibrations } from './calibrations.js';
 import { chart } from './chart.js';
 import { make } from './dom.js';
@@ -33,10 +34,11 @@ export async function askSensor(place) {
   const step = 1000 * (STEPS.find(seconds => seconds * 1000 * POINTS >= to - from) ?? 7 * 86400);
   const grid = { from: Math.floor(from / step) * step, to, step };
   const histories = from < to ? place.of.slice(0, COMPARED_MAX).map(key => askHistory(key, grid, step)) : [];
-  const [{ readings }, records, ...past] = await Promise.all([ask('v1/readings'), askCalibrations(place.of.slice(0, COMPARED_MAX)), ...histories]);
+  const keys = place.of.slice(0, COMPARED_MAX);
+  const [{ readings }, records, diagnoses, ...past] = await Promise.all([ask('v1/readings'), askCalibrations(keys), askBaselines(keys), ...histories]);
   /** @type {(Row & { age_ms: number, liveness?: string })[]} */
   const latest = readings;
-  return { grid, latest, records, past };
+  return { grid, latest, records, diagnoses, past };
 }
 
 /** @param {{ answer?: Answer, trouble?: Error, place: Place, width: number }} view */
@@ -49,6 +51,7 @@ export function sensor({ answer, trouble, place, width }) {
     periodBar(place, keys),
     make('div', {}, answer ? charts(answer, width) : make('p', { class: 'chart soft' }, waiting)),
     answer && table(keys, answer),
+    answer && baselines(answer.diagnoses),
     answer && calibrations(answer.records),
     answer && keys.length < COMPARED_MAX && others(keys, answer),
   ];

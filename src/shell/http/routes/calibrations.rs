@@ -1,23 +1,34 @@
 //! `GET /v1/calibrations`: the calibration records that the rules give to sensors, and whether they still hold.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use axum::Json;
 use axum::extract::rejection::QueryRejection;
-use axum::extract::{Query, State};
+use axum::extract::{Path, Query, State};
 use schemars::JsonSchema;
 use serde::Deserialize;
+use serde_json::{Map, Value};
 
-use crate::api::calibrations::{CalibrationRow, Calibrations};
+use crate::api::calibrations::{CalibrationRow, Calibrations, SensorRecords};
 use crate::api::model::ReadingRow;
+use crate::api::rfc3339;
 use crate::fusion::EstimateFilter;
 use crate::http::error::Failure;
+use crate::http::remote;
+use crate::http::routes::baselines::parse_sensor;
 use crate::http::routes::readings;
 use crate::http::state::Api;
-use sensorctl_core::fusion::calibration::Record;
+use sensorctl_core::fusion::calibration::{KEYS, REPLACED, Record};
 use sensorctl_core::fusion::params::{Rules, SensorRule};
 use sensorctl_core::fusion::partial::Sensor;
 use sensorctl_core::id::{Channel, NodeId, RegionId};
+use sensorctl_core::ledger::rules::{GROUP, SENSOR};
+use sensorctl_core::reading::Reading;
+use sensorctl_core::spelling::encode;
+use sensorctl_core::time::Wall;
+
+const TIMEOUT: Duration = Duration::from_secs(4);
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -34,6 +45,44 @@ pub(super) async fn list(
     Ok(Json(Calibrations { schema: "sensorctl/calibrations/v1".to_owned(), calibrations }))
 }
 
+pub(super) async fn of_sensor(
+    State(api): State<Api>,
+    Path(sensor): Path<String>,
+) -> Result<Json<SensorRecords>, Failure> {
+    let key = parse_sensor(&sensor)?;
+    let (node, channel) = (&key.origin, &key.channel);
+    // Its own gateway may have records in its file. If that does not answer, the rules here are all that is known.
+    let path = format!("/v1/calibrations/{}", encode(&sensor).replace('/', "%2F"));
+    if *node != api.node.params().node
+        && let Ok(theirs) = remote::json(&api, node, &path, TIMEOUT).await
+    {
+        return Ok(Json(theirs));
+    }
+    let wanted = node.clone();
+    let (info, now) = api.node.inspect(move |own, now| (remote::info_of(own, &wanted), now.wall)).await?;
+    let region = info.map_or_else(|| api.node.params().region.clone(), |info| info.region);
+    let rules = api.node.rules().get();
+    let naming = rules.naming(&region, node, channel);
+    let changes: BTreeSet<Wall> = naming.iter().map(|rule| rule.holds_from().unwrap_or_default()).collect();
+    let mut records: Vec<_> =
+        changes.into_iter().filter_map(|at| rules.calibration(&region, node, channel, at)).collect();
+    records.dedup();
+    let settings = naming.iter().filter(|rule| keys(rule).any(|(key, _)| key != "sensors" && !KEYS.contains(&&*key)));
+    let settings = settings.map(|rule| format!("{SENSOR} {:?}", rule.sensors));
+    let groups = rules.groups_of(node, channel).map(|(_, rule)| format!("{GROUP} {:?}", rule.name));
+    let record = |rule: &SensorRule| keys(rule).filter(|(key, _)| KEYS.contains(&key.as_str())).collect();
+    Ok(Json(SensorRecords {
+        schema: "sensorctl/sensor-records/v1".to_owned(),
+        time: rfc3339(now),
+        records: records.into_iter().map(record).collect(),
+        rules: groups.chain(settings).collect(),
+    }))
+}
+
+fn keys(rule: &SensorRule) -> serde_json::map::IntoIter {
+    serde_json::to_value(rule).and_then(serde_json::from_value::<Map<String, Value>>).unwrap_or_default().into_iter()
+}
+
 /// The records of this gateway's own sensors; none once its node has stopped.
 pub(super) async fn own(api: &Api) -> Vec<CalibrationRow> {
     matching(api, Some(&format!("{}:**", api.node.params().node)), true).await.unwrap_or_default()
@@ -48,8 +97,9 @@ async fn matching(api: &Api, pattern: Option<&str>, here: bool) -> Result<Vec<Ca
     }
     let query = serde_json::from_value(serde_json::json!({ "pattern": pattern, "here": here }));
     let Json(latest) = readings::list(State(api.clone()), Ok(Query(query.expect("these are its fields")))).await?;
+    let now = api.node.inspect(|_, now| now.wall).await?;
     let contradicting = contradicting(api, &rules).await?;
-    Ok(latest.readings.into_iter().filter_map(|reading| row(&rules, reading, &contradicting)).collect())
+    Ok(latest.readings.into_iter().filter_map(|reading| row(&rules, reading, &contradicting, now)).collect())
 }
 
 /// The sensors that a reference of their group contradicts, by more than their records allow; each with the reason.
@@ -67,7 +117,7 @@ async fn contradicting(api: &Api, rules: &Rules) -> Result<BTreeMap<Sensor, Stri
             let Some((value, sigma)) = part.value.zip(part.sigma).filter(|_| estimate.kind.is_amount()) else {
                 continue;
             };
-            let rule = rules.calibration(region, &part.sensor.node, &part.sensor.channel);
+            let rule = rules.calibration(region, &part.sensor.node, &part.sensor.channel, part.time);
             let shared = rule.and_then(|rule| rule.shared_sigma).unwrap_or(0.0);
             let sigmas = (value - truth).abs() / sigma.hypot(shared).hypot(estimate.sigma.unwrap_or(0.0));
             if sigmas > rules.params().coverage {
@@ -79,9 +129,19 @@ async fn contradicting(api: &Api, rules: &Rules) -> Result<BTreeMap<Sensor, Stri
     Ok(found)
 }
 
-fn row(rules: &Rules, reading: ReadingRow, contradicting: &BTreeMap<Sensor, String>) -> Option<CalibrationRow> {
+fn row(
+    rules: &Rules,
+    reading: ReadingRow,
+    contradicting: &BTreeMap<Sensor, String>,
+    now: Wall,
+) -> Option<CalibrationRow> {
     let sensor = Sensor { node: NodeId::new(&reading.node).ok()?, channel: Channel::new(&reading.channel).ok()? };
-    let rule = rules.calibration(&RegionId::new(&reading.region).ok()?, &sensor.node, &sensor.channel)?;
+    let region = RegionId::new(&reading.region).ok()?;
+    let rule = rules.calibration(&region, &sensor.node, &sensor.channel, now)?;
+    if rule.origin.as_deref() == Some(REPLACED) && rule.offset == Some(0.0) && rule.gain.is_none() {
+        return None;
+    }
+    let latest = reading.value.map(|value| Reading { unit: reading.unit.clone(), ..Reading::new(value, now) });
     let record = Record::of(rule);
     let broken = reading.note.filter(|note| note.starts_with("drift:")).or_else(|| contradicting.get(&sensor).cloned());
     let outside = reading.value.filter(|value| record.is_extrapolated(*value)).and(record.range);
@@ -98,7 +158,7 @@ fn row(rules: &Rules, reading: ReadingRow, contradicting: &BTreeMap<Sensor, Stri
         range: record.range,
         date: rule.date.clone(),
         origin: rule.origin.clone(),
-        corrected: reading.value.map(|value| record.correct(value)),
+        corrected: latest.and_then(|latest| rules.calibrated(&region, &sensor.node, &sensor.channel, &latest)),
         holds: broken.is_none(),
         note: broken.or(outside),
     })

@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 
 use crate::config::did_you_mean;
 use crate::http::error::Failure;
+use crate::http::routes::baselines;
 use crate::http::routes::checkpoints::redirect;
 use crate::http::state::Api;
 use sensorctl_core::event::{Command, RefusedCommand, Reply};
@@ -35,7 +36,11 @@ pub(super) async fn forget(State(api): State<Api>, Path(what): Path<String>) -> 
         Reply::Refused { why: why @ RefusedCommand::UnknownChannel(_) } => {
             Err(Failure::from(why).adding(&nearest(&api, key).await?))
         }
-        reply => answer(&api, reply).await,
+        reply => {
+            let answer = answer(&api, reply).await?;
+            baselines::forget(&api, &key).await;
+            Ok(answer)
+        }
     }
 }
 

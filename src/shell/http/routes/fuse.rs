@@ -25,6 +25,7 @@ use sensorctl_core::consensus::Group;
 use sensorctl_core::fusion::document::groups_of;
 use sensorctl_core::fusion::estimate::{Contribution, Estimate};
 use sensorctl_core::fusion::params::Rules;
+use sensorctl_core::fusion::partial::Rejected;
 use sensorctl_core::id::{GroupId, Hash, RegionId};
 use sensorctl_core::ledger::document::Document;
 use sensorctl_core::node::Node;
@@ -172,12 +173,12 @@ pub(super) fn labelled(api: &Api, shown: EstimateView, now: Wall) -> EstimateRow
 pub(super) fn row(shown: EstimateView, now: Wall) -> EstimateRow {
     let age = |time: Wall| now.millis_after(time).max(0) as u64;
     let EstimateView { estimate, contributions, smoothed } = shown;
-    let rejected = estimate.rejected.into_iter().map(|r| RejectedRow {
+    let rejected = |r: Rejected| RejectedRow {
         node: r.node.to_string(),
         channel: r.channel.to_string(),
         reason: r.reason,
         off: r.off,
-    });
+    };
     let part = |c: Contribution| ContributionRow {
         node: c.sensor.node.to_string(),
         channel: c.sensor.channel.to_string(),
@@ -185,6 +186,7 @@ pub(super) fn row(shown: EstimateView, now: Wall) -> EstimateRow {
         sigma: c.sigma,
         weight: c.weight,
         residual: c.residual,
+        diagnosis: None,
         age_ms: age(c.time),
         reason: c.reason,
     };
@@ -200,7 +202,8 @@ pub(super) fn row(shown: EstimateView, now: Wall) -> EstimateRow {
         interval: estimate.interval.map(Into::into),
         n: estimate.n,
         used: estimate.used,
-        rejected: rejected.collect(),
+        rejected: estimate.rejected.into_iter().map(rejected).collect(),
+        marked: estimate.marked.into_iter().map(rejected).collect(),
         unnamed: estimate.unnamed,
         stale: estimate.stale,
         tolerates: estimate.tolerates,

@@ -4,6 +4,7 @@ mod access_mode;
 mod acknowledge;
 mod alarms;
 mod blocks;
+mod baselines;
 mod calibrations;
 mod checkpoints;
 mod commands;
@@ -28,6 +29,7 @@ mod restart;
 mod roster;
 mod rows;
 mod rule_changes;
+mod sensor_edits;
 mod rules;
 mod silences;
 mod status;
@@ -56,6 +58,8 @@ pub(super) fn all() -> Routes {
         .read("/v1/sensors", status::sensors)
         .read("/v1/outputs", outputs::list)
         .read("/v1/calibrations", calibrations::list)
+        .read("/v1/calibrations/{*sensor}", calibrations::of_sensor)
+        .read("/v1/baselines", baselines::list)
         .read("/v1/roster", roster::roster)
         .read("/v1/roster/gateways", roster::backup_of_gateways)
         .read("/v1/access", access_mode::show)
@@ -104,6 +108,7 @@ pub(super) fn all() -> Routes {
         .admin(Method::POST, "/v1/receivers/{name}/test", receivers::test)
         .admin(Method::POST, "/v1/outputs/{name}/test", outputs::test)
         .admin(Method::POST, "/v1/outputs/{name}/resend", outputs::resend)
+        .admin(Method::DELETE, "/v1/baselines/{*sensor}", baselines::reset)
         .admin(Method::POST, "/v1/forget/{*what}", commands::forget)
         .admin(Method::DELETE, "/v1/voters/{node}", commands::remove_voter)
         .admin(Method::PUT, "/v1/voters/{node}", commands::allow_voter)

@@ -82,6 +82,7 @@ impl<'a> Change<'a> {
             changed: self.base.tables != tables,
             differences: differences.collect(),
             warnings: Vec::new(),
+            kept: Vec::new(),
         }
     }
 

@@ -7,17 +7,18 @@ use axum::{Extension, Json};
 use serde_json::{Map, Value};
 
 use crate::api::rfc3339;
-use crate::api::rules::{AgreedRules, EditRule, ReplaceRules, RuleChange, RulesApplied};
+use crate::api::rules::{AgreedRules, EditRule, ReplaceMode, ReplaceRules, RuleChange, RulesApplied};
 use crate::config::did_you_mean;
-use crate::config::rules::{self, RulesFile};
+use crate::config::rules::{self, saved};
 use crate::http::auth::access::Caller;
 use crate::http::error::Failure;
 use crate::http::routes::rule_changes::{ActorQuery, Change};
+use crate::http::routes::sensor_edits;
 use crate::http::state::Api;
 use crate::status::rules::Reports;
 use sensorctl_core::alarm::post::AlarmConfig;
 use sensorctl_core::event::RefusedCommand;
-use sensorctl_core::ledger::rules::{ALARM, GROUP, RuleSet, SENSOR, Table};
+use sensorctl_core::ledger::rules::{ALARM, DERIVED, GROUP, RuleSet, SENSOR, Table};
 use sensorctl_core::node::Node;
 use sensorctl_core::roster::Role;
 use sensorctl_core::system;
@@ -35,7 +36,8 @@ pub(super) async fn show(State(api): State<Api>) -> Result<Json<AgreedRules>, Fa
         schema: "sensorctl/rules/v1".into(),
         answered_by: api.node.params().node.to_string(),
         number: set.number,
-        text: rules::render(&set.tables),
+        text: saved::render_file(&set.tables, saved::newest(&set.tables)),
+        has_modes: true,
         history: history.collect(),
         offline: offline.map(|member| member.node.to_string()).collect(),
         behind: Reports::of(&view).behind().into_iter().map(ToString::to_string).collect(),
@@ -54,30 +56,54 @@ pub(super) async fn replace(
 }
 
 async fn apply(api: &Api, change: &Change<'_>, wanted: ReplaceRules) -> Result<RulesApplied, Failure> {
-    let parsed = rules::parse(&wanted.text, "rules").map_err(|error| Failure::bad_request(error.to_string()));
-    let RulesFile { tables, doubts: mut warnings } = parsed?;
-    warnings.extend(unknown_names(api, &tables).await?);
-    check_regions(api, &tables).await?;
-    let same = ReplaceRules { text: rules::render(&tables), ..wanted };
-    let forward = (Method::PUT, "/v1/rules", &same, Role::Admin);
-    let is_stale = same.base.is_some_and(|base| base != change.base.number);
-    let applied = if same.dry_run {
-        change.compare(&tables)
-    } else if !is_stale && tables != change.base.tables {
-        let what = rules::summary(&change.base.tables, &tables);
-        change.commit(change.base.next(tables, change.at, change.by.clone(), what), forward).await?
-    } else if !change.decides().await? {
-        // What this gateway knows may be old.
-        change.forward(forward).await?
-    } else if is_stale {
-        return Err(RefusedCommand::RulesChanged.into());
-    } else {
-        change.compare(&tables)
+    let parse = |text: &str, name| rules::parse(text, name).map_err(|error| Failure::bad_request(error.to_string()));
+    let file = parse(&wanted.text, "rules")?;
+    let base = &change.base.tables;
+    let kept = if wanted.mode == Some(ReplaceMode::Keep) { saved::kept(base, &file) } else { Vec::new() };
+    let tables = match wanted.mode {
+        Some(ReplaceMode::Edit) => saved::after_edit(base, &file.tables, change.at),
+        Some(ReplaceMode::Keep) | None => saved::after_apply(base, &file, &kept),
     };
-    Ok(RulesApplied { warnings, ..applied })
+    if !kept.is_empty() {
+        let checked = parse(&rules::render(&tables), "the file with the saved rules");
+        checked.map_err(|failure| failure.hint("--prune removes the rules that commands and the page have saved"))?;
+    }
+    let same = ReplaceRules { text: saved::render_file(&file.tables, file.complete_at), ..wanted };
+    let mut warnings = file.doubts;
+    warnings.extend(unknown_names(api, &tables).await?);
+    warnings.extend(saved::superseded(&file.tables, &kept));
+    check_regions(api, &file.tables).await?;
+    let applied = match agree(change, &tables, &same).await {
+        // A leader of an older version knows no `mode`, and is sent the result.
+        Err(failure) if failure.is_bad_request() && same.mode.is_some() => {
+            let base = same.base.or(Some(change.base.number));
+            agree(change, &tables, &ReplaceRules { text: rules::render(&tables), base, mode: None, ..same }).await?
+        }
+        outcome => outcome?,
+    };
+    Ok(RulesApplied { warnings, kept: saved::names(&kept), ..applied })
 }
 
-/// Receivers and groups that alarms name, and that neither these rules nor a file has.
+/// Makes these tables the agreed ones. If another gateway decides, that is sent `request`.
+async fn agree(change: &Change<'_>, tables: &[Table], request: &ReplaceRules) -> Result<RulesApplied, Failure> {
+    let forward = (Method::PUT, "/v1/rules", request, Role::Admin);
+    let is_stale = request.base.is_some_and(|base| base != change.base.number);
+    if request.dry_run {
+        Ok(change.compare(tables))
+    } else if !is_stale && tables != change.base.tables {
+        let what = rules::summary(&change.base.tables, tables);
+        change.commit(change.base.next(tables.to_vec(), change.at, change.by.clone(), what), forward).await
+    } else if !change.decides().await? {
+        // What this gateway knows may be old.
+        change.forward(forward).await
+    } else if is_stale {
+        Err(RefusedCommand::RulesChanged.into())
+    } else {
+        Ok(change.compare(tables))
+    }
+}
+
+/// Receivers and groups that alarms and derived values name, and that neither these rules nor a file has.
 async fn unknown_names(api: &Api, tables: &[Table]) -> Result<Vec<String>, Failure> {
     let receivers = |node: &Node, now| {
         let said =
@@ -99,6 +125,13 @@ async fn unknown_names(api: &Api, tables: &[Table]) -> Result<Vec<String>, Failu
         for (what, name) in lacking.chain(alarm.group.iter().filter(|name| !is_group(name)).map(|name| ("group", name)))
         {
             warnings.push(format!("the alarm {:?} names the {what} {name:?}, which is not known", alarm.name));
+        }
+    }
+    let derived = fusion.params().derived.iter();
+    for rule in derived.filter(|rule| set.has(DERIVED, &rule.name, &api.node.params().region)) {
+        let groups = rule.of.iter().filter_map(|input| Some(input.rsplit_once(':')?.0));
+        for name in groups.filter(|name| !name.contains(['*', '?', '[']) && fusion.rule_of(name).is_none()) {
+            warnings.push(format!("the derived value {:?} names the group {name:?}, which is not known", rule.name));
         }
     }
     warnings.sort();
@@ -133,7 +166,7 @@ pub(super) async fn edit(
     let change = Change::begin(&api, &caller, query).await?;
     let mut all: Vec<_> = change.base.tables.iter().map(|table| (table.kind.as_str(), rules::keys_of(table))).collect();
     for keys in [keys].into_iter().chain(more) {
-        let wanted = Table { kind: kind.clone(), regions: Default::default(), keys };
+        let wanted = Table { kind: kind.clone(), regions: Default::default(), keys, saved: None };
         let key = wanted.name_key();
         let is_named = |(of, keys): &(&str, Map<String, Value>)| *of == kind && keys.get(key) == wanted.keys.get(key);
         let place = all.iter().position(|it| is_named(it) && it.1.get("regions") == wanted.keys.get("regions"));
@@ -142,16 +175,19 @@ pub(super) async fn edit(
             let why = format!("there is a {kind} {:?} already; choose another name", wanted.name());
             return Err(Failure::new(StatusCode::CONFLICT, "refused", why));
         }
+        if kind == SENSOR {
+            sensor_edits::edit(&mut all, wanted.keys, &api.node.rules().get().params().sensors);
+            continue;
+        }
         let place = place.unwrap_or_else(|| {
-            // The first rule that names a sensor counts.
-            let place = if kind == SENSOR { 0 } else { all.len() };
-            all.insert(place, (&kind, in_effect.unwrap_or_default()));
-            place
+            all.push((&kind, in_effect.unwrap_or_default()));
+            all.len() - 1
         });
         all[place].1.extend(wanted.keys);
     }
     let text = all.iter().map(|(kind, keys)| rules::render_keys(kind, keys)).collect();
-    apply(&api, &change, ReplaceRules { text, base: Some(change.base.number), dry_run: false }).await.map(Json)
+    let wanted = ReplaceRules { text, base: Some(change.base.number), dry_run: false, mode: Some(ReplaceMode::Edit) };
+    apply(&api, &change, wanted).await.map(Json)
 }
 
 /// The keys of the rule of the same name that a new agreed one takes the place of.

@@ -107,7 +107,7 @@ mod tests {
             let (time, peers) = (Wall::from_millis(1), Peers { value: 1.0, sigma: 0.1 });
             let mut diagnosis = Diagnosis::new(&Observation::live(name, *value, time));
             diagnosis.compare(
-                &Comparison { value: *value, time, peers, group: (1, 3), basis: 1, is_reference: false },
+                &Comparison { value: *value, time, peers, group: (1, 3), basis: 1, baseline: Default::default() },
                 &limits,
             );
             (Channel::new(name).unwrap(), diagnosis.learned().unwrap())

@@ -263,7 +263,7 @@ fn every_fault_is_found_soon_whether_or_not_an_uncertainty_is_stated() {
         check(spikes, Fault::Spike, 0.5, "again and again");
         check(found(sigma, |value, _, rng| value + 4.0 * (rng.unit() - 0.5)), Fault::Noise, 0.5, "scatters by ");
         let drift = found(sigma, |value, hours, _| value + 0.6 * hours);
-        check(drift, Fault::Drift, 9.0, "above the others and growing for ");
+        check(drift, Fault::Drift, 9.5, "above the others for ");
         check(found(sigma, |value, _, _| value - 7.0), Fault::Drift, 8.0, "below the others for 6 h");
         check(found(sigma, |_, _, _| -127.0), Fault::Range, 0.2, "impossible");
     }

@@ -2,6 +2,8 @@
 
 use std::f64::consts::TAU;
 
+use serde_json::json;
+
 use super::*;
 use crate::fusion::groups::Groups;
 use crate::fusion::params::{FusionParams, GroupRule, Rules, SensorRule};
@@ -60,7 +62,7 @@ impl Place {
             let (at, hour) =
                 (at(self.readings * 3600 / READINGS_AN_HOUR), self.readings as f64 / READINGS_AN_HOUR as f64);
             let marks = [(0, 0.0), (1, 0.4), (2, -0.7)].map(|(i, offset): (usize, f64)| {
-                let (Sensor { node, channel }, unit) = &self.sensors[i];
+                let (Sensor { node, channel }, unit) = self.sensors.get(i)?;
                 let kind = self.groups.rules().kind(&region, node, channel, unit.as_deref());
                 let right = (self.truth)(hour) + offset + 0.1 * self.rng.unit();
                 let right = if kind == Kind::Direction { right.rem_euclid(360.0) } else { right };
@@ -173,4 +175,58 @@ fn doors_are_not_compared() {
         groups.put(&RegionId::new("main").unwrap(), node, channel, &Reading::new(f64::from(i == 0), at(0)));
     }
     assert_eq!(levels.compare(&groups, &sensors, LIMITS.drift_after_ms, at(0)), [None; 3]);
+}
+
+#[test]
+fn of_two_the_stuck_one_is_named_and_neither_drifts() {
+    let pair = || {
+        let mut room = Place::room();
+        room.sensors.pop();
+        room.healthy_for(60)
+    };
+    assert!(from(&pair().play(3 * 24, |_, _| 21.0), Some(Fault::Stuck)) <= 4);
+    assert_eq!(from(&pair().play(3 * 24, |right, _| right + 2.0), None), 0);
+    let mut batteries = Place::new("battery", "%", |hour| 99.0 - hour / 4.0);
+    batteries.sensors.pop();
+    assert_eq!(from(&batteries.play(3 * 24, |_, _| 100.0), None), 0, "it has never moved");
+}
+
+#[test]
+fn a_cool_room_that_catches_up_in_spring_does_not_drift() {
+    fn spring(hour: f64) -> f64 {
+        ((hour - 72.0) / 240.0).clamp(0.0, 1.0)
+    }
+    let mut house = Place::new("temp", "°C", |hour| 20.0 + 5.0 * spring(hour) + (hour / 24.0 * TAU).sin());
+    assert_eq!(from(&house.play(20 * 24, |right, hours| right - 2.0 * (1.0 - spring(hours))), None), 0);
+}
+
+#[test]
+fn a_sensor_that_is_reset_learns_its_new_position_from_its_next_reading_on() {
+    let mut room = Place::room().healthy_for(60);
+    assert_eq!(room.play(12, |right, _| right + 2.0).pop(), Some(Some(Fault::Drift)));
+    let Sensor { node, channel } = &room.sensors[0].0;
+    room.levels.reset(node, channel);
+    room.diagnoses[0] = None;
+    assert_eq!(room.levels.compare(&room.groups, &room.sensors, LIMITS.drift_after_ms, at(72 * 3600))[0], None);
+    assert_eq!(from(&room.play(3 * 24, |right, _| right - 4.0), None), 0);
+    assert!((room.diagnoses[0].as_ref().unwrap().baseline().unwrap().offset + 4.0).abs() < 0.1);
+}
+
+#[test]
+fn baselines_and_marks_that_an_earlier_version_has_stored_still_hold() {
+    let mut room = Place::room().healthy_for(60);
+    room.play(12, |right, _| right + 2.0);
+    room.restart();
+    let usual = |offset: f64| {
+        let line = json!({ "count": 96, "x": 21.0 + offset, "y": offset, "xx": 108.0, "xy": 0.0, "yy": 0.1 });
+        json!({ "record": 0, "line": line })
+    };
+    let sensors = json!({ "gw:s0/temp": usual(0.0), "gw:s1/temp": usual(0.4), "gw:s2/temp": usual(-0.7) });
+    let level = json!({ "unit": "°C", "since": BEGAN_MS, "learned_at": BEGAN_MS, "sensors": sensors });
+    room.levels = serde_json::from_value(json!({ "all:temp:temperature": level })).unwrap();
+    let mut learned = json!(room.stored[0]);
+    learned.as_object_mut().unwrap().remove("baseline");
+    room.stored[0] = serde_json::from_value(learned).unwrap();
+    assert_eq!(from(&room.play(3 * 24, |right, _| right + 2.0), Some(Fault::Drift)), 0);
+    assert!(from(&room.play(24, |right, _| right), None) <= 8);
 }

@@ -1,0 +1,140 @@
+//! What becomes of a sensor's baseline and records when it is moved, replaced, renamed or forgotten.
+
+use jiff::Timestamp;
+use reqwest::Method;
+use serde::Serialize;
+use serde_json::{Value, json};
+
+use crate::client::Client;
+use crate::context::Context;
+use crate::error::CliError;
+use crate::print::output::{self, say};
+use crate::verbs::calibrate::{CalibrateArgs, TIMEOUT, date_text, record_keys};
+use crate::verbs::rules;
+use sensorctl_core::fusion::calibration::REPLACED;
+use sensorctl_core::spelling::encode;
+use sensorctl_shell::api::calibrations::SensorRecords;
+use sensorctl_shell::api::model::Readings;
+
+/// A sensor that was moved or replaced.
+#[derive(Serialize)]
+struct Changed {
+    sensor: String,
+    /// When its calibration record has ended, if it had one and was replaced.
+    record_ended: Option<String>,
+}
+
+/// `calibrate --moved` and `--replaced`.
+pub(super) async fn declare(cx: &Context, args: &CalibrateArgs) -> Result<(), CliError> {
+    let client = cx.client()?;
+    let mut rows = Vec::new();
+    for sensor in matching(&client, &args.group).await? {
+        let older = || CliError::failed("this gateway runs an older version").hint("upgrade the gateways first");
+        let known = records(&client, &sensor).await?.ok_or_else(older)?;
+        let from = args.from.or(known.time.parse().ok()).unwrap_or_else(Timestamp::now);
+        // With an earlier time, a replacement that was declared already is dated back.
+        let has_record = is_calibrated(&known) || args.from.is_some() && !known.records.is_empty();
+        rows.push(Changed { sensor, record_ended: (args.replaced && has_record).then(|| date_text(from)) });
+    }
+    let ends = rows.iter().filter_map(|row| {
+        Some(record_keys(
+            &row.sensor,
+            &json!({ "offset": 0.0, "date": row.record_ended.as_ref()?, "origin": REPLACED }),
+        ))
+    });
+    rules::set_sensor_keys(&client, ends).await?;
+    for Changed { sensor, .. } in &rows {
+        let reset = client.command::<Value>(Method::DELETE, &path("baselines", sensor), None::<&()>, TIMEOUT).await;
+        reset.map_err(|error| {
+            CliError::new(error.kind, format!("{sensor} keeps its baseline: {}", error.message))
+                .hint("run the command again once its gateway answers and is upgraded")
+        })?;
+    }
+    let line = |Changed { sensor, record_ended }: &Changed| {
+        let record = record_ended.as_ref().map(|date| format!("; its calibration record ends at {date}"));
+        format!(
+            "{sensor} has no mark from its next reading on, and learns a new baseline{}",
+            record.unwrap_or_default()
+        )
+    };
+    let report = json!({ "schema": "sensorctl/sensors-changed/v1", "sensors": rows });
+    output::print_with(cx.format, &report, &rows, |_| rows.iter().map(line).collect::<Vec<_>>().join("\n"))
+}
+
+/// The sensors that a pattern names. Without a wildcard that must be one.
+async fn matching(client: &Client, pattern: &str) -> Result<Vec<String>, CliError> {
+    let found: Readings = client.get(&format!("/v1/readings?pattern={}", encode(pattern)), TIMEOUT).await?;
+    let rows = found.readings.iter().filter(|row| !row.channel.starts_with('@'));
+    let names: Vec<String> = rows.map(|row| format!("{}:{}", row.node, row.channel)).collect();
+    if names.iter().any(|name| name == pattern) {
+        return Ok(vec![pattern.to_owned()]);
+    }
+    if let Some(silent) = found.forwarded.iter().find(|other| other.node.is_none()) {
+        let why = format!("nobody answers in {}; nothing was changed", silent.region);
+        return Err(CliError::unreachable(why).hint("name the sensor as NODE:CHANNEL"));
+    }
+    match &names[..] {
+        [] => Err(CliError::failed(format!("no sensor matches {pattern}")).hint("`sensorctl get` lists all sensors")),
+        [first, second, ..] if !pattern.contains(['*', '?', '[']) => {
+            let why = format!("{pattern} matches both {first} and {second}");
+            Err(CliError::usage(why).hint(format!("write {first}, or '*:{pattern}' for all")))
+        }
+        _ => Ok(names),
+    }
+}
+
+/// Gives a renamed sensor, `NODE:CHANNEL`, the records of its old name, and names the other rules that it leaves.
+///
+/// # Errors
+/// If it has records, and the rules cannot be changed.
+pub async fn follow_rename(client: &Client, old: &str, new: &str) -> Result<(), CliError> {
+    let Some((before, after)) = records(client, old).await?.zip(records(client, new).await?) else {
+        say(&format!("this gateway runs an older version: a calibration record of {old} does not follow it"));
+        return Ok(());
+    };
+    for rule in before.rules.iter().filter(|rule| !after.rules.contains(rule)) {
+        say(&format!("the rule {rule} names {old} and not {new}; change it if it should still apply"));
+    }
+    if before.records.iter().all(|record| after.records.contains(record)) {
+        return Ok(());
+    }
+    if after.records.iter().any(|record| !before.records.contains(record)) {
+        say(&format!("{new} has other calibration records, which apply in place of those of {old}"));
+        return Ok(());
+    }
+    let tables = before.records.into_iter().map(|record| record_keys(new, &record.into()));
+    rules::set_sensor_keys(client, tables).await.map_err(|error| {
+        CliError::new(error.kind, format!("not renamed, since its calibration cannot follow: {}", error.message))
+    })?;
+    say(&format!("{new} has the calibration records of {old}"));
+    Ok(())
+}
+
+/// Says so if a forgotten sensor has a record, which would also apply to another one of the same name.
+pub async fn note_record(client: &Client, sensor: &str) {
+    if records(client, sensor).await.ok().flatten().is_some_and(|known| is_calibrated(&known)) {
+        say(&format!(
+            "its calibration record still applies. If another sensor takes its place: `sensorctl calibrate {sensor} --replaced`"
+        ));
+    }
+}
+
+/// When a sensor's records last ended because it was replaced.
+pub(super) async fn replaced_at(client: &Client, sensor: &str) -> Result<Option<Timestamp>, CliError> {
+    let all = records(client, sensor).await?.map(|known| known.records).unwrap_or_default();
+    let last = all.iter().rfind(|record| record.get("origin").is_some_and(|origin| origin == REPLACED));
+    Ok(last.and_then(|record| record.get("date")?.as_str()?.parse().ok()))
+}
+
+fn is_calibrated(known: &SensorRecords) -> bool {
+    known.records.last().is_some_and(|record| record.get("origin").is_none_or(|origin| origin != REPLACED))
+}
+
+/// `None` from a gateway of an older version.
+async fn records(client: &Client, sensor: &str) -> Result<Option<SensorRecords>, CliError> {
+    client.get_if_known(&path("calibrations", sensor), TIMEOUT).await
+}
+
+fn path(route: &str, sensor: &str) -> String {
+    format!("/v1/{route}/{}", encode(sensor).replace('/', "%2F"))
+}

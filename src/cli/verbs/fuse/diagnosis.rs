@@ -1,0 +1,56 @@
+//! The baselines and the reasons for marks in `fuse --explain`. Only a sensor's own gateway knows them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use futures_util::{StreamExt as _, stream};
+
+use crate::client::Client;
+use crate::print::output::{say, two_digits};
+use sensorctl_core::spelling::encode;
+use sensorctl_shell::api::baselines::{Baselines, DiagnosisRow};
+use sensorctl_shell::api::model::Estimates;
+
+const TIMEOUT: Duration = Duration::from_secs(6);
+/// Gateways that are asked at the same time.
+const AT_ONCE: usize = 16;
+
+/// Adds to each sensor what its gateway has found out, and names the gateways that do not tell.
+pub(super) async fn add(client: &Client, estimates: &mut Estimates) {
+    let mut parts: Vec<_> = estimates.estimates.iter_mut().flat_map(|row| &mut row.contributions).collect();
+    let nodes: BTreeSet<String> = parts.iter().map(|part| part.node.clone()).collect();
+    let ask = |node: String| async move {
+        let answer = client.get::<Baselines>(&format!("/v1/baselines?node={}", encode(&node)), TIMEOUT).await;
+        (node, answer)
+    };
+    let mut answers = stream::iter(nodes).map(ask).buffered(AT_ONCE);
+    let mut found = BTreeMap::new();
+    let mut silent = Vec::new();
+    while let Some((node, answer)) = answers.next().await {
+        match answer {
+            Ok(answer) => {
+                found.extend(answer.sensors.into_iter().map(|row| ((node.clone(), row.channel.clone()), row)))
+            }
+            Err(_) => silent.push(node),
+        }
+    }
+    for part in &mut parts {
+        part.diagnosis = found.get(&(part.node.clone(), part.channel.clone())).cloned();
+    }
+    if !silent.is_empty() {
+        say(&format!("no baselines from {}: offline, or of an older version", silent.join(", ")));
+    }
+}
+
+/// A sensor's usual offset from its peers, give or take its limit. The unit is named if it is not that of the group.
+pub(super) fn baseline_text(row: &DiagnosisRow, group_unit: Option<&str>) -> Option<String> {
+    let baseline = row.baseline.as_ref()?;
+    let limit = baseline.limit.map(two_digits);
+    let scale = limit.unwrap_or(baseline.offset.abs().max(0.1));
+    let places = (1.0 - scale.log10().floor()).clamp(0.0, 9.0) as usize;
+    let limit = limit.map(|limit| format!(" ± {limit:.places$}")).unwrap_or_default();
+    let unit = row.unit.as_deref().filter(|unit| Some(*unit) != group_unit);
+    let unit = unit.map(|unit| format!(" {unit}")).unwrap_or_default();
+    let learning = if baseline.learning { " (learning)" } else { "" };
+    Some(format!("{:+.places$}{limit}{unit}{learning}", baseline.offset))
+}

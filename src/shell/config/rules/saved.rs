@@ -1,0 +1,158 @@
+//! Saved rules: those that a command or the page has made, and that applying a file keeps.
+//!
+//! The output of `rules show` begins with the time of the newest one. A file with that line has had all saved rules up to
+//! then, so those that it lacks were taken out on purpose.
+
+use jiff::Timestamp;
+use serde_json::Value;
+
+use crate::api::rfc3339;
+use crate::config::rules::{RulesFile, render};
+use sensorctl_core::fusion::calibration::{KEYS, REPLACED};
+use sensorctl_core::ledger::rules::{ALARM, SENSOR, Table};
+use sensorctl_core::time::Wall;
+
+const HEADER: &str = "# Includes the rules saved by commands and the page until ";
+
+/// The time in a text's header.
+pub(super) fn complete_at(text: &str) -> Option<Wall> {
+    let time: Timestamp = text.lines().find_map(|line| line.strip_prefix(HEADER))?.trim().parse().ok()?;
+    u64::try_from(time.as_millisecond()).ok().map(Wall::from_millis)
+}
+
+/// A file with these rules, and with a header if it is complete.
+pub fn render_file(tables: &[Table], complete_at: Option<Wall>) -> String {
+    complete_at.map(|at| format!("{HEADER}{}\n\n", rfc3339(at))).unwrap_or_default() + &render(tables)
+}
+
+/// When the newest saved rule was made.
+pub fn newest(tables: &[Table]) -> Option<Wall> {
+    tables.iter().filter_map(saved_at).max()
+}
+
+/// `None` for a rule from a file. Earlier versions do not note that, but the records of `calibrate` show it.
+fn saved_at(table: &Table) -> Option<Wall> {
+    table.saved.or_else(|| calibrated_at(table)).filter(|at| *at != Wall::default())
+}
+
+fn calibrated_at(table: &Table) -> Option<Wall> {
+    let text = |key: &str| table.keys.get(key).and_then(Value::as_str);
+    let origin = text("origin")?;
+    let time: Timestamp = text("date")?.parse().ok()?;
+    let is_of_command = origin == REPLACED || origin.starts_with("reference ") || origin.starts_with("peers in ");
+    is_of_command.then(|| Wall::from_millis(time.as_millisecond().unsigned_abs()))
+}
+
+/// Whether one table takes the place of the other. A sensor has a table for each of its records.
+fn replaces(a: &Table, b: &Table) -> bool {
+    let overlaps = || a.regions.is_empty() || a.regions.iter().any(|region| b.applies_in(region));
+    a.kind == b.kind
+        && a.name() == b.name()
+        && match a.kind.as_str() {
+            SENSOR => overlaps() && a.keys.get("date") == b.keys.get("date"),
+            ALARM => overlaps(),
+            _ => true,
+        }
+}
+
+/// The tables after an edit. Those that it adds are saved rules.
+pub(crate) fn after_edit(base: &[Table], tables: &[Table], at: Wall) -> Vec<Table> {
+    // Later than any header so far, even if the clock of the last leader was ahead.
+    let at = newest(base).map_or(at, |newest| at.max(Wall::from_millis(newest.as_millis() + 1)));
+    let saved = |table: &Table| base.iter().find(|old| replaces(old, table)).map_or(Some(at), |old| old.saved);
+    tables.iter().map(|table| Table { saved: saved(table), ..table.clone() }).collect()
+}
+
+/// The saved rules that a file has never had.
+pub fn kept(base: &[Table], file: &RulesFile) -> Vec<Table> {
+    let is_kept = |old: &&Table| saved_at(old) > file.complete_at && !file.tables.iter().any(|new| replaces(old, new));
+    let mut kept: Vec<Table> = base.iter().filter(is_kept).cloned().collect();
+    for table in kept.iter_mut().filter(|table| table.kind == SENSOR && table.keys.contains_key("date")) {
+        // Earlier versions write a record into the table of the file, whose settings are the file's to change.
+        if file.tables.iter().any(|new| new.kind == SENSOR && new.name() == table.name()) {
+            table.keys.retain(|key, _| key == "sensors" || KEYS.contains(&key.as_str()));
+        }
+    }
+    kept
+}
+
+/// Warnings about the records of a file that have no date, and end where a kept one begins.
+pub(crate) fn superseded(file: &[Table], kept: &[Table]) -> Vec<String> {
+    let has = |table: &Table, key: &str| table.kind == SENSOR && table.keys.contains_key(key);
+    let undated = file.iter().filter(|table| (has(table, "offset") || has(table, "gain")) && !has(table, "date"));
+    let warning = |table: &Table| {
+        let name = table.name();
+        let date = kept.iter().filter(|other| other.name() == name).find_map(|other| other.keys.get("date"))?;
+        Some(format!(
+            "the record of {name:?} holds only until the saved one of {date}; give it a later `date` to use it now"
+        ))
+    };
+    undated.filter_map(warning).collect()
+}
+
+/// Kind and name of each table, for people.
+pub fn names(tables: &[Table]) -> Vec<String> {
+    tables.iter().map(|table| format!("{} {:?}", table.kind, table.name())).collect()
+}
+
+/// The tables of a file together with the `kept` ones. A saved rule that was copied into the file becomes the file's.
+pub fn after_apply(base: &[Table], file: &RulesFile, kept: &[Table]) -> Vec<Table> {
+    let of_file = file.tables.iter().map(|table| {
+        let shown = base.iter().find(|old| replaces(old, table) && saved_at(old) <= file.complete_at);
+        let saved = shown.map_or_else(|| calibrated_at(table).map(|_| Wall::default()), |old| old.saved);
+        Table { saved, ..table.clone() }
+    });
+    // The first rule that names a sensor counts.
+    let (first, last): (Vec<Table>, Vec<Table>) = kept.iter().cloned().partition(|table| table.kind == SENSOR);
+    let mut tables: Vec<Table> = first.into_iter().chain(of_file).chain(last).collect();
+    tables.sort_by_key(|table| (table.kind == ALARM, table.kind.clone()));
+    tables
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::rules::parse;
+
+    const LAB: &str = "[[fusion.group]]\nname = \"lab\"\nchannels = [\"lab/*\"]\n";
+    const HALL: &str = "[[fusion.group]]\nname = \"hall\"\nchannels = [\"hall/*\"]\n";
+    const SIGMA: &str = "[[fusion.sensor]]\nsensors = \"a\"\nsigma = 0.5\n";
+
+    fn apply(base: &[Table], text: &str) -> Vec<Table> {
+        let file = parse(text, "rules.toml").unwrap();
+        after_apply(base, &file, &kept(base, &file))
+    }
+
+    fn save(base: &[Table], text: &str) -> Vec<Table> {
+        after_edit(base, &parse(&(render(base) + text), "edit").unwrap().tables, Wall::from_millis(5))
+    }
+
+    fn names(tables: &[Table]) -> Vec<&str> {
+        tables.iter().map(Table::name).collect()
+    }
+
+    #[test]
+    fn a_file_removes_only_what_a_file_has_had() {
+        let base = save(&apply(&[], LAB), HALL);
+        assert_eq!(apply(&base, LAB), base);
+        assert_eq!(names(&apply(&base, "")), ["hall"]);
+        assert_eq!(apply(&apply(&base, HALL), ""), []);
+    }
+
+    #[test]
+    fn the_output_of_show_removes_what_was_taken_out_and_keeps_what_was_saved_later() {
+        let base = save(&apply(&[], LAB), HALL);
+        let shown = render_file(&base, newest(&base));
+        assert_eq!(apply(&base, &shown), base);
+        assert_eq!(names(&apply(&save(&base, SIGMA), &shown.replace(HALL, ""))), ["lab", "a"]);
+    }
+
+    #[test]
+    fn a_record_that_an_earlier_version_wrote_into_the_table_of_a_file_is_kept_without_the_old_settings() {
+        let record = "date = \"2026-01-31T10:00:00Z\"\noffset = 1.0\norigin = \"peers in lab\"\n";
+        let base = parse(&format!("{SIGMA}{record}"), "old").unwrap().tables;
+        let changed = SIGMA.replace("0.5", "0.2");
+        assert_eq!(render(&apply(&base, &changed)), format!("[[fusion.sensor]]\nsensors = \"a\"\n{record}\n{changed}"));
+        assert_eq!(apply(&apply(&[], &format!("{SIGMA}{record}")), ""), [], "this one came from a file");
+    }
+}

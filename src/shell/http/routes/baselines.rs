@@ -1,0 +1,106 @@
+//! `/v1/baselines`: what a gateway has learned of its sensors, and making it learn that again.
+
+use std::time::Duration;
+
+use axum::Json;
+use axum::extract::rejection::QueryRejection;
+use axum::extract::{Path, Query, State};
+use axum::http::{Method, StatusCode};
+use schemars::JsonSchema;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use crate::api::baselines::{BaselineRow, Baselines, DiagnosisRow};
+use crate::http::error::Failure;
+use crate::http::remote;
+use crate::http::state::Api;
+use sensorctl_core::fusion::diagnosis::Baseline;
+use sensorctl_core::id::{Channel, NodeId};
+use sensorctl_core::node::Node;
+use sensorctl_core::roster::Role;
+use sensorctl_core::spelling::encode;
+use sensorctl_core::state::entry::Key;
+
+const TIMEOUT: Duration = Duration::from_secs(4);
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct BaselinesQuery {
+    /// The gateway that has the sensors; this one if absent.
+    node: Option<String>,
+    /// Only this channel.
+    channel: Option<String>,
+}
+
+pub(super) async fn list(
+    State(api): State<Api>,
+    query: Result<Query<BaselinesQuery>, QueryRejection>,
+) -> Result<Json<Baselines>, Failure> {
+    let Query(query) = query.map_err(|error| Failure::bad_request(error.body_text()))?;
+    let node = query.node.as_deref().map(NodeId::new).transpose().map_err(bad_name)?;
+    let wanted = query.channel.as_deref().map(Channel::new).transpose().map_err(bad_name)?;
+    if let Some(other) = node.filter(|node| *node != api.node.params().node) {
+        let only = query.channel.map(|channel| format!("?channel={}", encode(&channel))).unwrap_or_default();
+        return Ok(Json(remote::json(&api, &other, &format!("/v1/baselines{only}"), TIMEOUT).await?));
+    }
+    let latest = move |node: &Node, _| {
+        let own = node.replica().of_origin(&node.params().node).filter(|(key, _)| !key.channel.is_system());
+        let own = own.filter(|(key, _)| wanted.as_ref().is_none_or(|wanted| wanted == key.channel));
+        own.map(|(key, entry)| (key.channel.clone(), entry.value.clone())).collect::<Vec<_>>()
+    };
+    let mut sensors = Vec::new();
+    for (channel, value) in api.node.inspect(latest).await? {
+        let Some(reading) = value.reading() else { continue };
+        let baseline = api.intake.diagnoser().baseline(&channel).map(row);
+        let mark = if reading.quality.is_good() { None } else { reading.note };
+        if baseline.is_some() || mark.is_some() {
+            sensors.push(DiagnosisRow { channel: channel.to_string(), unit: reading.unit, baseline, mark });
+        }
+    }
+    Ok(Json(Baselines { schema: "sensorctl/baselines/v1".into(), node: api.node.params().node.to_string(), sensors }))
+}
+
+fn row(Baseline { offset, distance, limit, levels, is_complete, .. }: Baseline) -> BaselineRow {
+    let is_known = limit > 0.0;
+    let levels = is_known.then_some(levels);
+    BaselineRow { offset, distance, limit: is_known.then_some(limit), levels, learning: !is_complete }
+}
+
+pub(super) async fn reset(State(api): State<Api>, Path(sensor): Path<String>) -> Result<Json<Value>, Failure> {
+    reset_on_its_gateway(&api, &parse_sensor(&sensor)?).await?;
+    Ok(Json(json!({ "schema": "sensorctl/baseline-reset/v1", "sensor": sensor })))
+}
+
+/// Ends the marks of a forgotten channel, which may be written again before its gateway finds it gone.
+pub(super) async fn forget(api: &Api, key: &Key) {
+    // Channels of gateways that are offline, or of an older version, can be forgotten too.
+    let _ = reset_on_its_gateway(api, key).await;
+}
+
+async fn reset_on_its_gateway(api: &Api, key: &Key) -> Result<(), Failure> {
+    let node = &key.origin;
+    if *node == api.node.params().node {
+        api.intake.diagnoser().reset(&key.channel).await;
+        return Ok(());
+    }
+    let path = format!("/v1/baselines/{}", encode(&format!("{node}:{}", key.channel)).replace('/', "%2F"));
+    let request = remote::Request { method: Method::DELETE, role: Role::Admin, ..remote::Request::get(path) };
+    match remote::send(api, node, &request, TIMEOUT).await?.status() {
+        StatusCode::OK => Ok(()),
+        StatusCode::NOT_FOUND => {
+            let why = format!("{node} runs an older version, which cannot reset a baseline");
+            Err(Failure::new(StatusCode::CONFLICT, "refused", why).hint("upgrade it first"))
+        }
+        status => Err(Failure::new(status, "refused", format!("{node} has not reset the baseline: {status}"))),
+    }
+}
+
+/// Reads `NODE:CHANNEL`.
+pub(super) fn parse_sensor(text: &str) -> Result<Key, Failure> {
+    let (node, channel) = text.split_once(':').ok_or_else(|| bad_name("write the sensor as NODE:CHANNEL"))?;
+    Ok(Key::new(NodeId::new(node).map_err(bad_name)?, Channel::new(channel).map_err(bad_name)?))
+}
+
+fn bad_name(why: impl ToString) -> Failure {
+    Failure::bad_request(why.to_string())
+}
