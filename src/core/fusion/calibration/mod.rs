@@ -38,6 +38,8 @@ pub const REPLACED: &str = "sensor replaced";
 const DOUBLES_AT: f64 = 0.8;
 /// However narrow the range was, a gain is not taken to be wrong by more than this.
 const GAIN_ERROR_MAX: f64 = 0.25;
+/// The same for the gain that a sensor was made with, which an offset alone leaves as it is.
+const OWN_GAIN_ERROR_MAX: f64 = 0.05;
 
 impl Record {
     /// The record of a rule.
@@ -116,7 +118,7 @@ impl Record {
     pub(super) fn apply(&self, member: Member, value: Option<f64>, edition: Edition) -> Member {
         let keeps_stated = self.scatter.is_some() && edition >= Edition::DATED_RECORDS;
         let scale = |sigma: f64| self.gain.abs() * sigma;
-        let at_value = |sigma: f64| member.value.map_or(sigma, |raw| self.grown(sigma, raw));
+        let at_value = |sigma: f64| member.value.map_or(sigma, |raw| self.grown(sigma, raw, edition));
         Member {
             value,
             stated_sigma: keeps_stated.then(|| member.sigma.map_or(0.0, scale).min(f64::MAX)),
@@ -128,9 +130,11 @@ impl Record {
     }
 
     /// An uncertainty at a raw value: that of a fitted line grows with the distance from the middle of its data.
-    fn grown(&self, sigma: f64, raw: f64) -> f64 {
+    fn grown(&self, sigma: f64, raw: f64, edition: Edition) -> f64 {
         let Some([low, high]) = self.range else { return sigma };
-        let slope = (sigma / (DOUBLES_AT * (high - low))).min(GAIN_ERROR_MAX * self.gain.abs());
+        let is_offset = self.gain == 1.0 && edition >= Edition::DATED_RECORDS;
+        let gain_error = if is_offset { OWN_GAIN_ERROR_MAX } else { GAIN_ERROR_MAX };
+        let slope = (sigma / (DOUBLES_AT * (high - low))).min(gain_error * self.gain.abs());
         let more = slope * (raw - (low + high) / 2.0);
         (sigma * sigma + more * more).sqrt()
     }

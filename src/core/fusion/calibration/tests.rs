@@ -46,6 +46,8 @@ fn the_errors_of_a_record_replace_the_stated_ones_and_grow_outside_its_range() {
     let sigma = |value: f64| alone(vec![record.to_rule("a/temp".into())], value).sigma.unwrap();
     assert!((sigma(15.0) - 0.5).abs() < 1e-9 && (sigma(23.0) - 0.5 * 2f64.sqrt()).abs() < 1e-9);
     assert_eq!([22.0, 24.0].map(|value| record.is_extrapolated(value)), [false, true]);
+    let steady = Record { scatter: None, shared_sigma: Some(0.1), range: Some([20.9, 21.1]), ..PLAIN };
+    assert!(alone(vec![steady.to_rule("a/temp".into())], -18.0).sigma.unwrap() < 2.0, "in a freezer");
 }
 
 #[test]

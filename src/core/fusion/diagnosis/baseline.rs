@@ -68,7 +68,7 @@ pub struct Baseline {
     pub offset: f64,
     /// The latest average of the distance.
     pub distance: f64,
-    /// How far that may be from `offset`.
+    /// How far that may be from `offset`; of a sensor that drifts, how near it must come again.
     pub limit: f64,
     /// The range of the peers' level in which the offset was learned.
     pub levels: [f64; 2],
@@ -110,7 +110,7 @@ impl Tracker {
         Baseline {
             offset: self.offset(),
             distance,
-            limit,
+            limit: if self.drifts() { BACK * limit } else { limit },
             levels: self.levels(),
             is_complete: self.is_complete(),
             following: follows.then(|| self.scatter()),

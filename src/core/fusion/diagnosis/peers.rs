@@ -308,7 +308,8 @@ impl Voter {
         let rule = rules.calibration(region, node, channel, member.time);
         let record = rule.map(|rule| (rule.offset, rule.gain, &rule.date));
         let text = |record| serde_json::to_vec(&record).expect("numbers and texts are JSON");
-        let sigma = member.own_sigma().or(nature.ordinary_sigma()).unwrap_or(0.0);
+        let (offset, gain) = rule.map(Record::of).map_or((0.0, 1.0), |record| (record.offset, record.gain));
+        let sigma = member.own_sigma().unwrap_or(gain.abs() * nature.ordinary_sigma().unwrap_or(0.0));
         // The peers of a reference may drift together. Wind and light differ with their direction, for days.
         let can_drift = !member.reference && nature.is_smooth();
         let step = member.step.unwrap_or(0.0);
@@ -317,7 +318,7 @@ impl Voter {
             value: member.value?,
             time: member.time,
             record: record.map_or(0, |record| xxh3_64(&text(record))),
-            correction: rule.map(Record::of).map_or((0.0, 1.0), |record| (record.offset, record.gain)),
+            correction: (offset, gain),
             mark,
             tolerance: Tolerance { sigma, step, spread: member.spread, drift_after_ms, can_drift, turn: nature.turn() },
             is_own: node == scope.node,
