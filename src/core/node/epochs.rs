@@ -1,5 +1,7 @@
 //! Recovery of a region that has lost its majority: the top's leader begins an epoch, and the region follows (H17).
 
+use std::time::Duration;
+
 use crate::consensus::Group;
 use crate::cx::Cx;
 use crate::event::RefusedCommand;
@@ -10,7 +12,11 @@ use crate::node::Node;
 use crate::node::clients::RegionChange;
 use crate::state::entry::Scope;
 use crate::system::RegionVoters;
+use crate::time::Wall;
 use crate::view::Liveness;
+
+/// After this long without a checkpoint, a region may be recovered although its known voters run.
+const STALLED_AFTER: Duration = Duration::from_secs(60);
 
 impl Node {
     pub(super) fn on_recover_region(&mut self, cx: &mut Cx<'_>, request: RequestId, region: RegionId) {
@@ -39,7 +45,7 @@ impl Node {
             return Ok(proposed);
         }
         let voters: Vec<Voter> = hierarchy.regions().voters(region).unwrap_or(listed).iter().cloned().collect();
-        if self.has_majority(region, &voters) {
+        if self.has_majority(region, &voters) && !is_stalled(global, region, cx.now.wall) {
             return Err(RefusedCommand::HasMajority(region.clone()));
         }
 
@@ -129,4 +135,12 @@ impl Node {
             }
         }
     }
+}
+
+/// True if the region's checkpoints are long overdue. It may have lost a voter that it was just adding, of which the top never heard.
+fn is_stalled(global: &Document, region: &RegionId, now: Wall) -> bool {
+    let named = global.header().regions.get(region);
+    let began = global.epoch_document(region).map(|first| first.header().taken_at.time);
+    let newest = named.map(|named| named.taken_at).max(began);
+    named.is_none_or(|named| named.stale_ms.is_some()) && newest.is_some_and(|time| time.wall() + STALLED_AFTER < now)
 }

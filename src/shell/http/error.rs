@@ -157,6 +157,7 @@ fn remedy(why: &RefusedCommand) -> Option<String> {
         RefusedCommand::UnknownNode(_) => Some("`sensorctl status` lists all nodes".to_owned()),
         RefusedCommand::UnknownChannel(key) => Some(format!("`sensorctl get '{}:*'` lists its channels", key.origin)),
         RefusedCommand::UnknownRegion(_) => Some("`sensorctl regions` lists them".to_owned()),
+        RefusedCommand::HasMajority(_) => Some("if it commits nothing all the same, try again in a minute".to_owned()),
         RefusedCommand::NoCandidate(region) => {
             Some(format!("start one, or add one: `sensorctl token gateway --region {region}`"))
         }

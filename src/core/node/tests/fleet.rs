@@ -2,6 +2,7 @@
 
 use super::top::{names, region};
 use super::*;
+use crate::message::AgreementMessage;
 use crate::roster::Setting;
 
 const HOURS_3: Duration = Duration::from_secs(3 * 3600);
@@ -66,6 +67,22 @@ fn voters_that_were_only_cut_off_commit_at_other_indexes_and_then_follow() {
             assert_eq!(*ledger.entry((group, at.index)).or_insert(at.hash), at.hash);
         }
     }
+}
+
+#[test]
+fn a_site_that_loses_a_voter_while_adding_it_can_be_recovered() {
+    let mut world = World::empty();
+    world.tamper = Box::new(|_, to, message| match message {
+        Message::Agreement(AgreementMessage::CheckpointPropose(_)) if to == "a2" => None,
+        other => Some(other),
+    });
+    let mut world = fleet_in(world, &[("a", 3)]);
+    world.kill("a2");
+    world.pass(SECONDS(60));
+    assert_eq!(world.nodes["a1"].group().unwrap().voters().len(), 2);
+    assert_eq!(world.global_document("hub1").header().metered[&region("a")].len(), 1);
+    world.insist("hub1", &Command::RecoverRegion { region: region("a") });
+    world.run_until(SECONDS(30), |w| named(w, "a").epoch() == 1);
 }
 
 #[test]
