@@ -458,7 +458,7 @@ impl Sessions {
                 format!(
                     "{me} belongs to cluster {:?} with id {ours}, {other} to {:?} with id {theirs}: correct the \
                      bootstrap addresses. If one of the two clusters was restored, keep all data: let the gateways of the other one \
-                     join again with a token, or in an open cluster move their store.redb aside",
+                     join again with a token and --rejoin, or in an open cluster move their store.redb aside",
                     self.params.cluster, hello.name
                 ),
             )),

@@ -125,6 +125,7 @@ fn tree(status: &Status, wide: bool) -> String {
         let leader = match &region.leader {
             _ if region.closed => "closed".to_owned(),
             Some(leader) => format!("leader \x1b[1m{leader}\x1b[0m"),
+            None if region.alive == 0 => "\x1b[31munreachable\x1b[0m".to_owned(),
             None if 2 * region.voters_alive <= region.voters => "\x1b[31mno majority\x1b[0m".to_owned(),
             None => "\x1b[31mno leader\x1b[0m".to_owned(),
         };

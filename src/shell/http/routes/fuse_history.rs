@@ -23,7 +23,7 @@ use crate::http::error::Failure;
 use crate::http::history::replay::load;
 use crate::http::remote::regions;
 use crate::http::routes::fuse::{is_wanted, of_region, row};
-use crate::http::routes::history::times;
+use crate::http::routes::history::{present, times};
 use crate::http::routes::readings::parse_pattern;
 use crate::http::state::Api;
 use crate::spans::Spans;
@@ -60,7 +60,7 @@ pub(super) async fn band(
     query: Result<Query<BandQuery>, QueryRejection>,
 ) -> Result<Json<PastEstimates>, Failure> {
     let Query(query) = query.map_err(|error| Failure::bad_request(error.body_text()))?;
-    let (since, until) = times(query.since, query.until, api.node.clock().now().wall)?;
+    let (since, until) = times(query.since, query.until, present(&api).await?)?;
     let length = until.millis_after(since).max(0) as u64;
     let usual = format!("{}ms", handy(length / TIMES));
     let spans =

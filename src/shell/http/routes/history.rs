@@ -62,7 +62,7 @@ pub(super) async fn history(
         Some(other) => return Err(Failure::bad_request(format!("format {other:?} is neither json nor csv"))),
     };
     let here = query.here;
-    let asked = understand(query, api.node.clock().now().wall)?;
+    let asked = understand(query, present(&api).await?)?;
     let first = page(&api, asked.clone(), here).await?;
     if is_csv { csv(api, asked, here, first).map(JsonOrCsv::Csv) } else { Ok(JsonOrCsv::Json(first)) }
 }
@@ -129,4 +129,9 @@ pub(super) fn moment(text: &str, now: Wall) -> Option<Wall> {
 
 fn before(now: Wall, span: Duration) -> Wall {
     Wall::from_millis(now.as_millis().saturating_sub(u64::try_from(span.as_millis()).unwrap_or(u64::MAX)))
+}
+
+/// The time at which a query ends by default. If this machine's clock is behind, readings have the cluster's time.
+pub(super) async fn present(api: &Api) -> Result<Wall, Failure> {
+    Ok(api.node.inspect(|_, now| now.wall).await?.max(api.node.clock().now().wall))
 }
