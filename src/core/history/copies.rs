@@ -218,6 +218,14 @@ impl History {
         }
     }
 
+    /// Adds pieces that have not come from their own gateway, so nothing tells whether others are missing.
+    pub(super) fn extend_copy(&mut self, chain: &Voter, pieces: Vec<Arc<Piece>>) {
+        let covered = self.heads.get(chain).map(|head| head.covers).unwrap_or_default();
+        let copy = self.copies.entry(chain.clone()).or_insert_with(|| Copy { covered, ..Copy::default() });
+        copy.is_whole &= pieces.iter().all(|piece| piece.place.life == copy.contiguous.life);
+        pieces.into_iter().for_each(|piece| copy.insert(piece));
+    }
+
     /// Blocks of another gateway's chain cover its tail up to this piece.
     pub(super) fn on_covered(&mut self, cx: &mut Cx<'_>, chain: &Voter, covers: TailPosition) {
         let Some(copy) = self.copies.get_mut(chain) else { return };

@@ -11,6 +11,7 @@
 //! takes each piece once, however often it is offered.
 
 mod backlog;
+mod catch_up;
 mod copies;
 mod fetch;
 mod gone;
@@ -136,6 +137,7 @@ pub struct History {
     host: Option<NodeId>,
     /// Gateways for which we do so, and until when their tails are held if their link is gone.
     guests: VecMap<Voter, Mono>,
+    catch_up_due: Mono,
     fetching: Fetching,
     /// When to look again who keeps a history: somebody new does.
     members_due: Mono,
@@ -195,6 +197,7 @@ impl History {
             steady: Ring::default(),
             host: None,
             guests: VecMap::new(),
+            catch_up_due: Mono::ZERO,
             fetching: Fetching::default(),
             members_due: Mono::NEVER,
             trouble: None,
@@ -398,11 +401,16 @@ impl History {
     /// Hands a message to the part that it is for.
     pub fn on_message(&mut self, cx: &mut Cx<'_>, from: &NodeId, message: HistoryMessage) {
         match message {
+            HistoryMessage::HistoryTail(tail) if tail.chain.node != *from => {
+                self.on_copy(cx, from, &tail.chain, tail.pieces)
+            }
             HistoryMessage::HistoryTail(tail) => self.on_tail(cx, from, tail),
             HistoryMessage::HistoryFetch(HistoryFetch { chain, part: Part::After(after) }) if chain == self.me => {
                 self.on_tail_asked(from, after);
             }
-            HistoryMessage::HistoryFetch(HistoryFetch { part: Part::After(_), .. }) => {}
+            HistoryMessage::HistoryFetch(HistoryFetch { chain, part: Part::After(after) }) => {
+                self.on_copy_asked(from, chain, after)
+            }
             HistoryMessage::HistoryFetch(HistoryFetch { chain, part: Part::Block(number, offset) }) => {
                 self.on_block_asked(cx, from, chain, number, offset);
             }
@@ -449,6 +457,7 @@ impl History {
         self.guests.retain(|_, until| cx.now.mono < *until);
         let guests: BTreeSet<Voter> = self.guests.keys().cloned().collect();
         self.judge_copies(cx, |chain| !guests.contains(chain) && is_lost(chain));
+        self.catch_up(cx.now.mono);
         self.ask_former(cx.now.mono);
         self.fetch_next(cx);
     }

@@ -17,11 +17,18 @@ use crate::work::Work;
 /// Samples and bytes that are sealed at a time, more or less. An unpacked sample takes a hundred bytes of memory.
 pub(super) const SEAL_SAMPLES: usize = 250_000;
 pub(super) const SEAL_BYTES_MAX: usize = 4 << 20;
+/// The parts of a correction that come within this time are sealed together.
+const CORRECTION_DELAY: Duration = Duration::from_secs(2);
 
 impl History {
     /// True if the tail is sealed before its hour is over.
     pub(super) fn is_tail_long(&self) -> bool {
         self.tail_bytes >= self.params.tail_bytes_max || self.tail_samples >= SEAL_SAMPLES
+    }
+
+    /// Has a correction sealed soon. In a tail that keepers adopt, it would count less than the block that it corrects.
+    pub(crate) fn seal_soon(&mut self, now: Mono) {
+        self.seal_due = self.seal_due.min(now + CORRECTION_DELAY);
     }
 
     /// From now on, the channels that these rules retain are sealed apart from the others.

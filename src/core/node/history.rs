@@ -37,7 +37,8 @@ impl Node {
     pub(super) fn on_history_message(&mut self, cx: &mut Cx<'_>, link: LinkId, message: HistoryMessage) {
         let Some(from) = self.sender_on(link) else { return };
         // An outpost writes in no name but its own.
-        if matches!(message, HistoryMessage::HistoryReturn(_)) && self.access.is_outpost_on(link) {
+        let is_relayed = matches!(&message, HistoryMessage::HistoryTail(tail) if tail.chain.node != from.node);
+        if (is_relayed || matches!(message, HistoryMessage::HistoryReturn(_))) && self.access.is_outpost_on(link) {
             return;
         }
         if let Some(history) = &mut self.history {
@@ -76,6 +77,7 @@ impl Node {
         for (channel, samples) in samples {
             history.take_samples(cx, (self.me.node.clone(), channel), samples);
         }
+        history.seal_soon(cx.now.mono);
         self.secure_readings(cx, request, before, Ack::Mirrored);
         self.clients.acknowledge(cx, request, Reply::Done);
         // The new stamp tells all gateways that what they have computed from the past is outdated.

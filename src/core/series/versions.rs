@@ -22,16 +22,23 @@ impl Sample {
         if self.quality.is_usable(self.note.as_deref()) { self.value } else { None }
     }
 
-    /// True if writing one over the other is a correction.
+    /// True if writing `other` over it is a correction.
     pub(super) fn differs_from(&self, other: &Self) -> bool {
+        // Diagnosis need not mark a reading again when a table is imported twice.
+        let is_diagnosed =
+            matches!(self.note.as_deref().and_then(|note| note.split_once(':')), Some(("stuck" | "battery", _)));
         self.value != other.value
             || self.unit != other.unit
-            || self.usable_value() != other.usable_value()
+            || self.sigma != other.sigma
+            || (self.usable_value() != other.usable_value() && !(is_diagnosed && self.usable_value().is_none()))
             || self.is_struck() != other.is_struck()
     }
 
     fn describe(&self) -> String {
         let mut text = self.value.map_or_else(|| "gap".to_owned(), |value| format!("{value:?}"));
+        if let Some(sigma) = self.sigma {
+            let _ = write!(text, " ± {sigma:?}");
+        }
         if let Some(unit) = &self.unit {
             let _ = write!(text, " {unit}");
         }
@@ -63,6 +70,8 @@ fn current(versions: &[Sample]) -> Sample {
             }
         }
     }
+    // Writing the same value again changes nothing, not even the note.
+    let last = versions.iter().rev().take_while(|it| !it.differs_from(last)).last().unwrap_or(last);
     if values.is_empty() {
         return last.clone();
     }
@@ -93,6 +102,9 @@ mod tests {
         assert_eq!(replaced(&[of(13.6), Sample { quality: Quality::Bad, ..of(13.6) }]).unwrap(), "13.6");
         assert_eq!(current(&[of(1.5), Sample::struck(time), of(2.5)]), of(2.5));
         assert!(current(&[Sample::struck_for_good(time), of(2.5)]).is_struck());
+        let noted = Sample { note: Some("door open".into()), ..of(1.5) };
+        assert_eq!(current(&[noted.clone(), of(1.5)]), noted);
+        assert_eq!(replaced(&[Sample { sigma: Some(0.1), ..of(1.5) }, of(1.5)]).unwrap(), "1.5 ± 0.1");
         let long = Sample { note: Some("ä".repeat(100).into()), ..of(2.5) };
         assert!(current(&[of(1.5), long]).note.unwrap().len() <= NOTE_BYTES_MAX);
     }

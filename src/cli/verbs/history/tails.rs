@@ -28,15 +28,9 @@ pub async fn tails(client: &Client) -> Result<(Vec<HistoryReturn>, Vec<String>),
             Err(_) => silent.push(node.id.clone()),
         }
     }
-    // Two others keep the readings of each gateway, as far as it could send them. A query tells.
+    // Two others keep the readings of each gateway, as far as it could send them.
     if silent.len() <= 2 && !silent.contains(&status.answered_by) {
-        for node in std::mem::take(&mut silent) {
-            let path = format!("/v1/history?pattern={}&since=1s&limit=1", encode(&format!("{node}:**")));
-            let page = client.get::<HistoryPage>(&path, TIMEOUT).await;
-            if page.is_ok_and(|page| page.silent.contains(&node)) {
-                silent.push(node);
-            }
-        }
+        silent = incomplete(client, home.map_or("*", String::as_str)).await;
     }
     Ok((
         all.into_iter()
@@ -44,4 +38,10 @@ pub async fn tails(client: &Client) -> Result<(Vec<HistoryReturn>, Vec<String>),
             .collect(),
         silent,
     ))
+}
+
+/// The gateways of a region whose newest readings may be with nobody who answers. None if no history can be queried.
+pub async fn incomplete(client: &Client, region: &str) -> Vec<String> {
+    let path = format!("/v1/history?pattern={}&since=1s&limit=1", encode(&format!("{region}/*:**")));
+    client.get::<HistoryPage>(&path, TIMEOUT).await.map(|page| page.silent).unwrap_or_default()
 }

@@ -19,7 +19,7 @@ use crate::print::{output, time};
 use crate::verbs::checkpoint::{Ledger, Naming, ledger};
 use crate::verbs::history::proof::{BrokenBlock, Proof, prove};
 use crate::verbs::history::replaced::{self, Payload, Replaced};
-use crate::verbs::history::tails::tails;
+use crate::verbs::history::tails::{incomplete, tails};
 use sensorctl_core::id::{Channel, Hash, NodeId, Voter};
 use sensorctl_core::pattern::Pattern;
 use sensorctl_core::series;
@@ -180,6 +180,7 @@ pub async fn run(cx: &Context, args: VerifyArgs) -> Result<(), CliError> {
             done => drop(done?),
         }
     }
+    verified.silent.sort();
     verified.silent.dedup();
     verified.ok = verified.broken.is_empty();
     output::print(cx.format, &verified, &verified.chains, COLUMNS)?;
@@ -203,6 +204,9 @@ async fn verify_region(
     verified
         .corrections
         .extend(tails.iter().flat_map(|tail| &tail.pieces).flat_map(|piece| corrections(&piece.samples)));
+    // Their newest corrections may be missing.
+    let silent = incomplete(client, &wanted.home).await;
+    verified.silent.extend(silent.into_iter().filter(|node| wanted.pattern.matches_node(&wanted.home, node)));
     let found: BlockChains = client.get("/v1/history/blocks", TIMEOUT).await?;
     let Ledger { newest, named } = ledger(cx, region).await?.map_err(|why| {
         CliError::failed(format!("the ledger proves nothing, because it is broken: {why}"))
@@ -354,7 +358,7 @@ fn print_verdict(verified: &Verified, pattern: &str, is_for_people: bool) {
         say(&format!("broken: block {block} of {node}{}: {why}", time.unwrap_or_default()));
     }
     if !verified.silent.is_empty() {
-        say(&format!("not checked, because nobody who keeps them answers: blocks of {}", verified.silent.join(", ")));
+        say(&format!("not checked, because nobody who keeps them answers: readings of {}", verified.silent.join(", ")));
     }
     if !is_for_people {
         return;

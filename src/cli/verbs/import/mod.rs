@@ -57,7 +57,7 @@ pub struct ImportArgs {
     /// Only show which columns become which channels, and from when to when
     #[arg(long)]
     dry_run: bool,
-    /// Strike out what an import of this file with these options has written
+    /// Strike out the readings that are as this file says, also if another import wrote them too
     #[arg(long)]
     undo: bool,
     /// Replace stored readings that have other values without asking

@@ -284,3 +284,17 @@ fn gateways_that_seal_nothing_stay_keepers_beyond_retain() {
     wait(&mut world, 70);
     assert!(world.nodes.values().all(|node| node.history().unwrap().keepers().count() == 2));
 }
+
+#[test]
+fn a_keeper_that_was_away_gets_the_tail_of_a_dead_gateway_from_the_other() {
+    let mut world = began();
+    sense(&mut world, "gw-1", "temp", START + 10, None);
+    wait(&mut world, 70);
+    world.kill("gw-3");
+    sense(&mut world, "gw-1", "temp", START + 20, None);
+    wait(&mut world, 3);
+    world.kill("gw-1");
+    let voters = BTreeMap::from([(RegionId::new("main").unwrap(), THREE.iter().map(|n| name(n)).collect())]);
+    world.restart_in("gw-3", "main", &voters);
+    world.run_until(SECONDS(60), |w| times(w, "gw-3", "gw-1", "temp").len() == 2);
+}

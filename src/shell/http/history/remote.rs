@@ -49,6 +49,8 @@ pub(super) struct Source {
     last_seen: Option<Wall>,
     /// True if it has left in order, or no longer belongs to the cluster.
     has_stopped: bool,
+    /// False while this gateway belongs to no cluster.
+    has_joined: bool,
     /// True if this gateway holds its history, as far as it knows.
     is_held: bool,
     is_alive: bool,
@@ -80,6 +82,11 @@ pub(super) fn sources(node: &Node, regions: &Regions, pattern: &Pattern) -> Vec<
         .into_iter()
         .flat_map(|group| group.voters().iter().map(|voter| voter.node.clone()).collect::<Vec<_>>());
     members.extend(voters.filter(|voter| info_of(node, voter).is_none()));
+    // Until a gateway has joined, it does not know whether its disk is new or has replaced a lost one.
+    let has_joined = node.group().is_some();
+    if !has_joined {
+        members.extend(node.params().initial_voters.get(home).into_iter().flatten().cloned());
+    }
     let mut held = BTreeMap::<NodeId, Vec<_>>::new();
     for (holder, chain) in coverage::held(node) {
         held.entry(chain.node.clone()).or_default().push((holder, chain));
@@ -111,6 +118,7 @@ pub(super) fn sources(node: &Node, regions: &Regions, pattern: &Pattern) -> Vec<
             synced: history.synced().get(&origin).copied(),
             last_seen: last_seen.get(&origin).copied(),
             has_stopped: liveness == Some(Liveness::Left) || !members.contains(&origin),
+            has_joined,
             is_held: history.holds(&origin),
             is_alive: liveness == Some(Liveness::Alive),
             is_kept,
@@ -202,7 +210,8 @@ async fn ask_source(api: &Api, asked: &HistoryRequest, source: Source, damaged: 
         }
     }
     let missing = if answered.contains_key(origin) {
-        (asked.since < until && !holders.has_blocks(&answered, own_chain)).then_some(asked.since)
+        let is_covered = holders.has_blocks(&answered, own_chain) && (source.has_joined || holders.has_tail(&answered));
+        (asked.since < until && !is_covered).then_some(asked.since)
     } else {
         missing_since(&source, &answered, asked, has_tail).await
     };

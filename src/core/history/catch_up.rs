@@ -1,0 +1,69 @@
+//! Keepers complete their copies from each other while the gateway itself is dead. One that was away would otherwise show
+//! values that were replaced meanwhile.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::cx::Cx;
+use crate::history::{Fact, History, MESSAGE_BYTES};
+use crate::id::{NodeId, Voter};
+use crate::keeping::{Piece, TailPosition};
+use crate::message::HistoryMessage;
+use crate::message::history::{HistoryFetch, Part};
+use crate::time::Mono;
+
+/// Time between two requests to the other keeper.
+const INTERVAL: Duration = Duration::from_secs(2);
+
+impl History {
+    /// True if we are a keeper of this gateway, and it has died a short time ago.
+    fn keeps_dead(&self, node: &NodeId) -> bool {
+        !self.ring.has(node) && self.steady.has(node) && self.steady.keepers_of(node).any(|it| *it == self.me.node)
+    }
+
+    fn newest_held(&self, chain: &Voter) -> TailPosition {
+        let covered = self.heads.get(chain).map(|head| head.covers).unwrap_or_default();
+        self.pieces_after(chain, covered).last().map_or(covered, |piece| piece.place)
+    }
+
+    /// Asks the other keepers of dead gateways for newer pieces.
+    pub(super) fn catch_up(&mut self, now: Mono) {
+        if now < self.catch_up_due {
+            return;
+        }
+        let chains: Vec<Voter> =
+            self.held().into_iter().filter(|chain| self.keeps_dead(&chain.node)).cloned().collect();
+        for chain in chains {
+            let part = Part::After(self.newest_held(&chain));
+            for to in self.ring.keepers_of(&chain.node).filter(|keeper| **keeper != self.me.node) {
+                let message = HistoryMessage::HistoryFetch(HistoryFetch { chain: chain.clone(), part });
+                self.facts.push(Fact::Send { to: to.clone(), message });
+                self.catch_up_due = now + INTERVAL;
+            }
+        }
+    }
+
+    /// Another keeper asks for our copy after this piece. It gets one message of it, and asks again.
+    pub(super) fn on_copy_asked(&mut self, from: &NodeId, chain: Voter, after: TailPosition) {
+        let mut pieces = self.pieces_after(&chain, after);
+        let mut bytes = 0;
+        pieces.retain(|piece| {
+            let fits = bytes < MESSAGE_BYTES;
+            bytes += piece.samples.len();
+            fits
+        });
+        if !pieces.is_empty() && self.ring.has(from) {
+            self.send_tail(from.clone(), chain, pieces);
+        }
+    }
+
+    /// Another keeper sends pieces of its copy.
+    pub(super) fn on_copy(&mut self, cx: &Cx<'_>, from: &NodeId, chain: &Voter, mut pieces: Vec<Arc<Piece>>) {
+        let newest = self.newest_held(chain);
+        pieces.retain(|piece| piece.place > newest);
+        if !pieces.is_empty() && self.ring.has(from) && self.keeps_dead(&chain.node) {
+            self.extend_copy(chain, pieces);
+            self.keep_soon(cx);
+        }
+    }
+}
