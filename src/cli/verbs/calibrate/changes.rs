@@ -11,7 +11,7 @@ use crate::error::CliError;
 use crate::print::output::{self, say};
 use crate::verbs::calibrate::{CalibrateArgs, TIMEOUT, date_text, record_keys};
 use crate::verbs::rules;
-use sensorctl_core::fusion::calibration::REPLACED;
+use sensorctl_core::fusion::calibration::{REPLACED, date};
 use sensorctl_core::spelling::encode;
 use sensorctl_shell::api::calibrations::SensorRecords;
 use sensorctl_shell::api::model::Readings;
@@ -28,21 +28,25 @@ struct Changed {
 pub(super) async fn declare(cx: &Context, args: &CalibrateArgs) -> Result<(), CliError> {
     let client = cx.client()?;
     let mut rows = Vec::new();
+    let mut ends = Vec::new();
     for sensor in matching(&client, &args.group).await? {
         let older = || CliError::failed("this gateway runs an older version").hint("upgrade the gateways first");
         let known = records(&client, &sensor).await?.ok_or_else(older)?;
         let from = args.from.or(known.time.parse().ok()).unwrap_or_else(Timestamp::now);
         // With an earlier time, a replacement that was declared already is dated back.
         let has_record = is_calibrated(&known) || args.from.is_some() && !known.records.is_empty();
-        rows.push(Changed { sensor, record_ended: (args.replaced && has_record).then(|| date_text(from)) });
+        let record_ended = (args.replaced && has_record).then(|| date_text(from));
+        if let Some(ended) = &record_ended {
+            // A later record may have been fitted to readings of the old sensor.
+            let dates = known.records.iter().filter_map(|record| record.get("date")?.as_str());
+            let dates = dates.filter(|text| date::parse(text) > date::parse(ended)).chain([ended.as_str()]);
+            ends.extend(
+                dates.map(|date| record_keys(&sensor, &json!({ "offset": 0.0, "date": date, "origin": REPLACED }))),
+            );
+        }
+        rows.push(Changed { sensor, record_ended });
     }
-    let ends = rows.iter().filter_map(|row| {
-        Some(record_keys(
-            &row.sensor,
-            &json!({ "offset": 0.0, "date": row.record_ended.as_ref()?, "origin": REPLACED }),
-        ))
-    });
-    rules::set_sensor_keys(&client, ends).await?;
+    rules::set_sensor_keys(&client, ends.into_iter()).await?;
     for Changed { sensor, .. } in &rows {
         let reset = client.command::<Value>(Method::DELETE, &path("baselines", sensor), None::<&()>, TIMEOUT).await;
         reset.map_err(|error| {

@@ -137,7 +137,7 @@ pub async fn run(cx: &Context, args: CalibrateArgs) -> Result<(), CliError> {
     report.print(cx.format)?;
     let tables: Vec<SensorRule> = report.sensors.into_iter().filter_map(|row| row.record).collect();
     if tables.is_empty() {
-        let hint = "choose a time in which all of them measured; if they report rarely, add --every 1h";
+        let hint = "choose with --since and --until a time in which all measured side by side; if they report rarely, add --every 1h";
         return Err(CliError::failed("no sensor could be calibrated").hint(hint));
     }
     if args.dry_run {
@@ -328,6 +328,11 @@ fn fit_group(
     });
     // Corrected values share the error of the reference too.
     let of_reference = reference.and_then(|Reference { series, .. }| Some(conversions(series)?.0.sigma(series.sigma?)));
+    let is_contradictory = reference.is_none() && group.status == "inconsistent";
+    if is_contradictory {
+        say(&format!("the sensors of {} contradict each other: their mean may be wrong. --against tells", group.group));
+    }
+    let of_level = if is_contradictory { group.sigma } else { None };
     let fitted = fit(&Table {
         sensors: &sensors.values().map(column).collect::<Vec<_>>(),
         records: &sensors.iter().map(|(name, series)| record_of(name, series)).collect::<Vec<_>>(),
@@ -349,7 +354,8 @@ fn fit_group(
             (_, Err(why)) => row.note = Some(why.to_string()),
             (Some((to_group, to_own)), Ok(fitted @ Fitted { record, rows, errors, .. })) => {
                 row.note = note(&fitted);
-                let shared_sigma = record.shared_sigma.map(|sigma| sigma.hypot(of_reference.unwrap_or(0.0)));
+                let shared_sigma =
+                    record.shared_sigma.map(|sigma| sigma.hypot(of_reference.unwrap_or(0.0))).or(of_level);
                 let rule = rounded(Record { shared_sigma, ..record }.converted(to_own, to_group)).to_rule(name.clone());
                 row.record = Some(SensorRule { origin: Some(origin.clone()), ..rule });
                 row.errors = Some(Errors {

@@ -5,7 +5,9 @@
 //! Invariant: no record has a larger cross-validated error than the raw values.
 
 use crate::fusion::calibration::Record;
-use crate::fusion::calibration::regression::{Pair, has_range, is_unrelated, moments, without_outliers};
+use crate::fusion::calibration::regression::{
+    Pair, changed_for, has_range, is_correlated, is_unrelated, moments, without_outliers,
+};
 use crate::fusion::circle::shortest;
 use crate::fusion::robust::median_of;
 use crate::fusion::units;
@@ -20,6 +22,9 @@ const ROUNDING: f64 = 1e-9;
 const STEP_MAX: f64 = 1.0;
 /// Within so many kelvins, draughts and lag look like a thermometer's gain.
 const KELVINS_MIN: f64 = 3.0;
+/// A thermometer with another gain is in another place, and so is one that is this far off and not correlated.
+const THERMOMETER_GAINS: std::ops::RangeInclusive<f64> = 0.5..=2.0;
+const KELVINS_OFF_MAX: f64 = 10.0;
 /// A gain must bring the residuals down to this part of those of an offset.
 const GAIN_PAYS: f64 = 0.9;
 /// Errors that sensors do not show in the time of a fit make their later scatter so many times as large.
@@ -93,6 +98,9 @@ pub enum Unfit {
     /// It is stuck, or measures something else.
     #[error("it does not follow the values that it is compared with")]
     Unrelated,
+    /// It was moved, repaired or has gone wrong in the period, so a record would not hold now.
+    #[error("its last {0} values contradict the earlier ones; choose a period without that change")]
+    Changed(usize),
 }
 
 type Column = Vec<Option<f64>>;
@@ -179,7 +187,14 @@ impl Table<'_> {
             best = line(Model::Unchanged);
         }
         let is_sound = best.record.gain > 0.0 && (best.errors.raw + best.errors.corrected).is_finite();
-        if is_sound { Ok(best) } else { Err(Unfit::Unrelated) }
+        let is_elsewhere = kelvin.is_some_and(|kelvin| {
+            !THERMOMETER_GAINS.contains(&best.record.gain)
+                || best.errors.raw > KELVINS_OFF_MAX * kelvin && !is_correlated(&pairs)
+        });
+        if !is_sound || is_elsewhere {
+            return Err(Unfit::Unrelated);
+        }
+        changed_for(&all, &pairs, &best.record).map_or(Ok(best), |count| Err(Unfit::Changed(count)))
     }
 
     fn pairs(&self, raw: &[Option<f64>], target: &[Option<f64>]) -> Vec<Pair> {

@@ -2,6 +2,7 @@
 //!
 //! Source: the median of slopes is that of Theil (1950) and Sen (1968).
 
+use crate::fusion::calibration::Record;
 use crate::fusion::moments::Moments;
 use crate::fusion::robust::{MAD_TO_SIGMA, median_of};
 
@@ -15,6 +16,8 @@ const SAMPLED: usize = 150;
 const RANGE_TO_NOISE: f64 = 10.0;
 /// A sensor follows targets that vary if their correlation is at least this.
 const CORRELATION_MIN: f64 = 0.3;
+/// So many pairs in a row are a lasting change.
+const LASTING: usize = 3;
 
 /// A raw value, and what would have to be added to it.
 #[derive(Clone, Copy, Debug)]
@@ -55,13 +58,32 @@ pub(super) fn has_range(pairs: &[Pair], least_range: f64) -> bool {
     range(raw()) > RANGE_TO_NOISE * noise.max(step / 2.0) && range(pairs.iter().map(Pair::target)) > least_range
 }
 
-/// Whether the targets vary by more than `least_range` and their noise, and the sensor does not go with them.
+/// Whether the sensor or its targets vary by more than `least_range` and their noise, and the other does not go along; or
+/// the sensor holds one value, far from its targets.
 pub(super) fn is_unrelated(pairs: &[Pair], least_range: f64) -> bool {
-    let targets = || pairs.iter().map(Pair::target);
-    let is_stuck = pairs.iter().all(|pair| pair.raw == pairs[0].raw);
-    let least = if is_stuck { least_range } else { least_range.max(RANGE_TO_NOISE * noise(targets())) };
-    range(targets()) > least
-        && moments(pairs.iter().map(|pair| (pair.raw, pair.target()))).correlation() < CORRELATION_MIN
+    let varies = |of: fn(&Pair) -> f64| {
+        range(pairs.iter().map(of)) > least_range.max(RANGE_TO_NOISE * noise(pairs.iter().map(of)))
+    };
+    let is_far = pairs[0].correction.abs() > 2.0 * least_range || range(pairs.iter().map(Pair::target)) > least_range;
+    let is_stuck = is_far && pairs.iter().all(|pair| pair.raw == pairs[0].raw);
+    !is_correlated(pairs) && (is_stuck || varies(Pair::target) || varies(|pair| pair.raw))
+}
+
+pub(super) fn is_correlated(pairs: &[Pair]) -> bool {
+    moments(pairs.iter().map(|pair| (pair.raw, pair.target()))).correlation() >= CORRELATION_MIN
+}
+
+/// How many of the newest pairs contradict a record, if those are enough for a lasting change. They are outliers, or far
+/// from the others and better without the record. `kept` are those of `all` that it was fitted to.
+pub(super) fn changed_for(all: &[Pair], kept: &[Pair], record: &Record) -> Option<usize> {
+    let residual = |pair: &Pair| record.correct(pair.raw) - pair.target();
+    let middle = median_of(kept.iter().map(residual))?;
+    let off = |pair: &Pair| (residual(pair) - middle).abs();
+    let limit = OUTLIER_SIGMAS * MAD_TO_SIGMA * median_of(kept.iter().map(off))?;
+    let last_kept = kept.last()?.row;
+    let is_harmed = |pair: &Pair| off(pair) > limit && residual(pair).abs() > pair.correction.abs() + limit;
+    let count = all.iter().rev().take_while(|pair| pair.row > last_kept || is_harmed(pair)).count();
+    (count >= LASTING).then_some(count)
 }
 
 pub(super) fn moments(pairs: impl Iterator<Item = (f64, f64)>) -> Moments {

@@ -220,3 +220,25 @@ fn sensors_that_were_calibrated_side_by_side_agree_in_a_room_as_they_do_without_
         assert_eq!(fused(&[20.6, 30.0], sigma).0, Status::Inconsistent);
     }
 }
+
+#[test]
+fn a_sensor_whose_newest_values_contradict_the_fit_gets_no_record() {
+    for error in [3.0, 0.8] {
+        let mut repaired = column(1, |x| x);
+        repaired[..83].iter_mut().flatten().for_each(|value| *value += error);
+        assert_eq!(against(&[repaired], Some(&column(9, |x| x))).sensors, [Err(Unfit::Changed(13))], "{error}");
+    }
+}
+
+#[test]
+fn a_sensor_or_reference_that_is_frozen_or_in_another_place_gives_no_record() {
+    let frozen = (column(1, |x| x), vec![Some(12.0); 96]);
+    let fridge = (column(1, |_| 4.0), column(9, |_| 21.0));
+    let cellar = (column(1, |x| x), column(9, |x| 16.0 + 0.4 * x));
+    let dead = (vec![Some(-1.0); 96], column(9, |_| 4.0));
+    for (sensor, reference) in [frozen, fridge, cellar, dead] {
+        let table =
+            Table { sensors: &[sensor], records: &[], reference: Some(&reference), turn: None, unit: Some("°C") };
+        assert_eq!(fit(&table).sensors, [Err(Unfit::Unrelated)]);
+    }
+}
