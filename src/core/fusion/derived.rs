@@ -133,6 +133,15 @@ impl Derived {
         matches!(self.operation, Operation::Minimum | Operation::Maximum)
     }
 
+    /// Whether it is a minimum or a maximum, and `value` is beyond that `extreme`.
+    pub fn is_beyond(&self, value: f64, extreme: f64) -> bool {
+        match self.operation {
+            Operation::Maximum => value > extreme,
+            Operation::Minimum => value < extreme,
+            Operation::Sum | Operation::Difference | Operation::DewPoint => false,
+        }
+    }
+
     /// Whether a group is one of its inputs.
     pub fn takes(&self, key: &GroupKey) -> bool {
         self.inputs.iter().any(|input| input.takes(key))

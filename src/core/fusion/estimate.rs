@@ -229,6 +229,11 @@ fn exact<'a>(subject: Subject, sorted: &Sorted<'a>, terms: &Terms, at: Wall) -> 
             if let Some((member, value)) = sorted.fresh.iter().max_by(louder) {
                 estimate.take(*value, member.sigma, &member.sensor, voters);
             }
+            // A detector beyond its range may be broken, or saturated.
+            let is_higher = |(member, _): &(&Member, String)| member.out_of_range() > estimate.value;
+            if terms.edition >= Edition::ADVISORY_MARKS && voters > 0 && sorted.faulty.iter().any(is_higher) {
+                estimate.status = Status::Inconsistent;
+            }
             let weight = |part: &Part<'_>| f64::from(estimate.from.as_ref() == Some(&part.member.sensor));
             sorted.fresh.iter().map(plain).map(|part| Part { weight: weight(&part), ..part }).collect()
         }

@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::fusion::derived::Derived;
-use crate::fusion::estimate::{Contribution, Estimate, estimate, explain};
+use crate::fusion::estimate::{Contribution, Estimate, OUTLIER, Status, estimate, explain};
 use crate::fusion::params::{Edition, Rules};
-use crate::fusion::partial::{EXACT_MAX, Member, Partial, Sensor, Share, Terms};
+use crate::fusion::partial::{EXACT_MAX, Member, Partial, Rejected, Sensor, Share, Terms};
 use crate::fusion::places::{Held, held, member, places};
 use crate::fusion::units;
 use crate::id::{Channel, NodeId, RegionId};
@@ -145,7 +145,11 @@ impl Groups {
                 let marked: Vec<_> = marked.collect();
                 inputs.extend(marked);
             }
-            return derived.estimate(region, &inputs, &self.rules.terms(None));
+            let mut found = derived.estimate(region, &inputs, &self.rules.terms(None));
+            if self.may_be_exceeded(derived, &found) {
+                found.status = Status::Inconsistent;
+            }
+            return found;
         }
         let (partial, unit, terms) = self.partial(key, region, at);
         estimate(key.subject(region, unit), &partial, &terms, at)
@@ -161,17 +165,23 @@ impl Groups {
         explain(key.subject(region, unit), &partial, &terms, at)
     }
 
-    /// Takes the sensors that a group's estimate has left out for a statistical mark, and gives each an estimate of its own.
+    /// Takes the sensors that a group's estimate has left out as outliers or for a statistical mark, and gives each an
+    /// estimate of its own.
     fn take_marked<'a>(&self, key: &'a GroupKey, of: &mut Estimate, at: Wall) -> Vec<(&'a GroupKey, Estimate)> {
         let subject = &of.subject;
         let terms = self.rules.terms(key.rule.as_deref()).of(key.kind, subject.unit.as_deref());
+        let outliers = of.rejected.iter().filter(|it| it.reason == OUTLIER);
+        let outliers: BTreeSet<Sensor> =
+            outliers.map(|it| Sensor { node: it.node.clone(), channel: it.channel.clone() }).collect();
         let mut found = Vec::new();
         for (region, sensors) in self.regions(key, subject.region.as_ref()) {
-            for (sensor, held) in sensors.iter().filter(|(_, held)| held.member.is_only_marked()) {
+            for (sensor, held) in
+                sensors.iter().filter(|(sensor, held)| held.member.is_only_marked() || outliers.contains(sensor))
+            {
                 let share = Share::new(vec![held.in_unit(subject.unit.as_deref())], EXACT_MAX, &terms, at);
-                let alone = estimate(subject.clone(), &Partial::of(region.clone(), share), &terms, at);
+                let mut alone = estimate(subject.clone(), &Partial::of(region.clone(), share), &terms, at);
                 match of.rejected.iter().position(|it| it.node == sensor.node && it.channel == sensor.channel) {
-                    Some(index) => _ = of.rejected.remove(index),
+                    Some(index) => alone.marked = vec![Rejected { off: None, ..of.rejected.remove(index) }],
                     None if of.unnamed > 0 && alone.n > 0 => of.unnamed -= 1,
                     None => continue,
                 }
@@ -180,6 +190,16 @@ impl Groups {
             }
         }
         found
+    }
+
+    /// Whether a sensor that is rejected as out of range reads beyond an extreme. It may be broken, or saturated.
+    fn may_be_exceeded(&self, derived: &Derived, extreme: &Estimate) -> bool {
+        extreme.rejected.iter().any(|rejected| {
+            let sensor = Sensor { node: rejected.node.clone(), channel: rejected.channel.clone() };
+            let held = self.regions(derived.key(), None).find_map(|(_, sensors)| sensors.get(&sensor));
+            let value = held.and_then(|held| held.in_unit(extreme.subject.unit.as_deref()).out_of_range());
+            value.zip(extreme.value).is_some_and(|(value, extreme)| derived.is_beyond(value, extreme))
+        })
     }
 
     fn derived(&self, key: &GroupKey) -> Option<&Derived> {
@@ -223,7 +243,6 @@ pub(super) fn spans_regions(rules: &Rules, rule: Option<&str>) -> bool {
 mod tests {
     use super::*;
     use crate::fusion::derived::{DerivedRule, Operation};
-    use crate::fusion::estimate::Status;
     use crate::fusion::kind::Kind;
     use crate::fusion::params::{FusionParams, GroupRule, SensorRule};
     use crate::reading::Quality;
@@ -428,6 +447,10 @@ mod tests {
             assert_eq!(found.map(|it| it.value), [24.0, 44.0, 44.0, 44.0, 92.0].map(Some));
         }
         assert_eq!(under("range").map(|it| it.value), [Some(24.0), None, Some(24.0), Some(24.0), None]);
+        assert!(under("range")[2..4].iter().all(|maximum| maximum.status == Status::Inconsistent));
+        put(&mut groups, "eu", "gw", "a/temp", 44.0, "°C");
+        let hottest = estimate_of(&groups, "hottest-group");
+        assert_eq!((hottest.value, &*hottest.marked[0].reason), (Some(44.0), OUTLIER));
     }
 
     /// The estimate of sensors that all state this sigma.
@@ -504,6 +527,11 @@ mod tests {
         let (alarm, amount) = (estimate_of(&groups, "tanks"), estimate_of(&groups, "eu"));
         assert_eq!((alarm.kind, alarm.value, amount.kind), (Kind::Alarm, Some(7.0), Kind::Amount));
         assert_eq!(alarm.from.unwrap().node, node("c"));
+        for (value, status) in [(-999.0, Status::Ok), (600.0, Status::Inconsistent)] {
+            let invalid = Reading { quality: Quality::Uncertain, note: Some("range".into()), ..reading(value, "m") };
+            take(&mut groups, "eu", "c", "tank/level", &invalid);
+            assert_eq!(estimate_of(&groups, "tanks").status, status);
+        }
     }
 
     /// The narrowest last: that is where its peers are looked for.

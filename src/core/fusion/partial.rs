@@ -123,6 +123,11 @@ impl Member {
         }
     }
 
+    /// Its value, if that is marked as out of range.
+    pub(super) fn out_of_range(&self) -> Option<f64> {
+        if self.fault.as_deref() == Some("range") { self.value } else { None }
+    }
+
     /// Whether it has a value under a statistical mark.
     pub(super) fn is_only_marked(&self) -> bool {
         self.value.is_some() && self.is_sound() && self.fault.as_deref().is_some_and(is_statistical_mark)

@@ -639,7 +639,7 @@ pub struct EstimateRow {
     /// The operation of a derived value: `sum`, `difference`, `minimum`, `maximum` or `dew-point`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub derived: Option<String>,
-    /// Sensors whose values count although they are marked as `drift`, `spike` or `noise`.
+    /// Sensors whose values count although they are outliers, or marked as `drift`, `spike` or `noise`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub marked: Vec<RejectedRow>,
     /// The part of each sensor, if asked for.
