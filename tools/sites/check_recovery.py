@@ -158,6 +158,7 @@ def main(bed: Fleet) -> None:
     healthy(hub, shop[0], kiosk)
 
     hub.sensorctl("backup", str(bed.folder / "fleet.ndjson"), "--all")
+    kiosk.sensorctl("put", "freezer/temp", "-3", "--sigma", "0.1", "--ack", "disk")
     lose_disks(*hubs)
     page.run("The hub is lost")
     for machine in hubs[1:]:
@@ -166,6 +167,7 @@ def main(bed: Fleet) -> None:
     assert regions_of(hub) == {"hub-1": "hub", "shop-1": "shop", "kiosk-1": "kiosk"}
     has_history(hub, *hubs, shop[0], kiosk)
     shows(hub, "token ls", "grafana")
+    shows(hub, "status", "ringing: freezer warm")
     shows(kiosk, "rules show", "freezer warm")
     assert not page.sections, "the page has a section that is not run"
 

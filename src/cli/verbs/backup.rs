@@ -1,7 +1,8 @@
 //! `sensorctl backup`: a checkpoint with its readings, the roster and the history in one [file](crate::backup_file).
 
+use std::collections::BTreeSet;
 use std::io::{BufWriter, Write};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
@@ -105,7 +106,11 @@ pub async fn backup(cx: &Context, args: BackupArgs) -> Result<(), CliError> {
         }
         file.flush()?;
         file.get_ref().sync_all()?;
-        std::fs::rename(&part, &args.file)?;
+        if args.all {
+            replace_keeping_complete(&part, &args.file, missing.is_empty())?;
+        } else {
+            std::fs::rename(&part, &args.file)?;
+        }
         Ok::<_, CliError>(std::path::absolute(&args.file)?.parent().map_or(Ok(()), file::sync_dir)?)
     };
     if let Err(mut error) = write.await {
@@ -120,6 +125,26 @@ pub async fn backup(cx: &Context, args: BackupArgs) -> Result<(), CliError> {
             Err(CliError::new(Kind::Unreachable, format!("the backup is written, and lacks {}", missing.join("; "))))
         }
     }
+}
+
+/// Puts the new backup in the place of `file`. While backups lack a region, the last complete one is kept beside them: it may
+/// have the only copy of that region's history.
+fn replace_keeping_complete(new: &Path, file: &Path, is_complete: bool) -> std::io::Result<()> {
+    let mut kept = file.as_os_str().to_owned();
+    kept.push(".before-gap");
+    let kept = PathBuf::from(kept);
+    if !is_complete && file.exists() && !kept.exists() {
+        std::fs::rename(file, &kept)?;
+    }
+    std::fs::rename(new, file)?;
+    if !kept.exists() {
+        return Ok(());
+    }
+    if is_complete {
+        return std::fs::remove_file(kept);
+    }
+    say(&format!("the backup from before a part was missing is kept as {}", kept.display()));
+    Ok(())
 }
 
 /// The roster, with the tokens' hashes if this client may have them.
@@ -147,6 +172,10 @@ async fn write_other_regions(
 ) -> Result<u64, CliError> {
     let status: Status = client.get("/v1/status", TIMEOUT).await?;
     let home = status.nodes.iter().find(|node| node.id == status.answered_by).map(|node| &node.region);
+    let mut absent: BTreeSet<&String> =
+        status.nodes.iter().filter(|node| node.liveness != "left").map(|node| &node.region).collect();
+    absent.retain(|id| status.regions.iter().all(|region| region.id != **id));
+    missing.extend(absent.into_iter().map(|id| format!("region {id}, which has not joined")));
     let mut blocks = 0;
     for region in status.regions.iter().filter(|region| Some(&region.id) != home) {
         let id = &region.id;
@@ -214,6 +243,20 @@ mod tests {
         let mut header: serde_json::Value = serde_json::from_str(genesis.bytes()).unwrap();
         header["body"] = Hash::of(readings.as_bytes()).to_string().into();
         header.to_string()
+    }
+
+    #[test]
+    fn incomplete_backups_leave_the_last_complete_one() {
+        let dir = tempfile::tempdir().unwrap();
+        let [new, file, kept] = ["new", "file", "file.before-gap"].map(|name| dir.path().join(name));
+        for (text, is_complete, expected) in
+            [("1", true, None), ("2", false, Some("1")), ("3", false, Some("1")), ("4", true, None)]
+        {
+            std::fs::write(&new, text).unwrap();
+            replace_keeping_complete(&new, &file, is_complete).unwrap();
+            assert_eq!(std::fs::read_to_string(&file).unwrap(), text);
+            assert_eq!(std::fs::read_to_string(&kept).ok().as_deref(), expected);
+        }
     }
 
     #[test]

@@ -66,8 +66,8 @@ async fn add_history(cx: &Context, args: &RestoreArgs, first: &RegionId, further
         // The open store keeps the gateway from starting meanwhile.
         let opened = Storage::open(recover::data_dir(config)?)?;
         let part = Part { file: &args.file, region: (region != first).then_some(region) };
-        let blocks = part.restore(config, opened.identity.id)?;
-        say(&format!("{} has the history of region {region}, with {blocks} new blocks", config.params.node));
+        part.restore(config, opened.identity.id)?;
+        say(&format!("{} has the history of region {region} from the backup", config.params.node));
         Ok(())
     };
     if let Some(path) = &args.config {

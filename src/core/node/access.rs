@@ -1,5 +1,6 @@
 //! Passes what concerns access to the cluster between links, clients and the roster.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::access;
@@ -145,6 +146,24 @@ impl Node {
         let known = |node| roster.last_region_of(node).cloned().or_else(|| Some(self.sharing.info_of(node)?.region));
         // A key that is bound to no region came into that of the gateway which let it in.
         known(node).or_else(as_voter).or_else(|| known(&roster.last_line_of(node)?.by))
+    }
+
+    /// The regions that only the roster knows, with their gateways: after a restore, the sites that have not joined again.
+    #[doc(hidden)]
+    pub fn absent_regions(&self) -> BTreeMap<RegionId, Vec<NodeId>> {
+        let mut absent: BTreeMap<RegionId, Vec<NodeId>> = BTreeMap::new();
+        let Some(header) = self.top().or(self.group()).map(|group| group.newest().header()) else { return absent };
+        for (node, region) in self.access.roster().members() {
+            if let Some(region) = region
+                && *region != self.params.region
+                && !header.has_region(region)
+                && !header.regions.contains_key(region)
+            {
+                absent.entry(region.clone()).or_default().push(node.clone());
+            }
+        }
+        absent.retain(|_, nodes| nodes.iter().all(|node| self.sharing.info_of(node).is_none()));
+        absent
     }
 
     /// All that a newcomer needs to run.

@@ -10,7 +10,7 @@ use crate::alerting::{Alerting, Cluster, Fact, Inputs, Leadership, RegionState};
 use crate::consensus::Group;
 use crate::cx::Cx;
 use crate::event::Reply;
-use crate::id::{NodeId, RegionId, RequestId};
+use crate::id::{NodeId, RegionId, RequestId, StoreId, Voter};
 use crate::ledger::document::Document;
 use crate::ledger::rules_report::{self, RulesReport};
 use crate::node::Node;
@@ -190,7 +190,11 @@ impl Cluster for Node {
     }
 
     fn regions(&self, now: Wall) -> BTreeMap<RegionId, RegionState> {
-        let hubs = self.preferred_regions();
+        let absent = self.absent_regions();
+        let mut hubs = self.preferred_regions();
+        if hubs.is_empty() && !absent.is_empty() {
+            hubs.push(self.params.region.clone());
+        }
         let state = |region: &RegionId, voters| {
             (
                 region.clone(),
@@ -205,6 +209,10 @@ impl Cluster for Node {
                     state(region, hierarchy.regions().voters(region).unwrap_or(voters).clone())
                 }),
             );
+        }
+        for (region, nodes) in absent {
+            let voters = nodes.into_iter().map(|node| Voter { node, store: StoreId(0) }).collect();
+            regions.insert(region, RegionState { voters, is_hub: false, is_overdue: None });
         }
         regions.extend(self.group().map(|group| state(&self.params.region, group.voters().iter().cloned().collect())));
         regions

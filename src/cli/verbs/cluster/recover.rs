@@ -202,6 +202,11 @@ fn recover(config: &NodeConfig, from: &str, contents: Option<&Contents>) -> Resu
     if blocks > 0 {
         eprintln!("  with {blocks} blocks of history from the file");
     }
+    if let Some(contents) = contents
+        && !contents.regions.is_empty()
+    {
+        eprintln!("  keep the file: `restore --history-only` gives a site that has lost its disk its history from it");
+    }
     if let Some(newest) = newest.filter(|newest| newest.index > header.index) {
         eprintln!("  LOST: checkpoints {} to {} that this node knew of", header.index.get() + 1, newest.index.get());
     }

@@ -14,6 +14,9 @@ use crate::error::{CliError, Kind};
 use crate::local::{edit, files, keys, process};
 use crate::print::output::say;
 use crate::verbs::membership::Gateway;
+use sensorctl_core::alarm::judge::State;
+use sensorctl_core::hard_state::{Record, Recovered};
+use sensorctl_core::id::PersistSeq;
 use sensorctl_core::params::Params;
 use sensorctl_core::roster::{NotAdmitted, Roster, Welcome};
 use sensorctl_runtime::access::{Identity, Token, seed};
@@ -114,7 +117,7 @@ fn new_settings(node: &LocalNode, gateway: &Gateway) -> Result<String, CliError>
 fn leave_former_cluster(data: &Path, welcome: &Welcome) -> Result<(), CliError> {
     let stored = Storage::open(data)?.recovered;
     let mut roster: Roster = welcome.roster.iter().cloned().collect();
-    let mut known = stored.roster;
+    let mut known = stored.roster.clone();
     known.merge(seed::read(data)?.into_lines());
     // A key that was removed after the backup stays removed.
     roster.merge(known.into_lines().filter(|(_, line)| !line.holds()));
@@ -123,6 +126,26 @@ fn leave_former_cluster(data: &Path, welcome: &Welcome) -> Result<(), CliError> 
         && let Some(aside) = Storage::set_aside(data)?
     {
         say(&format!("the history stays; the checkpoints of the former cluster are kept in {}", aside.display()));
+        name_open_alarms(&stored);
+        // With the latest readings, alarms whose cause remains ring again.
+        let readings = stored.own.into_iter().filter(|entry| !entry.channel.is_system()).map(Record::Own);
+        let records = readings.chain([Record::ClockMark(stored.clock_mark)]).collect();
+        let written = Storage::open(data)?.storage.commit(vec![(PersistSeq(1), records)]);
+        written.map_err(|error| CliError::because("the latest readings are not kept", &error))?;
     }
     Ok(())
+}
+
+/// Names the alarms of which the new cluster knows nothing.
+fn name_open_alarms(stored: &Recovered) {
+    let headers = stored.documents.iter().map(|document| document.header()).filter(|header| header.alarms.is_some());
+    let newest = headers.max_by_key(|header| header.taken_at.time).and_then(|header| header.alarms.as_ref());
+    for alarm in newest.iter().flat_map(|alarms| &alarms.alarms) {
+        let what = match alarm.state {
+            State::Ringing => "was ringing, and rings again if its cause remains",
+            State::Over => "has rung and ended; if that was not sent yet, it will not be",
+            State::Waiting | State::Unknown => continue,
+        };
+        say(&format!("alarm {:?} about {} {what}", alarm.rule, alarm.about));
+    }
 }

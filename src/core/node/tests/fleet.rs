@@ -111,6 +111,17 @@ fn sites_with_wrong_clocks_follow_the_hub_and_do_not_move_it() {
     }
 }
 
+#[test]
+fn a_region_that_only_the_roster_knows_is_absent_until_one_of_its_gateways_is_heard() {
+    let mut world = World::empty();
+    let grant = Grant::Gateway(Assignment { node: name("a1"), region: Some(region("a")) });
+    world.roster.merge([(key_of("a1"), Line::new(grant, &name("hub1"), Wall::default()))]);
+    let mut world = fleet_in(world, &[]);
+    assert_eq!(world.nodes["hub1"].absent_regions(), BTreeMap::from([(region("a"), names("a", 1))]));
+    start(&mut world, "a1", 2);
+    world.run_until(SECONDS(10), |w| w.nodes["hub1"].absent_regions().is_empty());
+}
+
 fn fleet(sites: &[(&str, usize)]) -> World {
     fleet_in(World::empty(), sites)
 }

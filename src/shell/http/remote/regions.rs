@@ -12,6 +12,7 @@ use crate::http::error::Failure;
 use crate::http::remote::{self, AT_ONCE};
 use crate::http::state::Api;
 use sensorctl_core::id::{NodeId, RegionId};
+use sensorctl_core::node::Node;
 use sensorctl_core::pattern::Pattern;
 use sensorctl_core::state::entry::Scope;
 use sensorctl_core::view::{Liveness, MemberView, RegionView, View};
@@ -88,17 +89,29 @@ pub async fn others(api: &Api) -> Result<Vec<Region>, Failure> {
 
 /// The other regions in which `pattern` can match.
 pub async fn matching(api: &Api, pattern: Option<&Pattern>) -> Result<Vec<Region>, Failure> {
-    let Some(view) = api.node.inspect(|node, now| node.top().map(|_| node.view(now))).await? else {
-        return Ok(Vec::new());
+    let look = |node: &Node, now| {
+        let absent = node.absent_regions();
+        (node.top().is_some() || !absent.is_empty()).then(|| (node.view(now), absent))
     };
+    let Some((view, absent)) = api.node.inspect(look).await? else { return Ok(Vec::new()) };
     let only = pattern.and_then(Pattern::only_node);
     let home = view.members.iter().find(|member| Some(member.node.as_str()) == only).map(|member| &member.region);
-    let is_wanted = |region: &&RegionView| {
-        region.id != api.node.params().region
-            && home.is_none_or(|home| *home == region.id)
-            && pattern.is_none_or(|pattern| pattern.matches_region(region.id.as_str()))
+    let is_wanted = |id: &RegionId| {
+        *id != api.node.params().region
+            && home.is_none_or(|home| home == id)
+            && pattern.is_none_or(|pattern| pattern.matches_region(id.as_str()))
     };
-    Ok(view.regions.iter().filter(is_wanted).map(|region| Region::of(api, &view, region)).collect())
+    let present =
+        view.regions.iter().filter(|region| is_wanted(&region.id)).map(|region| Region::of(api, &view, region));
+    // Nobody can be asked there, so each answer names them as missing.
+    let absent = absent.into_keys().filter(is_wanted).map(|id| Region {
+        id,
+        gateways: Vec::new(),
+        keeps_readings: true,
+        is_metered: false,
+        hosted: None,
+    });
+    Ok(present.chain(absent).collect())
 }
 
 /// Asks each region for its own path, several at a time.

@@ -120,7 +120,8 @@ async fn check_region(api: &Api, wanted: &WantedToken) -> Result<bool, Failure> 
         return Ok(true);
     }
     let view = api.node.view().await?;
-    Ok(former.is_some() && view.regions.iter().any(|known| known.id == region && known.metered))
+    let reported = view.regions.iter().find(|known| known.id == region).map(|known| known.metered);
+    Ok(former.is_some() && reported.or_else(|| api.keyring.roster().setting(Setting::Metered(&region))) == Some(true))
 }
 
 /// The tokens that still count.
