@@ -55,6 +55,8 @@ pub struct Delivery {
     /// How far the target has the chains that this gateway holds.
     progress: BTreeMap<Voter, ChainProgress>,
     chains: Chains,
+    /// See [`Serving::lacks_after`].
+    lacks_after: Option<Index>,
     /// Since when this gateway claims the estimates.
     estimates_claimed: Option<Mono>,
 }
@@ -87,6 +89,7 @@ impl Delivery {
             taken: None,
             progress: BTreeMap::new(),
             chains: Chains::default(),
+            lacks_after: None,
             estimates_claimed: None,
         }
     }
@@ -180,6 +183,7 @@ impl Delivery {
             state: self.state,
             claims_estimates: self.estimates_claimed.is_some(),
             claims: self.claims(),
+            lacks_after: self.lacks_after,
         };
         if !self.published.as_ref().is_none_or(|(published, at)| table::is_due(published, &serving, now.since(*at))) {
             return None;
@@ -196,6 +200,11 @@ impl Delivery {
     /// The target has the estimates up to this checkpoint.
     pub fn on_taken(&mut self, index: Index) {
         self.taken = Some(index);
+    }
+
+    /// This gateway cannot compute all values that follow this checkpoint, so another is to try.
+    pub fn on_lacking(&mut self, after: Index) {
+        self.lacks_after = Some(after);
     }
 
     /// The target has this much of a chain.

@@ -56,6 +56,7 @@ pub(super) fn is_due(published: &Serving, current: &Serving, age: Duration) -> b
     let has_sent_readings = chains.any(|(before, now)| before != now && current.claims.contains(&now.node));
     urgent(published) != urgent(current)
         || published.claims != current.claims
+        || published.lacks_after != current.lacks_after
         // Where a chain begins is known to nobody else.
         || published.readings.len() != current.readings.len()
         || (current.claims_estimates && published.taken != current.taken && age >= ESTIMATES_INTERVAL)
@@ -134,23 +135,33 @@ impl Table {
         entries: impl Iterator<Item = (&'a NodeId, Serving, bool)>,
     ) -> Self {
         let mut table = Self::default();
-        let mut first: Option<Hash> = None;
         for (origin, serving, is_current) in entries {
             table.add(&serving, cluster);
             if serving.reaches && is_current {
                 table.reaching.insert(origin.clone());
             }
-            // Each target has its own order, so that they are spread over the gateways.
-            let place = Hash::of(KeyRef { origin, channel }.to_string().as_bytes());
-            if serving.reaches && is_current && first.is_none_or(|first| place < first) {
-                first = Some(place);
-                table.sender = Some(origin.clone());
-            }
             if serving.state != SenderState::Replaced {
                 table.entries.insert(origin.clone(), serving);
             }
         }
+        // Each target has its own order, so that they are spread over the gateways.
+        let is_stuck = table.is_stuck();
+        let rank = |origin: &&NodeId| {
+            (!is_stuck && table.lacks_next(origin), Hash::of(KeyRef { origin, channel }.to_string().as_bytes()))
+        };
+        table.sender = table.reaching.iter().min_by_key(rank).cloned();
         table
+    }
+
+    /// Whether no gateway would take over from a sender that cannot compute all values of the next checkpoint.
+    pub fn is_stuck(&self) -> bool {
+        // A gateway that publishes no settings does not know this kind of handover.
+        let is_unaware = |node| self.entries.get(node).is_none_or(|entry| entry.settings.is_none());
+        self.reaching.iter().any(is_unaware) || self.reaching.iter().all(|node| self.lacks_next(node))
+    }
+
+    fn lacks_next(&self, node: &NodeId) -> bool {
+        self.entries.get(node).and_then(|entry| entry.lacks_after).is_some_and(|after| Some(after) >= self.position())
     }
 
     /// Adds the progress of one gateway.
@@ -221,6 +232,21 @@ mod tests {
         assert_eq!(table(&entries).sender, Some(second), "it died");
         entries.iter_mut().for_each(|entry| entry.1 = false);
         assert_eq!(table(&entries).sender, None);
+    }
+
+    #[test]
+    fn a_sender_that_lacks_readings_of_a_checkpoint_hands_over_until_all_do() {
+        let nodes = ["gw-1", "gw-2"].map(|name| NodeId::new(name).unwrap());
+        let channel = channel(&RegionId::new("main").unwrap(), "http://h");
+        let table = |lacking: [Option<u64>; 2]| {
+            let settings = Some(OutputSettings::default());
+            let entries =
+                lacking.map(|it| Serving { lacks_after: it.map(Index), settings: settings.clone(), ..idle() });
+            Table::from_entries(&channel, None, nodes.iter().zip(entries).map(|(node, entry)| (node, entry, true)))
+        };
+        assert_eq!(table([Some(5), None]).sender.as_ref(), Some(&nodes[1]));
+        assert_eq!(table([Some(4), Some(5)]).sender.as_ref(), Some(&nodes[0]));
+        assert_eq!([table([Some(5), None]).is_stuck(), table([Some(5), Some(5)]).is_stuck()], [false, true]);
     }
 
     #[test]

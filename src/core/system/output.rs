@@ -43,6 +43,9 @@ pub struct Serving {
     /// The same for the readings of these gateways.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub claims: BTreeSet<NodeId>,
+    /// The writer lacks the readings from which the values after this checkpoint are computed. Another gateway may have them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lacks_after: Option<Index>,
 }
 
 /// The settings of an output that gateways compare.

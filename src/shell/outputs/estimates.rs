@@ -36,6 +36,8 @@ pub struct Request {
     pub for_file: bool,
     /// Go on although checkpoints are missing.
     pub skips_holes: bool,
+    /// Go on although the readings of checkpoints are missing.
+    pub skips_bodies: bool,
 }
 
 /// Points of checkpoints that follow each other.
@@ -45,6 +47,8 @@ pub struct Batch {
     pub checkpoints: Vec<Checkpoint>,
     /// Whether the next checkpoint is missing and may still come.
     pub has_hole: bool,
+    /// Whether the batch ends before a checkpoint whose readings this gateway lacks.
+    pub lacks_body: bool,
     /// Whether further checkpoints can be read at once.
     pub has_more: bool,
 }
@@ -99,6 +103,10 @@ impl Batch {
                     batch.has_hole = true;
                     break;
                 }
+                if lost > 0 && !request.skips_bodies {
+                    batch.lacks_body = true;
+                    break;
+                }
                 batch.points.extend(of_estimates(&node.params().cluster, at, &current, &before));
                 before = current;
             }
@@ -108,7 +116,7 @@ impl Batch {
                 break;
             }
         }
-        if request.for_file && batch.checkpoints.len() < positions.len() {
+        if request.for_file && !batch.lacks_body && batch.checkpoints.len() < positions.len() {
             return Ok(Self { has_hole: batch.has_hole, ..Self::default() });
         }
         batch.has_more = batch.checkpoints.last().is_some_and(|last| Some(last.index) < newest);

@@ -52,6 +52,7 @@ struct Task {
     next_test: Mono,
     next_comparison: Mono,
     behind_since: Option<Mono>,
+    can_hand_over: bool,
 }
 
 impl Sender {
@@ -75,6 +76,7 @@ impl Sender {
             next_test: Mono::ZERO,
             next_comparison: Mono::ZERO,
             behind_since: None,
+            can_hand_over: false,
         };
         // The only error is that the node has stopped.
         let _ = task.run(configured).await;
@@ -134,6 +136,7 @@ impl Task {
         {
             output.expect_acks();
         }
+        self.can_hand_over = !plan.table.is_stuck();
         let is_sender = plan.estimates_after.is_some() || !plan.chains.is_empty();
         let claims = self.sender.delivery().claims();
         monitor.update(|status| {
@@ -239,6 +242,14 @@ impl Task {
 }
 
 impl Recorder for Task {
+    fn can_hand_over(&self) -> bool {
+        self.can_hand_over
+    }
+
+    fn hand_over(&mut self, after: Index) {
+        self.sender.delivery().on_lacking(after);
+    }
+
     fn on_readings(&mut self, progress: &ChainProgress, tally: Tally) {
         self.sender.delivery().on_progress(progress);
         self.sender.node.metrics().count_told_readings("taken", tally.accepted);

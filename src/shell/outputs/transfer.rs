@@ -48,6 +48,12 @@ pub trait Recorder: Send {
     fn on_readings(&mut self, progress: &ChainProgress, tally: Tally);
     /// The target has the estimates up to this checkpoint.
     fn on_estimates(&mut self, index: Index, tally: Tally);
+    /// Whether another gateway could send values that this one cannot compute.
+    fn can_hand_over(&self) -> bool {
+        false
+    }
+    /// Leaves the estimates after this checkpoint to another gateway.
+    fn hand_over(&mut self, _after: Index) {}
 }
 
 /// A transfer to one target.
@@ -196,10 +202,14 @@ impl Transfer {
             after,
             times: self.times.clone(),
             for_file: matches!(self.sink, Sink::Files(_)),
+            skips_bodies: !recorder.can_hand_over(),
             skips_holes: is_resend || self.hole.is_some_and(|since| now.since(since) >= HOLE_MAX),
         };
         let batch = offload(async move { Batch::read(&node, &request) }).await.map_err(|error| error.to_string())?;
         self.hole = batch.has_hole.then(|| self.hole.unwrap_or(now));
+        if batch.lacks_body && batch.checkpoints.is_empty() {
+            recorder.hand_over(after);
+        }
         // Estimates are sent in order, so one that is out of order was sent before.
         let maybe_sent = if is_resend { Range::default() } else { ChainProgress::ALL_TIMES };
         let mut attempt = Attempt::new(&batch.points, maybe_sent);
