@@ -89,7 +89,15 @@ impl Sink for Ears {
         }
         let (node, region) = (newcomer.node.unwrap_or_else(|| name("gw-2")), RegionId::new("main").unwrap());
         let roster = vec![member(newcomer.key, node.as_str())];
-        Ok(Welcome { cluster: "lab".into(), node, region, peers: Vec::new(), voters: Default::default(), roster })
+        Ok(Welcome {
+            cluster_id: None,
+            cluster: "lab".into(),
+            node,
+            region,
+            peers: Vec::new(),
+            voters: Default::default(),
+            roster,
+        })
     }
 
     async fn stopped(&self) {
