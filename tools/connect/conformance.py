@@ -189,6 +189,11 @@ class Story:
         names = {target.name for target in self.targets}
         lacking = {name: count for name, count in {"prometheus": 7201, "influxdb": 7200}.items() if name in names}
         expect("skipped readings are counted", lambda: self.skipped() != lacking and self.outputs())
+        self.cli("cluster", "restart", "gw-3")
+        expect("and reported after a restart", lambda: set(lacking) - self.with_problems("gw-3"))
+
+    def with_problems(self, gateway: str) -> set[str]:
+        return {row["name"] for row in self.outputs() if row["gateway"] == gateway and row["problems"]}
 
     def skipped(self) -> dict[str, int]:
         return dict(sum((Counter({row["name"]: row["skipped"]}) for row in self.outputs()), Counter[str]()))

@@ -181,6 +181,11 @@ async fn resend(cx: &Context, survey: &Survey, args: &ResendArgs) -> Result<(), 
     let rows = join_all(sendings).await;
     let whole = json!({ "schema": "sensorctl/output-resend/v1", "gateways": rows, "silent": survey.silent });
     output::print(cx.format, &whole, &rows, RESEND_COLUMNS)?;
+    if outputs.iter().any(|(_, output)| output.kind == "parquet") {
+        say(
+            "readings that arrived in the current hour are not included: their files are written when the hour is over",
+        );
+    }
     if rows.iter().any(|row| row.resend.error.is_some()) { Err(CliError::silent(Kind::Failed)) } else { Ok(()) }
 }
 

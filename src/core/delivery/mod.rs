@@ -18,7 +18,7 @@ use std::time::Duration;
 use crate::id::{Channel, Index, NodeId, Voter};
 use crate::node::Node;
 use crate::system::{ChainProgress, OutputSettings, SenderState, Serving};
-use crate::time::{Mono, Now};
+use crate::time::{Mono, Now, Wall};
 use chains::Chains;
 
 pub use batch::Selection;
@@ -57,6 +57,7 @@ pub struct Delivery {
     chains: Chains,
     /// See [`Serving::lacks_after`].
     lacks_after: Option<Index>,
+    last_skip: Option<(Wall, String)>,
     /// Since when this gateway claims the estimates.
     estimates_claimed: Option<Mono>,
 }
@@ -90,6 +91,7 @@ impl Delivery {
             progress: BTreeMap::new(),
             chains: Chains::default(),
             lacks_after: None,
+            last_skip: None,
             estimates_claimed: None,
         }
     }
@@ -150,7 +152,7 @@ impl Delivery {
         let start = node.start()?;
         let mut table = Table::of(node, &self.channel);
         if self.published.as_ref().is_some_and(|(published, _)| published.reaches) {
-            table.count_on(node, &self.channel, start);
+            table.count_on(node, start);
         }
         if let Some(stored) = node.serving(&self.channel) {
             table.add(stored, node.cluster());
@@ -184,6 +186,8 @@ impl Delivery {
             claims_estimates: self.estimates_claimed.is_some(),
             claims: self.claims(),
             lacks_after: self.lacks_after,
+            start: node.start(),
+            last_skip: self.last_skip(node),
         };
         if !self.published.as_ref().is_none_or(|(published, at)| table::is_due(published, &serving, now.since(*at))) {
             return None;
@@ -205,6 +209,16 @@ impl Delivery {
     /// This gateway cannot compute all values that follow this checkpoint, so another is to try.
     pub fn on_lacking(&mut self, after: Index) {
         self.lacks_after = Some(after);
+    }
+
+    /// Values were skipped, so the target lacks them.
+    pub fn on_skipped(&mut self, at: Wall, why: String) {
+        self.last_skip = Some((at, why));
+    }
+
+    /// When this gateway last skipped values and why, also before its start.
+    pub fn last_skip(&self, node: &Node) -> Option<(Wall, String)> {
+        self.last_skip.clone().or_else(|| node.serving(&self.channel)?.last_skip.clone())
     }
 
     /// The target has this much of a chain.

@@ -70,7 +70,7 @@ pub fn differing_settings(node: &Node, channel: &Channel, ours: &OutputSettings)
     let differing = entries.filter_map(|(key, entry)| {
         let info = node_info(node, key.origin).filter(|info| info.region == node.params().region)?;
         let serving: Serving = entry.value.read().ok()?;
-        if serving.state != SenderState::Running || !is_current(node, key.origin, &info, entry.stamp) {
+        if serving.state != SenderState::Running || !is_current(node, key.origin, &info, &serving, entry.stamp) {
             return None;
         }
         let theirs = serving.settings?;
@@ -92,16 +92,18 @@ fn node_info(node: &Node, of: &NodeId) -> Option<NodeInfo> {
 }
 
 /// Whether the writer of an entry is alive, and has written the entry since its last start.
-fn is_current(node: &Node, writer: &NodeId, info: &NodeInfo, stamp: Hlc) -> bool {
-    (*writer == node.params().node || node.life_of(writer) == Some(Liveness::Alive)) && stamp >= info.start
+fn is_current(node: &Node, writer: &NodeId, info: &NodeInfo, serving: &Serving, stamp: Hlc) -> bool {
+    let is_of_this_start = serving.start.map_or(stamp >= info.start, |start| start == info.start);
+    (*writer == node.params().node || node.life_of(writer) == Some(Liveness::Alive)) && is_of_this_start
 }
 
 impl Table {
     /// The table as the gateways' current entries give it.
     pub fn of(node: &Node, channel: &Channel) -> Self {
         let entries = node.replica().of_channel(channel.as_str()).filter_map(|(origin, entry)| {
-            let is_current = is_current(node, origin, &node_info(node, origin)?, entry.stamp);
-            Some((origin, entry.value.read().ok()?, is_current))
+            let serving = entry.value.read().ok()?;
+            let is_current = is_current(node, origin, &node_info(node, origin)?, &serving, entry.stamp);
+            Some((origin, serving, is_current))
         });
         Self::from_entries(channel, node.cluster(), entries)
     }
@@ -119,11 +121,11 @@ impl Table {
         self.reaching.iter().filter(move |node| *node != me).filter_map(|node| self.entries.get(node))
     }
 
-    /// This gateway has published since its start that it reaches the target. If its clock has started anew meanwhile, the stamp of
-    /// that lies before the start, and nobody believes it. It sends all the same: twice is better than never.
-    pub(super) fn count_on(&mut self, node: &Node, channel: &Channel, start: Hlc) {
+    /// This gateway has published that it reaches the target. It sends even if the replica lacks that entry, as it may after a
+    /// reset of the clock: duplicates are better than a gap.
+    pub(super) fn count_on(&mut self, node: &Node, start: Hlc) {
         let me = &node.params().node;
-        if node.replica().get(&Key::new(me.clone(), channel.clone())).is_none_or(|entry| entry.stamp < start) {
+        if self.entries.get(me).is_none_or(|entry| entry.start != Some(start) || entry.reaches) {
             self.reaching.insert(me.clone());
             self.sender.get_or_insert_with(|| me.clone());
         }

@@ -46,6 +46,12 @@ pub struct Serving {
     /// The writer lacks the readings from which the values after this checkpoint are computed. Another gateway may have them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lacks_after: Option<Index>,
+    /// The start of the writer. The entry's stamp may lie before it, if the writer's clock has been reset since.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub start: Option<Hlc>,
+    /// When the writer last skipped values, and why. A restart must not end the report of that.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_skip: Option<(Wall, String)>,
 }
 
 /// The settings of an output that gateways compare.

@@ -10,7 +10,7 @@ use crate::api::rfc3339;
 use crate::outputs::output::Tally;
 use crate::status::troubles::Troubles;
 use crate::text::duration;
-use sensorctl_core::time::Mono;
+use sensorctl_core::time::{Mono, Wall};
 use sensorctl_runtime::clock::Clock;
 
 /// Skipped values are reported for this long after the last one.
@@ -96,6 +96,15 @@ impl Monitor {
         self.record_error(why);
         let sentence = format!("{title} lacks {skipped} of its values, which were skipped; the last because {why}");
         self.troubles.show_until(&format!("{title} skipped"), sentence, self.clock.now().mono + SKIPPED_SHOWN);
+    }
+
+    /// Goes on reporting values that were skipped before the output started.
+    pub fn restore_skip(&self, at: Wall, why: &str) {
+        let now = self.clock.now();
+        let age = Duration::from_millis(now.wall.millis_after(at).unsigned_abs());
+        let title = &self.title;
+        let sentence = format!("{title} lacks values that were skipped before its restart; the last because {why}");
+        self.troubles.show_until(&format!("{title} skipped"), sentence, now.mono + SKIPPED_SHOWN.saturating_sub(age));
     }
 
     /// Reports a problem once it has lasted for a minute. `predicate` follows the output's name.

@@ -111,6 +111,10 @@ impl Task {
             let sender = self.sender.clone();
             node.inspect(move |node, _| sender.delivery().follow_name(node, &configured)).await?;
         }
+        let sender = self.sender.clone();
+        if let Some((at, why)) = node.inspect(move |node, _| sender.delivery().last_skip(node)).await? {
+            self.sender.monitor.restore_skip(at, &why);
+        }
         let mut transfer = Transfer::new(node, target, settings.sensors, ChainProgress::ALL_TIMES, stop.clone());
         let mut has_published = false;
         while !stop.is_cancelled() {
@@ -236,6 +240,9 @@ impl Task {
     fn count(&mut self, tally: &Tally) {
         if tally.accepted + tally.repeated > 0 {
             self.on_success();
+        }
+        if let Some(why) = &tally.why {
+            self.sender.delivery().on_skipped(self.sender.node.clock().now().wall, why.clone());
         }
         self.sender.monitor.count(tally);
     }
