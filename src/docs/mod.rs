@@ -47,5 +47,5 @@ macro_rules! pages {
 
 pages! {
     tutorial guide install sensors history import regions sites alarms rules backup recovery troubleshooting connect devices http access
-    glossary architecture protocol wire decisions fusion calibration scale measuring verification
+    guarantees glossary architecture protocol wire decisions fusion calibration scale measuring verification
 }
