@@ -210,6 +210,11 @@ impl Alarm {
         finding.evidence.is_some() && finding.evidence < self.evidence.or(silent_since)
     }
 
+    /// Whether a finding is good only because a reading has expired for which this alarm fires.
+    fn lacks_sensor_in(&self, finding: &Finding) -> bool {
+        self.state == State::Ringing && finding.contradicted_until > Some(self.since)
+    }
+
     /// Whether an alarm that is over stays in the list. `receivers` are those that some gateway has.
     fn is_retained(&self, receivers: &BTreeSet<&String>, now: Wall) -> bool {
         let Some(ended) = self.news_at.or(self.over) else { return false };
@@ -251,14 +256,20 @@ impl Alarms {
             if alarm.is_overflow() {
                 return true;
             }
-            let is_found = finding.contains(&at) && rules[at].one().as_ref() == Some(&alarm.about);
-            match found.remove(&(at, alarm.about.clone())) {
+            let own = found.remove(&(at, alarm.about.clone()));
+            let is_found = own.is_none() && finding.contains(&at) && rules[at].one().as_ref() == Some(&alarm.about);
+            match own.filter(|finding| !alarm.lacks_sensor_in(finding)) {
                 Some(finding) => {
                     alarm.missing = None;
                     step(alarm, &rules[at], finding, now, last)
                 }
                 // What was missing is there, and has a finding of its own.
-                None if is_found => end(alarm, wrong.contains(&at).then_some(Ending::Replaced), now),
+                None if is_found && wrong.contains(&at) => end(alarm, Some(Ending::Replaced), now),
+                None if is_found => {
+                    let is_kept = end(alarm, None, now);
+                    alarm.sight.cause = None;
+                    is_kept
+                }
                 // An acknowledgement from before the subject went missing does not say that it is gone.
                 None if alarm.missing.is_some() && alarm.seen > alarm.missing => end(alarm, Some(Ending::Gone), now),
                 None => {

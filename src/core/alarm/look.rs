@@ -1,11 +1,13 @@
 //! What rules see at one moment: of each group, sensor and gateway whether it is as it should be.
 
+use std::cell::LazyCell;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::alarm::about::{About, Cause, Sight};
 use crate::alarm::limit_units;
 use crate::alarm::rule::{Checked, Of, Wrong};
+use crate::fusion::derived::Operation;
 use crate::fusion::estimate::{Estimate, Status};
 use crate::fusion::groups::{GroupKey, Groups};
 use crate::fusion::params::Rules;
@@ -58,11 +60,13 @@ pub struct Finding {
     pub evidence: Option<Wall>,
     /// Whether readings of some sensors of the group have expired.
     pub is_partial: bool,
+    /// When a reading expired that would contradict this. An alarm from before that time is not resolved.
+    pub contradicted_until: Option<Wall>,
 }
 
 impl Finding {
     pub(crate) fn new(verdict: Verdict, sight: Sight) -> Self {
-        Self { verdict, sight, since: None, evidence: None, is_partial: false }
+        Self { verdict, sight, since: None, evidence: None, is_partial: false, contradicted_until: None }
     }
 
     /// The finding about a subject that should exist and has no reading. `last` is what was last known of it.
@@ -94,6 +98,8 @@ pub fn look(rules: &[Checked], scene: &Scene<'_>) -> Findings {
     if rules.iter().any(Checked::watches_groups) {
         let groups = scene.groups();
         let newest = newest_readings(&groups);
+        let readings =
+            LazyCell::new(|| scene.readings.iter().map(|(key, reading)| (key, reading)).collect::<BTreeMap<_, _>>());
         for (key, _) in groups.subjects().into_iter().filter(|(_, region)| region.is_some()) {
             let (about, naming) = naming(rules, &key, scene.region);
             if naming.is_empty() {
@@ -104,7 +110,18 @@ pub fn look(rules: &[Checked], scene: &Scene<'_>) -> Findings {
                 // An estimate also changes when the reading of one sensor expires.
                 let time = newest.get(&key).copied().unwrap_or(scene.at);
                 let is_partial = estimate.stale > 0;
-                let finding = Finding { is_partial, ..of_group(&rules[at], &estimate).measured_at(time, is_partial) };
+                let mut finding =
+                    Finding { is_partial, ..of_group(&rules[at], &estimate).measured_at(time, is_partial) };
+                if is_partial && finding.verdict == Verdict::Right {
+                    let (_, parts) = groups.explain(&key, Some(scene.region), scene.at);
+                    let expired = parts.into_iter().filter(|part| part.reason.as_deref() == Some("stale"));
+                    let expired = expired.filter_map(|part| {
+                        let key = Key::new(part.sensor.node, part.sensor.channel);
+                        let reading = *readings.get(&key)?;
+                        Some((key, reading))
+                    });
+                    finding.contradicted_until = contradicted_until(&rules[at], &estimate, expired, scene);
+                }
                 // A sensor that has failed says no unit, and so stands apart from the others of its group.
                 match key.measures.is_none() && estimate.status == Status::Insufficient {
                     true => unitless.push(((at, about.clone()), finding)),
@@ -155,6 +172,31 @@ pub fn look(rules: &[Checked], scene: &Scene<'_>) -> Findings {
         found.entry(key).or_insert(finding);
     }
     found
+}
+
+/// When the last of the `expired` readings stopped counting that could keep a good estimate from being good.
+fn contradicted_until<'a>(
+    rule: &Checked,
+    estimate: &Estimate,
+    expired: impl Iterator<Item = (Key, &'a Reading)>,
+    scene: &Scene<'_>,
+) -> Option<Wall> {
+    let mut expiries = Vec::new();
+    for (key, reading) in expired {
+        let last = of_sensor(rule, &key, reading, &Scene { at: reading.time, ..scene.clone() }).sight;
+        let contradicts = match estimate.derived {
+            Some(Operation::Maximum) => last.cause == Some(Cause::Above),
+            Some(Operation::Minimum) => last.cause == Some(Cause::Below),
+            Some(_) => false,
+            None => rule.wrong == Wrong::Disagree || last.is_beyond_limit(),
+        };
+        if contradicts {
+            let ttl_ms = scene.rules.ttl_ms(scene.region, &key.origin, &key.channel);
+            expiries.push(reading.time + Duration::from_millis(ttl_ms));
+        }
+    }
+    let is_outvoted = estimate.derived.is_none() && estimate.used > expiries.len() as u64;
+    if is_outvoted { None } else { expiries.into_iter().max() }
 }
 
 /// The time of the newest reading in each group.
@@ -295,6 +337,7 @@ fn of_sensor(rule: &Checked, key: &Key, reading: &Reading, scene: &Scene<'_>) ->
     let is_current = || is_within(scene.rules.ttl_ms(scene.region, &key.origin, &key.channel));
     let finding = match rule.wrong {
         Wrong::Silent if !speaks => blamed(sight, Cause::Silent, None),
+        Wrong::Silent if rule.delay().is_zero() && is_current() => Finding::new(Verdict::Right, known()),
         // The last reading shows since when the sensor is silent, so the alarm need not wait.
         Wrong::Silent if is_within(rule.rule().for_ms.max(1)) => Finding::new(Verdict::Right, known()),
         Wrong::Silent => blamed(known(), Cause::Silent, Some(reading.time)),

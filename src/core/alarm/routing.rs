@@ -54,6 +54,12 @@ impl Alarms {
         if first.is_empty() { rule.escalate.clone() } else { first }
     }
 
+    /// Whether an unacknowledged alarm fires while no gateway has any receiver.
+    pub(crate) fn fires_without_receivers(&self) -> bool {
+        self.said.values().all(|config| config.sends.is_empty())
+            && self.alarms.iter().any(|alarm| alarm.state == State::Ringing && !alarm.silenced && alarm.seen.is_none())
+    }
+
     /// The receivers that a firing alarm cannot reach, each with the rule of one such alarm.
     pub(crate) fn undelivered(&self, now: Wall) -> BTreeMap<&String, &String> {
         let firing = self.alarms.iter().filter(|alarm| alarm.state == State::Ringing && !alarm.silenced);
@@ -79,7 +85,8 @@ fn update_escalation(alarm: &mut Alarm, rule: &Rule, now: Wall) -> bool {
     }
     let from_now = rule.escalate_after_ms.map(|after| now + Duration::from_millis(after));
     alarm.escalates = alarm.escalates.or(from_now).min(from_now);
-    alarm.escalates.is_some_and(|at| at <= now) || undelivered(alarm, now).next().is_some()
+    let is_nobody_on_duty = alarm.told.is_empty();
+    is_nobody_on_duty || alarm.escalates.is_some_and(|at| at <= now) || undelivered(alarm, now).next().is_some()
 }
 
 /// For each receiver the living gateways that have it, in the order of preference.

@@ -169,7 +169,22 @@ impl Backfill {
             self.gap = None;
         } else {
             self.follow_gap(now, inputs, stable_for);
-            self.follow_late(now.mono, inputs);
+            self.follow_late(now.mono, inputs, UPLOAD_PAUSE);
+        }
+        self.list(now.wall, inputs);
+        inputs.publish_if_changed(system::MISSED, &self.listed, facts);
+    }
+
+    /// Evaluates all readings that wait, and lists their excursions. The leader may not have seen the most recent ones.
+    pub fn flush(&mut self, now: Now, inputs: &Inputs<'_>, facts: &mut Vec<Fact>) {
+        if self.rules.is_empty() {
+            return;
+        }
+        while !self.recent.is_empty() {
+            self.follow_gap(now, inputs, Duration::ZERO);
+        }
+        while !(self.late.arrived.is_empty() && self.late.upload.is_empty() && self.late.sorted.is_empty()) {
+            self.follow_late(now.mono, inputs, Duration::ZERO);
         }
         self.list(now.wall, inputs);
         inputs.publish_if_changed(system::MISSED, &self.listed, facts);
@@ -272,7 +287,7 @@ impl Backfill {
         tracker
     }
 
-    fn follow_late(&mut self, now: Mono, inputs: &Inputs<'_>) {
+    fn follow_late(&mut self, now: Mono, inputs: &Inputs<'_>, pause: Duration) {
         let late = &mut self.late;
         let mut watched: BTreeMap<Channel, bool> = BTreeMap::new();
         for (channel, reading) in std::mem::take(&mut late.arrived) {
@@ -285,7 +300,7 @@ impl Backfill {
                 late.upload.push((key, reading));
             }
         }
-        if late.sorted.is_empty() && (late.last + UPLOAD_PAUSE <= now || late.first + UPLOAD_MAX <= now) {
+        if late.sorted.is_empty() && (late.last + pause <= now || late.first + UPLOAD_MAX <= now) {
             late.upload.sort_by_key(|(_, reading)| reading.time);
             late.sorted = std::mem::take(&mut late.upload).into();
             if let Some((tracker, (_, first))) = late.tracker.as_mut().zip(late.sorted.front()) {
@@ -324,7 +339,7 @@ impl Backfill {
         }
     }
 
-    /// As the leader, makes alarms of the episodes that the gateways of the region list.
+    /// As the leader or while there is none, makes alarms of the episodes that the gateways of the region list.
     pub fn adopt(&self, now: Wall, inputs: &Inputs<'_>, rules: &[Checked], alarms: &mut Alarms) {
         // Alarms that are not committed yet count only while this gateway leads.
         let mut current = FiredAlarms::default();

@@ -274,7 +274,7 @@ impl Evaluator {
         self.next = now.mono + (INTERVAL / 2 + INTERVAL * (inputs.replica.len() / READINGS_PER_INTERVAL) as u32);
         self.presence.apply(inputs, &looked.rules, &mut looked.found);
         if let Some(unconfirmed) = &mut self.unconfirmed {
-            step_unconfirmed(unconfirmed, inputs, &self.presence, looked.clone());
+            step_unconfirmed(unconfirmed, inputs, &self.presence, backfill, looked.clone());
         }
         let Some(alarms) = &mut self.leading else { return };
         let mut flaws = flaws(inputs, alarms, &looked);
@@ -310,7 +310,13 @@ fn rules_here(inputs: &Inputs<'_>, alarms: &Alarms) -> Vec<Checked> {
     alarms.rules().into_iter().map(adapted).collect()
 }
 
-fn step_unconfirmed(unconfirmed: &mut Unconfirmed, inputs: &Inputs<'_>, presence: &Presence, mut looked: Looked) {
+fn step_unconfirmed(
+    unconfirmed: &mut Unconfirmed,
+    inputs: &Inputs<'_>,
+    presence: &Presence,
+    backfill: &Backfill,
+    mut looked: Looked,
+) {
     unconfirmed.distrust_partial(&mut looked);
     if unconfirmed.shown.is_none() {
         // New alarms are the leader's.
@@ -325,7 +331,11 @@ fn step_unconfirmed(unconfirmed: &mut Unconfirmed, inputs: &Inputs<'_>, presence
     marks.append(&mut unconfirmed.sent);
     unconfirmed.alarms.mark_all(&marks);
     let now = looked.at;
+    let rules = looked.rules.clone();
     step(&mut unconfirmed.alarms, inputs, presence, looked);
+    if unconfirmed.shown.is_some() {
+        backfill.adopt(now, inputs, &rules, &mut unconfirmed.alarms);
+    }
     route(&mut unconfirmed.alarms, inputs, now);
     if unconfirmed.shown.is_none() {
         // No other gateway knows these alarms, so none can take over.

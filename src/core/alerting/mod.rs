@@ -75,6 +75,11 @@ impl Alerting {
         self.dispatch(cx, inputs);
     }
 
+    /// This gateway is about to stop.
+    pub fn flush(&mut self, now: Now, inputs: &Inputs<'_>) {
+        self.backfill.flush(now, inputs, &mut self.facts);
+    }
+
     /// The rules were evaluated.
     pub fn on_evaluated(&mut self, cx: &mut Cx<'_>, inputs: &Inputs<'_>, looked: Looked) {
         self.evaluator.on_evaluated(cx.now, inputs, looked, &self.backfill, &mut self.facts);

@@ -45,7 +45,7 @@ impl Node {
         let mut flaws = reports
             .filter(|(node, _)| matches!(self.sharing.life_of(node), Some(Liveness::Alive | Liveness::Suspect)))
             .filter_map(|(_, entry)| entry.value.read::<RulesReport>().ok()?.flaws);
-        self.alarms().is_some_and(|alarms| !alarms.undelivered(now).is_empty())
+        self.alarms().is_some_and(|alarms| alarms.fires_without_receivers() || !alarms.undelivered(now).is_empty())
             || flaws.any(|flaws| !flaws.undelivered.is_empty())
     }
 
@@ -61,6 +61,11 @@ impl Node {
         self.mind_rules(cx);
         self.alerting.on_expired(cx.now.mono, self.sharing.take_expired());
         self.with_alerting(cx, |alerting, cx, inputs| alerting.tick(cx, inputs));
+    }
+
+    /// Stores the excursions that no document has yet, before an orderly stop.
+    pub(super) fn flush_alarms(&mut self, cx: &mut Cx<'_>) {
+        self.with_alerting(cx, |alerting, cx, inputs| alerting.flush(cx.now, inputs));
     }
 
     pub(super) fn on_looked(&mut self, cx: &mut Cx<'_>, looked: Looked) {

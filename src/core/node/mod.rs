@@ -473,6 +473,7 @@ impl Node {
     }
 
     fn on_leave(&mut self, cx: &mut Cx<'_>) {
+        self.flush_alarms(cx);
         if let Some(group) = self.region.group_mut() {
             group.leave(cx);
         }

@@ -5,7 +5,9 @@ use super::*;
 use crate::alarm::about::Cause;
 use crate::alarm::judge::{Ending, State};
 use crate::alarm::rule::{Rule, When};
-use crate::params::AlarmParams;
+use crate::fusion::derived::{DerivedRule, Operation};
+use crate::fusion::params::{FusionParams, Rules};
+use crate::params::{AlarmParams, Params};
 
 const RETAIN: Duration = Duration::from_secs(60);
 
@@ -17,12 +19,17 @@ struct Fleet {
 
 impl Fleet {
     fn new(regions: &[(&str, &[&str])], rule: Rule) -> Self {
+        Self::with(regions, rule, |_| {})
+    }
+
+    fn with(regions: &[(&str, &[&str])], rule: Rule, configure: fn(&mut Params)) -> Self {
         let mut world = World::empty();
         world.configure = Box::new(move |params| {
             params.retain = RETAIN;
             if params.node.as_str() == "gw-1" {
                 params.alarms = AlarmParams { rules: vec![rule.clone()], sends: ["duty".to_owned()].into() };
             }
+            configure(params);
         });
         let named = |(home, nodes): &(&str, &[&str])| (region(home), nodes.iter().map(|node| name(node)).collect());
         let voters = regions.iter().map(named).collect();
@@ -287,4 +294,96 @@ fn other_regions_learn_that_a_firing_alarm_cannot_be_delivered() {
     fleet.world.run_until(SECONDS(70), is_undelivered);
     fleet.restart("gw-1");
     fleet.world.run_until(SECONDS(30), |w| !is_undelivered(w));
+}
+
+#[test]
+fn an_excursion_right_after_the_majority_is_lost_is_sent_without_one() {
+    let mut fleet = Fleet::new(FLAT, warm());
+    fleet.world.kill("gw-2");
+    fleet.world.kill("gw-3");
+    fleet.put("gw-1", 9.0);
+    fleet.put("gw-1", 1.0);
+    assert_eq!(fleet.states(40), [State::Ringing, State::Over]);
+}
+
+#[test]
+fn an_orderly_restart_loses_no_excursion_and_repeats_none() {
+    let both = [State::Ringing, State::Over];
+    for (age, wait, expected) in [(0, 0, &both[..]), (0, 8, &both[..]), (900, 0, &both[1..])] {
+        let mut fleet = Fleet::new(SINGLE, warm());
+        fleet.put("gw-1", 1.0);
+        for value in [9.0, 1.0] {
+            fleet.put_reading("gw-1", "temp", Reading::new(value, fleet.world.now.wall - SECONDS(age)));
+        }
+        fleet.world.pass(SECONDS(wait));
+        fleet.world.queue.push_back(("gw-1".into(), Event::Leave));
+        fleet.world.pass(SECONDS(2));
+        fleet.restart("gw-1");
+        assert_eq!(fleet.states(20), expected, "age {age}, wait {wait}");
+    }
+}
+
+#[test]
+fn the_expiry_of_the_warm_sensor_of_a_group_is_no_all_clear() {
+    let of = |group: &str| Rule { sensor: None, group: Some(group.into()), quantity: Some("temp".into()), ..warm() };
+    let disagree = Rule { above: None, when: Some(When::Disagree), ..of("main") };
+    for (rule, channel) in [(of("main"), "temp"), (disagree, "temp"), (of("warmest"), "door")] {
+        let mut fleet = Fleet::with(&[("main", &["gw-1", "gw-2"])], rule, |params| {
+            let of = vec!["temp".into(), "door".into()];
+            let warmest = DerivedRule { name: "warmest".into(), operation: Operation::Maximum, of, quantity: None };
+            params.fusion =
+                Rules::new(FusionParams { derived: vec![warmest], ttl_ms: 60_000, ..FusionParams::default() }).unwrap();
+            params.retain = SECONDS(3600);
+        });
+        let put = |fleet: &mut Fleet, node: &str, channel: &str, value: f64| {
+            let reading = Reading { sigma: Some(0.3), ..Reading::new(value, fleet.world.now.wall) };
+            fleet.put_reading(node, channel, reading);
+        };
+        put(&mut fleet, "gw-2", channel, 9.0);
+        for _ in 0..9 {
+            put(&mut fleet, "gw-1", "temp", 1.0);
+            assert!(!fleet.states(10).contains(&State::Over));
+        }
+        assert!(fleet.world.nodes["gw-1"].alarms().unwrap().alarms[0].missing.is_some());
+        put(&mut fleet, "gw-2", channel, 1.0);
+        assert_eq!(fleet.states(10), [State::Over]);
+    }
+}
+
+#[test]
+fn without_a_delay_a_sensor_is_silent_once_its_reading_has_expired() {
+    let mut fleet = Fleet::with(SINGLE, silent(0), |params| params.retain = SECONDS(3600));
+    fleet.put("gw-1", 1.0);
+    assert_eq!(fleet.states(290), []);
+    assert_eq!(fleet.states(20), [State::Ringing]);
+}
+
+#[test]
+fn the_all_clear_for_a_group_that_was_missing_has_no_cause() {
+    let mut fleet = Fleet::new(SINGLE, Rule { sensor: None, group: Some("main".into()), ..warm() });
+    fleet.put("gw-1", 1.0);
+    fleet.world.pass(SECONDS(10));
+    let causes: Vec<_> = fleet.world.told.iter().map(|(_, it)| it.alarm.sight.cause).collect();
+    assert_eq!(causes, [Some(Cause::CannotTell), None]);
+}
+
+#[test]
+fn an_alarm_escalates_at_once_if_its_receivers_are_outside_their_hours() {
+    let rule = Rule { escalate: vec!["boss".into()], escalate_after_ms: Some(3_600_000), ..warm() };
+    let mut fleet = Fleet::with(SINGLE, rule, |params| params.alarms.sends.extend(["boss".to_owned()]));
+    fleet.world.ask("gw-1", Command::OffHours { receivers: ["duty".to_owned()].into() });
+    fleet.world.pass(SECONDS(5));
+    fleet.put("gw-1", 9.0);
+    fleet.world.pass(SECONDS(10));
+    assert_eq!(fleet.world.told.iter().map(|(_, it)| it.to.as_str()).collect::<Vec<_>>(), ["boss"]);
+}
+
+#[test]
+fn an_alarm_without_any_receiver_is_undelivered_until_it_is_acknowledged() {
+    let mut fleet = Fleet::with(SINGLE, warm(), |params| params.alarms.sends.clear());
+    let is_undelivered = |w: &World| w.nodes["gw-1"].has_undelivered_alarm(w.now.wall);
+    fleet.put("gw-1", 9.0);
+    fleet.world.run_until(SECONDS(10), is_undelivered);
+    fleet.world.ask("gw-1", Command::SeeAlarm { number: 1 });
+    fleet.world.run_until(SECONDS(10), |w| !is_undelivered(w));
 }
