@@ -45,7 +45,7 @@ pub struct ChainTask {
 
 impl ChainTask {
     /// The task of sending all that follows `progress`.
-    pub fn after(history: &History, progress: ChainProgress) -> Self {
+    fn after(history: &History, progress: ChainProgress) -> Self {
         let chain = progress.chain();
         let (head, covers) = history.heads().get(&chain).map(|head| (head.number, head.covers)).unwrap_or_default();
         let sent = TailPosition { life: progress.life, number: progress.piece };
@@ -53,9 +53,11 @@ impl ChainTask {
         Self { progress, sensors: None, head, pieces, sealed: Vec::new() }
     }
 
-    /// The task of sending a chain from its beginning.
-    pub fn whole(history: &History, chain: &Voter) -> Self {
-        Self::after(history, ChainProgress::at(chain, Position::default()))
+    /// The task of sending a chain again, from its beginning or from `progress` on. A gap in a copy holds nothing up.
+    pub fn again(history: &History, chain: &Voter, progress: Option<ChainProgress>) -> Self {
+        let progress = progress.unwrap_or_else(|| ChainProgress::at(chain, Position::default()));
+        let pieces = history.pieces_after(chain, TailPosition { life: progress.life, number: progress.piece });
+        Self { pieces, ..Self::after(history, progress) }
     }
 
     /// True if the chain has blocks after those that the target has.

@@ -181,13 +181,13 @@ impl Delivery {
             readings: self.progress.values().cloned().collect(),
             since: table.since,
             acknowledges: table.acknowledges,
-            settings: Some(self.settings.clone()),
+            settings: Some(Box::new(self.settings.clone())),
             state: self.state,
             claims_estimates: self.estimates_claimed.is_some(),
             claims: self.claims(),
             lacks_after: self.lacks_after,
             start: node.start(),
-            last_skip: self.last_skip(node),
+            last_skip: self.last_skip(node).map(Box::new),
         };
         if !self.published.as_ref().is_none_or(|(published, at)| table::is_due(published, &serving, now.since(*at))) {
             return None;
@@ -218,7 +218,7 @@ impl Delivery {
 
     /// When this gateway last skipped values and why, also before its start.
     pub fn last_skip(&self, node: &Node) -> Option<(Wall, String)> {
-        self.last_skip.clone().or_else(|| node.serving(&self.channel)?.last_skip.clone())
+        self.last_skip.clone().or_else(|| node.serving(&self.channel)?.last_skip.as_deref().cloned())
     }
 
     /// The target has this much of a chain.

@@ -241,7 +241,7 @@ mod tests {
         let nodes = ["gw-1", "gw-2"].map(|name| NodeId::new(name).unwrap());
         let channel = channel(&RegionId::new("main").unwrap(), "http://h");
         let table = |lacking: [Option<u64>; 2]| {
-            let settings = Some(OutputSettings::default());
+            let settings = Some(Box::<OutputSettings>::default());
             let entries =
                 lacking.map(|it| Serving { lacks_after: it.map(Index), settings: settings.clone(), ..idle() });
             Table::from_entries(&channel, None, nodes.iter().zip(entries).map(|(node, entry)| (node, entry, true)))

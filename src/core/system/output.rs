@@ -33,7 +33,7 @@ pub struct Serving {
     pub acknowledges: bool,
     /// The writer's settings for the output.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub settings: Option<OutputSettings>,
+    pub settings: Option<Box<OutputSettings>>,
     /// Whether the output runs on the writer.
     #[serde(default)]
     pub state: SenderState,
@@ -51,7 +51,7 @@ pub struct Serving {
     pub start: Option<Hlc>,
     /// When the writer last skipped values, and why. A restart must not end the report of that.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub last_skip: Option<(Wall, String)>,
+    pub last_skip: Option<Box<(Wall, String)>>,
 }
 
 /// The settings of an output that gateways compare.

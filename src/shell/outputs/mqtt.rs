@@ -216,7 +216,8 @@ impl<'a> Session<'a> {
         };
         let discovery = self.config.discovery.as_ref().map(|it| format!(" and {it}/#")).unwrap_or_default();
         self.monitor.on_denied(&format!(
-            "the broker does not pass on {topic}; give this gateway's user the rights to read and write {}/#{discovery}",
+            "the broker does not pass on {topic}; unless the link is too slow, give this gateway's user the rights to \
+             read and write {}/#{discovery}",
             self.config.prefix
         ));
         if self.rights.retry_if_due(now) {

@@ -65,11 +65,11 @@ async fn run(sender: &Sender, times: Range<Wall>, progress: &mut Progress) -> Re
         let owners = owners.clone();
         let tasks = move |node: &Node, _| {
             let Some(history) = node.history() else { return Vec::new() };
-            let task = |chain| match known.remove(chain) {
-                Some(progress) => ChainTask::after(history, progress),
-                None => ChainTask::whole(history, chain),
-            };
-            history.held().into_iter().filter(|chain| owners.contains(&chain.node)).map(task).collect()
+            // Nobody may have claimed the chains of a gateway that is offline yet.
+            let is_offline = |owner| history.members().all(|member| member != owner);
+            let chains =
+                history.held().into_iter().filter(|chain| owners.contains(&chain.node) || is_offline(&chain.node));
+            chains.map(|chain| ChainTask::again(history, chain, known.remove(chain))).collect()
         };
         let tasks = node.inspect(tasks).await.map_err(|error| error.to_string())?;
         if !transfer.round(tasks, progress.estimates_after, progress).await.map_err(|down| down.why)? {

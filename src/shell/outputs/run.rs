@@ -29,6 +29,11 @@ const TEST_INTERVAL: Duration = Duration::from_secs(15);
 /// Time between two comparisons with the other gateways, and how many of them a message names.
 const COMPARE_INTERVAL: Duration = Duration::from_secs(15);
 const NAMES_MAX: usize = 5;
+/// Readings pile up during a round that takes longer than this.
+const SLOW_ROUND: Duration = Duration::from_secs(10);
+/// After a crash, the replicas of a gateway's history give its last readings back within this time. A target that needs order
+/// would refuse them after newer ones.
+const RETURN_DELAY: Duration = Duration::from_secs(8);
 /// A backlog is reported if it lasts longer.
 const BACKLOG_MAX: Duration = Duration::from_secs(600);
 
@@ -53,6 +58,8 @@ struct Task {
     next_comparison: Mono,
     behind_since: Option<Mono>,
     can_hand_over: bool,
+    /// When this gateway first had readings to send.
+    first_task: Option<Mono>,
 }
 
 impl Sender {
@@ -77,6 +84,7 @@ impl Sender {
             next_comparison: Mono::ZERO,
             behind_since: None,
             can_hand_over: false,
+            first_task: None,
         };
         // The only error is that the node has stopped.
         let _ = task.run(configured).await;
@@ -133,7 +141,7 @@ impl Task {
     }
 
     /// Sends one round. Returns whether the next plan is due at once.
-    async fn send(&mut self, transfer: &mut Transfer, plan: Plan) -> bool {
+    async fn send(&mut self, transfer: &mut Transfer, mut plan: Plan) -> bool {
         let Sender { node, target, monitor, .. } = self.sender.clone();
         if let Target::Points(output) = &target
             && plan.table.acknowledges
@@ -147,6 +155,13 @@ impl Task {
             status.sends_estimates = plan.estimates_after.is_some();
             status.sends_readings_of = claims.iter().map(ToString::to_string).collect();
         });
+        let began = self.now();
+        if !plan.chains.is_empty()
+            && began.since(*self.first_task.get_or_insert(began)) < RETURN_DELAY
+            && matches!(&target, Target::Points(output) if output.needs_order())
+        {
+            plan.chains.clear();
+        }
         let result = transfer.round(plan.chains, plan.estimates_after, self).await;
         if matches!(&target, Target::Points(output) if output.has_acked()) {
             self.sender.delivery().on_acknowledged();
@@ -155,8 +170,10 @@ impl Task {
         if is_sender || self.next_test == Mono::NEVER {
             let now = node.clock().now();
             let lag_ms = transfer.oldest().map(|oldest| now.wall.millis_after(oldest).max(0).unsigned_abs());
-            monitor.update(|status| status.lag_ms = lag_ms);
-            self.track_backlog(result.is_ok() && transfer.is_behind(), now.mono);
+            let elapsed = now.mono.since(began);
+            let is_slow = elapsed > SLOW_ROUND;
+            monitor.update(|status| status.lag_ms = lag_ms.max(is_slow.then_some(elapsed.as_millis() as u64)));
+            self.track_backlog(result.is_ok() && (is_slow || transfer.is_behind()), now.mono);
         }
         result.unwrap_or_else(|down| {
             let again = self.now() + self.backoff.next_delay().max(down.retry_after.unwrap_or_default());
