@@ -1,9 +1,12 @@
 //! The JSON of maintenance: settings of regions, backups of the roster, and reloads.
 
+use std::collections::BTreeMap;
+
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use sensorctl_core::roster::Change;
+use sensorctl_core::id::Hash;
+use sensorctl_core::roster::Line;
 
 /// `PATCH /v1/regions/{region}`. What is left out stays as it is.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
@@ -25,8 +28,8 @@ pub struct RosterBackup {
     /// Where other gateways reach it.
     pub addr: String,
     /// Hashes of keys and tokens, each with its line of the roster.
-    #[schemars(with = "Vec<serde_json::Value>")]
-    pub lines: Vec<Change>,
+    #[schemars(with = "serde_json::Map<String, serde_json::Value>")]
+    pub lines: BTreeMap<Hash, Line>,
 }
 
 /// `POST /v1/reload`.

@@ -113,8 +113,15 @@ pub(super) fn install_from(cx: &Context, backup: &RosterBackup, region: RegionId
     let port = Some(port.parse::<NonZeroU16>().map_err(|_| damaged())?.get());
     let data = nursery(cx, &cluster)?;
     let voters = [(region.clone(), vec![node.clone()])].into();
-    let welcome =
-        Welcome { cluster, cluster_id: None, node, region, peers: Vec::new(), voters, roster: backup.lines.clone() };
+    let welcome = Welcome {
+        cluster,
+        cluster_id: None,
+        node,
+        region,
+        peers: Vec::new(),
+        voters,
+        roster: backup.lines.clone().into_iter().collect(),
+    };
     Gateway { welcome, host, port, data, metered: false }.install(cx).map(drop)
 }
 
