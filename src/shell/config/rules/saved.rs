@@ -6,7 +6,6 @@
 use jiff::Timestamp;
 use serde_json::Value;
 
-use crate::api::rfc3339;
 use crate::config::rules::{RulesFile, render};
 use sensorctl_core::fusion::calibration::{KEYS, REPLACED};
 use sensorctl_core::ledger::rules::{ALARM, SENSOR, Table};
@@ -22,7 +21,8 @@ pub(super) fn complete_at(text: &str) -> Option<Wall> {
 
 /// A file with these rules, and with a header if it is complete.
 pub fn render_file(tables: &[Table], complete_at: Option<Wall>) -> String {
-    complete_at.map(|at| format!("{HEADER}{}\n\n", rfc3339(at))).unwrap_or_default() + &render(tables)
+    let time = complete_at.and_then(|at| Timestamp::from_millisecond(at.as_millis() as i64).ok());
+    time.map(|time| format!("{HEADER}{time:.3}\n\n")).unwrap_or_default() + &render(tables)
 }
 
 /// When the newest saved rule was made.
