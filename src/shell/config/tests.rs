@@ -481,7 +481,11 @@ fn an_alarm_is_read_and_what_is_wrong_with_one_is_named_with_its_line() {
     for (from, to, expected) in [
         ("above = 5.0", "above = 5.0\nwhen = \"lost\"", "node.toml:9: alarm.when cannot stand beside above"),
         ("above = 5.0", "abov = 5.0", "node.toml:8: unknown setting `abov`; did you mean `above`?"),
-        ("above = 5.0", "when = \"lots\"", "node.toml:8: alarm.when must be \"silent\", \"disagree\" or \"lost\""),
+        (
+            "above = 5.0",
+            "when = \"lots\"",
+            "node.toml:8: alarm.when must be \"silent\", \"disagree\", \"lost\" or \"unhealthy\"",
+        ),
         ("http://127.0.0.1:9/ring", "127.0.0.1:9", "node.toml:13: send.webhook is no address"),
         ("webhook", "command = [\"x\"]\nwebhook", "node.toml:13: send.command cannot stand beside webhook"),
         (
