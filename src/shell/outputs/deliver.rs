@@ -313,8 +313,10 @@ impl Deliverer {
 
     /// Makes sure that the target accepts something: the point that it accepted last, or else one of `points`.
     async fn check(&mut self, points: &[Point], why: &str) -> Result<(), Down> {
-        let samples = self.control.clone().map_or_else(|| samples(points), |control| vec![control]);
-        for sample in samples {
+        // The first point of the only series may be the invalid one.
+        let later = if self.output.needs_order() { points.get(1) } else { points.iter().skip(1).next_back() };
+        let later = later.filter(|point| !point.is_end_marker()).cloned();
+        for sample in self.control.clone().into_iter().chain(samples(points)).chain(later) {
             match self.output.send(std::slice::from_ref(&sample)).await {
                 // For these refusals the target has to read the point.
                 Outcome::Accepted | Outcome::Refused(Refusal::TooOld | Refusal::OutOfOrder | Refusal::Conflict, _) => {
@@ -324,10 +326,6 @@ impl Deliverer {
                 Outcome::RetryLater(down) => return Err(down),
                 Outcome::PartlyAccepted(..) | Outcome::Refused(..) | Outcome::WrongService(_) => {}
             }
-        }
-        if points.len() > 1 {
-            // The control may be what it refuses by now. The next delivery tries others.
-            self.control = None;
         }
         Err(why.to_owned().into())
     }
