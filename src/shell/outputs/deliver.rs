@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::outputs::output::{Down, Outcome, Output, Refusal, Tally};
-use crate::outputs::points::{Labels, Point};
+use crate::outputs::points::{Labels, Point, PointKind};
 use sensorctl_core::time::Wall;
 use sensorctl_runtime::clock::Clock;
 
@@ -225,6 +225,8 @@ impl Deliverer {
                 return Ok(Next::Repeat);
             }
             _ if part.len() > 1 => return Ok(Next::Bisect),
+            // Checkpoints share a millisecond while the leader's stamps are ahead of its clock. The first stands for all.
+            Refusal::Conflict if part[0].what == PointKind::Estimate => attempt.tally.repeated += 1,
             Refusal::TooOld => attempt.tally.skip(1, &why),
             Refusal::OutOfOrder | Refusal::Conflict => drop(attempt.settled.insert(indexes[0], Some(why))),
             Refusal::Invalid | Refusal::TooLarge => self.blame(part, 1, &why, &mut attempt.tally).await?,

@@ -104,7 +104,7 @@ impl Monitor {
         let age = Duration::from_millis(now.wall.millis_after(at).unsigned_abs());
         let title = &self.title;
         let sentence = format!("{title} lacks values that were skipped before its restart; the last because {why}");
-        self.troubles.show_until(&format!("{title} skipped"), sentence, now.mono + SKIPPED_SHOWN.saturating_sub(age));
+        self.troubles.restore(&format!("{title} skipped"), sentence, now.mono, SKIPPED_SHOWN.saturating_sub(age));
     }
 
     /// Reports a problem once it has lasted for a minute. `predicate` follows the output's name.

@@ -33,6 +33,11 @@ impl Troubles {
         self.lock().insert(trouble.to_owned(), (Mono::ZERO..until, sentence));
     }
 
+    /// Something went wrong before this start. It is shown after a delay, since commands wait for a healthy start.
+    pub(crate) fn restore(&self, trouble: &str, sentence: String, now: Mono, remaining: Duration) {
+        self.lock().entry(trouble.to_owned()).or_insert((now + SHOWN_AFTER..now + remaining, sentence));
+    }
+
     /// Clears a problem.
     pub fn end(&self, trouble: &str) {
         self.lock().remove(trouble);

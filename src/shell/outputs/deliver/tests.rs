@@ -3,7 +3,6 @@ use std::sync::Mutex;
 use futures_util::future::BoxFuture;
 
 use super::*;
-use crate::outputs::points::PointKind;
 
 /// A database that may be down, and refuses some points.
 #[derive(Default)]
