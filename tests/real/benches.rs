@@ -225,7 +225,11 @@ fn a_real_office_is_fused_and_the_sun_condemns_nobody() {
     let c = Cluster::prepare();
     let file = |name: &str| data.join(name).display().to_string();
     let (recording, places) = (file("intel-lab-2004-03-04-05.csv.gz"), file("intel-lab-nodes.csv"));
-    let measured = c.json(&["bench", "fusion", &recording, "--truth", &places, "--windows", "10", "--every", "12"]);
+    // This takes half a minute of processor time, so the harness's timeout would test the machine's load.
+    let args = ["bench", "fusion", &recording, "--truth", &places, "--windows", "10", "--every", "12", "-o", "json"];
+    let output = c.command(&args).output().unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    let measured: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
     let recorded = &measured["recorded"];
     assert!(recorded["nodes"].as_u64().unwrap() > 45, "{recorded}");
     assert!(!recorded["in_sun"].as_array().unwrap().is_empty(), "the sun shines in: {recorded}");
