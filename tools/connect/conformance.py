@@ -1,7 +1,7 @@
-"""conformance.py [TARGET...]: takes outputs through one story against the real programs, and compares row by row.
+"""conformance.py [--short] [TARGET...]: takes outputs through one story against the real programs, and compares row by row.
 
 Targets are prometheus, influxdb, victoriametrics, jetstream, minio and mosquitto; all if none is named. SENSORCTL names the
-program to test. The 300 ports from PORT on, 28500 if unset, must be free.
+program to test. The 300 ports from PORT on, 28500 if unset, must be free. --short ends the story after the kills.
 """
 
 import contextlib
@@ -177,9 +177,9 @@ class Story:
             self.cli("cluster", "kill", gateway)
         self.start()
         self.compare("kill -9 of all", once=False)
-        expect("repeats do not count as lost", lambda: [row for row in self.outputs() if row["skipped"]])
 
     def old_readings(self) -> None:
+        expect("repeats do not count as lost", lambda: [row for row in self.outputs() if row["skipped"]])
         self.write("gw-2", "story/live", [now_ms() - 1_800_000], [it for it in self.targets if it.takes_late])
         self.compare("a late reading", once=False)
         first = now_ms() - 60 * DAY_MS
@@ -205,24 +205,26 @@ class Story:
                 expect("resend", lambda: not self.cli("outputs", "resend", "influxdb", "--since", "1d"))
                 self.compare("a time span sent again", once=False)
 
-    def run(self) -> None:
+    def run(self, is_short: bool) -> None:
         self.start()
         self.compare("normal flow")
         expect("derived and calibrated values arrive", self.lacks_computed_values)
         self.orderly_restarts()
         self.outage_and_slow_link()
         self.kills()
-        self.old_readings()
-        self.resend()
+        if not is_short:
+            self.old_readings()
+            self.resend()
 
 
 def main() -> None:
     kinds = {kind.__name__.lower(): kind for kind in ALL}
-    if unknown := set(sys.argv[1:]) - set(kinds):
+    names = [word for word in sys.argv[1:] if word != "--short"]
+    if unknown := set(names) - set(kinds):
         sys.exit(f"no target {min(unknown)}; there are {', '.join(kinds)}")
     with tempfile.TemporaryDirectory() as folder, contextlib.ExitStack() as cleanup:
         targets = []
-        for number, name in enumerate(sys.argv[1:] or kinds):
+        for number, name in enumerate(names or kinds):
             programs = [kinds[name].program, *(["duckdb", "curl"] if kinds[name].has_files else [])]
             if not all(map(shutil.which, programs)):
                 print(f"SKIPPED: {name}, which needs {', '.join(programs)}")
@@ -233,7 +235,7 @@ def main() -> None:
         if targets:
             story = Story(Path(folder), targets)
             cleanup.callback(story.cli, "cluster", "destroy", "--name", "story", "--yes", codes=(0, 1))
-            story.run()
+            story.run("--short" in sys.argv)
 
 
 if __name__ == "__main__":
