@@ -40,7 +40,7 @@ offset = 2.0
 
 
 def now_ms() -> int:
-    return round(time.time() * 1000)
+    return time.time_ns() // 1_000_000
 
 
 def timestamp(ms: int) -> str:
