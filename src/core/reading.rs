@@ -39,6 +39,14 @@ pub struct Reading {
     /// True of what a gateway's machine measures of itself, as the temperature of its processor.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub machine: bool,
+    /// The longest time between two readings of a healthy sensor, in seconds, if it reports rarely.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub interval_s: Option<u32>,
+    /// What is measured, if the channel's name does not say; at most [`UNIT_BYTES_MAX`] bytes.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub quantity: Option<Arc<str>>,
 }
 
 /// Longest note, in bytes.
@@ -127,6 +135,8 @@ impl Reading {
             step: None,
             device: None,
             machine: false,
+            interval_s: None,
+            quantity: None,
         }
     }
 
@@ -159,6 +169,7 @@ impl Reading {
             ("unit", self.unit.as_deref(), UNIT_BYTES_MAX),
             ("note", self.note.as_deref(), NOTE_BYTES_MAX),
             ("device", self.device.as_deref(), DEVICE_BYTES_MAX),
+            ("quantity", self.quantity.as_deref(), UNIT_BYTES_MAX),
         ];
         for (field, text, max) in texts {
             if let Some(len) = text.map(str::len).filter(|len| *len > max) {

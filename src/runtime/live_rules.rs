@@ -1,25 +1,46 @@
-//! The fusion rules in effect, for tasks that cannot wait for the node.
+//! The fusion rules in effect, and the intervals that sensors state, for tasks that cannot wait for the node.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, PoisonError, RwLock};
 
 use sensorctl_core::fusion::params::Rules;
+use sensorctl_core::id::{Channel, NodeId};
+use sensorctl_core::state::entry::Key;
 
 /// Follows the fusion rules of a node. Cheap to clone, and keeps nothing of the node alive.
 #[derive(Clone, Debug, Default)]
 #[doc(hidden)]
-pub struct LiveRules(Arc<RwLock<Arc<Rules>>>);
+pub struct LiveRules {
+    rules: Arc<RwLock<Arc<Rules>>>,
+    intervals: Arc<RwLock<BTreeMap<Key, u32>>>,
+}
 
 impl LiveRules {
     pub(crate) fn new(rules: Arc<Rules>) -> Self {
-        Self(Arc::new(RwLock::new(rules)))
+        Self { rules: Arc::new(RwLock::new(rules)), intervals: Arc::default() }
     }
 
     /// The rules as of now. They have changed if [`Arc::ptr_eq`] says so.
     pub fn get(&self) -> Arc<Rules> {
-        self.0.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.rules.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     pub(crate) fn set(&self, rules: Arc<Rules>) {
-        *self.0.write().unwrap_or_else(PoisonError::into_inner) = rules;
+        *self.rules.write().unwrap_or_else(PoisonError::into_inner) = rules;
+    }
+
+    /// Replaces the intervals of the sensors that state one, in seconds.
+    pub fn set_intervals(&self, intervals: BTreeMap<Key, u32>) {
+        *self.intervals.write().unwrap_or_else(PoisonError::into_inner) = intervals;
+    }
+
+    /// The longest of them.
+    pub fn longest_interval_s(&self) -> Option<u32> {
+        self.intervals.read().unwrap_or_else(PoisonError::into_inner).values().copied().max()
+    }
+
+    pub(crate) fn interval_s(&self, node: &NodeId, channel: &Channel) -> Option<u32> {
+        let key = Key::new(node.clone(), channel.clone());
+        self.intervals.read().unwrap_or_else(PoisonError::into_inner).get(&key).copied()
     }
 }

@@ -191,7 +191,7 @@ fn contradicted_until<'a>(
             None => rule.wrong == Wrong::Disagree || last.is_beyond_limit(),
         };
         if contradicts {
-            let ttl_ms = scene.rules.ttl_ms(scene.region, &key.origin, &key.channel);
+            let ttl_ms = scene.rules.ttl_of(scene.region, &key.origin, &key.channel, reading.interval_s);
             expiries.push(reading.time + Duration::from_millis(ttl_ms));
         }
     }
@@ -334,7 +334,7 @@ fn of_sensor(rule: &Checked, key: &Key, reading: &Reading, scene: &Scene<'_>) ->
         Sight { value, sigma: reading.sigma, ..sight.clone() }
     };
     let is_within = |limit_ms: u64| i128::from(scene.at.millis_after(reading.time)) < i128::from(limit_ms);
-    let is_current = || is_within(scene.rules.ttl_ms(scene.region, &key.origin, &key.channel));
+    let is_current = || is_within(scene.rules.ttl_of(scene.region, &key.origin, &key.channel, reading.interval_s));
     let finding = match rule.wrong {
         Wrong::Silent if !speaks => blamed(sight, Cause::Silent, None),
         Wrong::Silent if rule.delay().is_zero() && is_current() => Finding::new(Verdict::Right, known()),

@@ -113,13 +113,21 @@ impl Tracker {
                 let mut found = of_reading(rules, Checked::has_limit, key, reading, &scene);
                 found.extend(of_groups_with(rules, Checked::has_limit, key, &self.groups, &scene));
                 for ((at, about), finding) in found {
-                    self.step(inputs, &rules[at], about, finding, (key, reading.time));
+                    self.step(inputs, &rules[at], about, finding, (key, reading));
                 }
             }
         }
     }
 
-    fn step(&mut self, inputs: &Inputs<'_>, rule: &Checked, about: About, finding: Finding, (key, time): (&Key, Wall)) {
+    fn step(
+        &mut self,
+        inputs: &Inputs<'_>,
+        rule: &Checked,
+        about: About,
+        finding: Finding,
+        (key, reading): (&Key, &Reading),
+    ) {
+        let time = reading.time;
         let subject = (rule.rule().name.clone(), about);
         let is_beyond = finding.sight.is_beyond_limit();
         let mut open = match self.open.remove(&subject) {
@@ -135,7 +143,8 @@ impl Tracker {
         open.is_reportable |= key.origin == *inputs.me() || (inputs.is_voter && rule.is_instant());
         let last = open.episode.until;
         if is_beyond {
-            open.ttl = Duration::from_millis(inputs.fusion.ttl_ms(&inputs.params.region, &key.origin, &key.channel));
+            let ttl_ms = inputs.fusion.ttl_of(&inputs.params.region, &key.origin, &key.channel, reading.interval_s);
+            open.ttl = Duration::from_millis(ttl_ms);
             open.episode.until = last.max(time);
             open.episode.raise_peak(finding.sight);
         } else if finding.verdict != Verdict::Wrong {

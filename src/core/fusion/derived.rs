@@ -12,8 +12,10 @@ use serde::{Deserialize, Serialize};
 use crate::fusion::estimate::{Estimate, Status, blank};
 use crate::fusion::interval::Interval;
 use crate::fusion::kind::Kind;
+use crate::fusion::params::Edition;
 use crate::fusion::partial::Terms;
 use crate::fusion::places::GroupKey;
+use crate::fusion::synonyms::are_synonyms;
 use crate::fusion::units;
 use crate::fusion::units::Conversion;
 use crate::id::RegionId;
@@ -77,6 +79,7 @@ struct Input {
     /// Absent for the group of a channel.
     group: Option<Glob>,
     quantity: Glob,
+    takes_synonyms: bool,
 }
 
 /// The numbers of an estimate.
@@ -90,7 +93,7 @@ struct Term {
 
 impl Derived {
     /// Checks one of `all` rules.
-    pub fn of(rule: &DerivedRule, all: &[DerivedRule]) -> Result<Self, String> {
+    pub fn of(rule: &DerivedRule, all: &[DerivedRule], edition: Edition) -> Result<Self, String> {
         match (rule.operation, rule.of.len()) {
             (_, 0) => return Err("`of` is empty; write for instance [\"loads/*/power\"]".into()),
             (Operation::Difference, 1 | 3..) => return Err("`of` needs two inputs: the first less the second".into()),
@@ -105,8 +108,12 @@ impl Derived {
             Some((group, _)) if all.iter().any(|other| other.name == group) => {
                 Err(format!("{group:?} is a derived value, which cannot be an input; name its inputs instead"))
             }
-            Some((group, quantity)) => Ok(Input { group: Some(glob(group)?), quantity: glob(&written(quantity))? }),
-            None => Ok(Input { group: None, quantity: glob(&written(text))? }),
+            Some((group, quantity)) => Ok(Input {
+                group: Some(glob(group)?),
+                quantity: glob(&written(quantity))?,
+                takes_synonyms: edition >= Edition::DESCRIBED_SENSORS,
+            }),
+            None => Ok(Input { group: None, quantity: glob(&written(text))?, takes_synonyms: false }),
         };
         let inputs = rule.of.iter().map(input).collect::<Result<_, String>>()?;
         let last = rule.of[0].rsplit([':', '/']).next().filter(|last| !last.contains(['*', '?', '[']));
@@ -199,7 +206,8 @@ impl Input {
             (Some(glob), Some(name)) => glob.matches_with(name, OPTIONS),
             (group, rule) => group.is_none() && rule.is_none(),
         };
-        is_group && self.quantity.matches_with(&written(&key.quantity), OPTIONS)
+        let is_synonym = || self.takes_synonyms && are_synonyms(self.quantity.as_str(), &key.quantity);
+        is_group && (self.quantity.matches_with(&written(&key.quantity), OPTIONS) || is_synonym())
     }
 }
 

@@ -29,6 +29,7 @@ pub mod calibration;
 #[doc(hidden)]
 pub mod derived;
 pub mod params;
+mod synonyms;
 mod template;
 mod places;
 pub mod groups;

@@ -47,6 +47,8 @@ impl Edition {
     pub(super) const DATED_RECORDS: Self = Self(4);
     /// The first in which a sensor that is alone in its group keeps its value under a statistical mark.
     pub(super) const ADVISORY_MARKS: Self = Self(4);
+    /// The first that knows the spellings of a quantity, and the quantity and the interval that a reading states.
+    pub(super) const DESCRIBED_SENSORS: Self = Self(4);
     /// That of new ones.
     pub const NEWEST: Self = Self(4);
 }
@@ -77,11 +79,13 @@ pub struct FusionParams {
     pub exclude: Vec<String>,
 }
 
+const DEFAULT_TTL_MS: u64 = 300_000;
+
 impl Default for FusionParams {
     fn default() -> Self {
         Self {
             edition: Edition::NEWEST,
-            ttl_ms: 300_000,
+            ttl_ms: DEFAULT_TTL_MS,
             walk: 0.1,
             coverage: 4.0,
             method: Method::default(),
@@ -318,7 +322,7 @@ impl Rules {
             if rule.name.is_empty() || is_made || is_taken {
                 return Err(error("it needs a name that no group and no other derived value has".into()));
             }
-            derived.push(Derived::of(rule, &params.derived).map_err(error)?);
+            derived.push(Derived::of(rule, &params.derived, params.edition).map_err(error)?);
         }
         let finite = (0.0..=1e3).contains(&params.walk) && params.coverage > 0.0 && params.coverage <= 1e3;
         if !finite {
@@ -463,12 +467,30 @@ impl Rules {
     /// as everywhere.
     #[doc(hidden)]
     pub fn ttl_ms(&self, region: &RegionId, node: &NodeId, channel: &Channel) -> u64 {
+        self.ttl_of(region, node, channel, None)
+    }
+
+    /// The same for a sensor that may state its [interval](Reading::interval_s). Without a rule, it may miss one report.
+    #[doc(hidden)]
+    pub fn ttl_of(&self, region: &RegionId, node: &NodeId, channel: &Channel, interval_s: Option<u32>) -> u64 {
         let own = self.addition((region, node, channel), |rule| rule.ttl.is_some()).and_then(|rule| rule.ttl);
         let of_groups = || {
             self.params.groups.iter().find(|rule| rule.ttl.is_some())?;
             self.groups_of(node, channel).filter_map(|(_, rule)| rule.ttl).max()
         };
-        own.or_else(of_groups).map_or(self.params.ttl_ms, Ttl::as_millis)
+        own.or_else(of_groups).map_or_else(|| self.general_ttl_ms(interval_s), Ttl::as_millis)
+    }
+
+    /// The `ttl` of a sensor that no rule gives one. A general `ttl` below the default is a limit for all sensors.
+    #[doc(hidden)]
+    pub fn general_ttl_ms(&self, interval_s: Option<u32>) -> u64 {
+        let FusionParams { edition, ttl_ms, .. } = self.params;
+        match interval_s {
+            Some(seconds) if edition >= Edition::DESCRIBED_SENSORS && ttl_ms >= DEFAULT_TTL_MS => {
+                ttl_ms.max((2 * u64::from(seconds) + 60) * 1000)
+            }
+            _ => ttl_ms,
+        }
     }
 
     /// The longest time for which any reading counts, in milliseconds.

@@ -14,7 +14,7 @@ use crate::fusion::kind::Kind;
 use crate::fusion::params::{Edition, GroupRule, Rules};
 use crate::fusion::partial::{Member, Sensor};
 use crate::fusion::units::Conversion;
-use crate::fusion::{first, units};
+use crate::fusion::{first, synonyms, units};
 use crate::id::{Channel, NodeId, RegionId};
 use crate::pattern::OPTIONS;
 use crate::reading::{Quality, Reading};
@@ -101,14 +101,20 @@ pub(super) fn places<'a>(
     });
     let by_rule = move |(name, rule): (Cow<'a, str>, &'a GroupRule)| {
         let unit = rule.unit.as_deref().or(unit);
+        // The second name tells the kind, which must be the same for all spellings.
+        let (quantity, telling) = match rule.quantity.as_deref() {
+            Some(given) => (given, given),
+            None if rules.params().edition < Edition::DESCRIBED_SENSORS => (quantity(channel), channel.as_str()),
+            None => {
+                let name = synonyms::in_group(&rule.channels, quantity(channel), reading.quantity.as_deref());
+                (name, synonyms::usual(name).unwrap_or(channel.as_str()))
+            }
+        };
         let group = GroupRef {
-            quantity: rule.quantity.as_deref().unwrap_or_else(|| quantity(channel)),
+            quantity,
             measures: unit.map(measures),
             rule: Some(name),
-            kind: rule
-                .kind
-                .map(Kind::fused)
-                .or_else(|| kind(rule.quantity.as_deref().unwrap_or(channel.as_str()), unit)),
+            kind: rule.kind.map(Kind::fused).or_else(|| kind(telling, unit)),
         };
         (group, Some(rule))
     };
@@ -131,12 +137,15 @@ pub fn quantity(channel: &Channel) -> &str {
     channel.as_str().rsplit('/').next().unwrap_or_default()
 }
 
-/// Whether somebody who asks for `wanted` means this quantity: by its whole path, by the last part of it, or by a glob.
+/// Whether somebody who asks for `wanted` means this quantity: by its whole path, by the last part of it, by a synonym, or by a glob.
 pub fn is_meant(wanted: &str, quantity: &str) -> bool {
     let (wanted, quantity) = (&*written(wanted), &*written(quantity));
     let last = quantity.rsplit('/').next().unwrap_or_default();
     let glob = || Glob::new(wanted).is_ok_and(|glob| glob.matches_with(quantity, OPTIONS));
-    quantity == wanted || last == wanted || (wanted.contains(['*', '?', '[']) && glob())
+    quantity == wanted
+        || last == wanted
+        || synonyms::are_synonyms(wanted, quantity)
+        || (wanted.contains(['*', '?', '[']) && glob())
 }
 
 /// A member with the unit that its numbers are in.
@@ -168,7 +177,8 @@ pub(super) fn member(rules: &Rules, region: &RegionId, sensor: Sensor, reading: 
     let record = record.map(|record| Record { scatter: record.scatter.filter(is_stated), ..record });
     let member = Member {
         reference: rules.is_reference(region, node, channel),
-        ttl_ms: Some(rules.ttl_ms(region, node, channel)).filter(|ttl_ms| *ttl_ms != rules.params().ttl_ms),
+        ttl_ms: Some(rules.ttl_of(region, node, channel, reading.interval_s))
+            .filter(|ttl_ms| *ttl_ms != rules.params().ttl_ms),
         sensor,
         value: reading.value,
         sigma: reading.sigma.filter(is_stated).or_else(|| known?.sigma.filter(is_stated)),

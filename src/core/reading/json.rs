@@ -9,7 +9,7 @@ use crate::reading::Reading;
 impl Reading {
     /// Appends the reading as JSON.
     pub fn write_json(&self, into: &mut Vec<u8>) {
-        let Self { value, unit, sigma, quality, note, time, step, device, machine } = self;
+        let Self { value, unit, sigma, quality, note, time, step, device, machine, interval_s, quantity } = self;
         let start = into.len();
         write_field(into, r#","value":"#, value.as_ref());
         write_field(into, r#","unit":"#, unit.as_deref());
@@ -20,6 +20,8 @@ impl Reading {
         write_field(into, r#","step":"#, step.as_ref());
         write_field(into, r#","device":"#, device.as_deref());
         write_field(into, r#","machine":"#, machine.then_some(machine));
+        write_field(into, r#","interval_s":"#, interval_s.as_ref());
+        write_field(into, r#","quantity":"#, quantity.as_deref());
         // In the place of the first field's comma.
         into[start] = b'{';
         into.push(b'}');
@@ -56,13 +58,16 @@ mod tests {
         #[test]
         fn readings_are_written_and_read_as_serde_does(
             [value, sigma, step] in prop::array::uniform3(of(any::<f64>())),
-            [unit, note, device] in prop::array::uniform3(of("[a-z°\",}\n]{0,4}")),
+            [unit, note, device, quantity] in prop::array::uniform4(of("[a-z°\",}\n]{0,4}")),
             quality in prop::sample::select(&[Quality::Good, Quality::Uncertain, Quality::Bad]),
             time: u64,
             machine: bool,
+            interval_s: Option<u32>,
         ) {
             let (time, device) = (Wall::from_millis(time), device.map(Into::into));
-            let reading = Reading { value, unit, sigma, quality, note, time, step, device, machine };
+            let quantity = quantity.map(Into::into);
+            let reading =
+                Reading { value, unit, sigma, quality, note, time, step, device, machine, interval_s, quantity };
             let (json, mut written) = (serde_json::to_string(&reading).unwrap(), Vec::new());
             reading.write_json(&mut written);
             prop_assert_eq!(written, json.as_bytes());

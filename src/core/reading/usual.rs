@@ -26,6 +26,8 @@ pub struct RawReading<'a> {
     step: Option<&'a str>,
     device: Option<&'a str>,
     machine: bool,
+    interval_s: Option<u32>,
+    quantity: Option<&'a str>,
 }
 
 impl<'a> RawReading<'a> {
@@ -46,13 +48,16 @@ impl<'a> RawReading<'a> {
             step: rest.field(r#","step":"#, unsigned),
             device: rest.field(r#","device":""#, |rest| plain(rest, DEVICE_BYTES_MAX)),
             machine: rest.field(r#","machine":true"#, |rest| Some(("", rest))).is_some(),
+            interval_s: rest.field(r#","interval_s":"#, unsigned).map(str::parse).transpose().ok()?,
+            quantity: rest.field(r#","quantity":""#, |rest| plain(rest, UNIT_BYTES_MAX)),
         };
         Some((usual, rest.0.strip_prefix('}')?))
     }
 }
 
 impl From<RawReading<'_>> for Reading {
-    fn from(RawReading { value, unit, sigma, note, time, step, device, machine }: RawReading<'_>) -> Self {
+    fn from(raw: RawReading<'_>) -> Self {
+        let RawReading { value, unit, sigma, note, time, step, device, machine, interval_s, quantity } = raw;
         let number = |json: &str| json.parse().expect("Rust reads every number of JSON");
         Self {
             value: Some(number(value)),
@@ -64,6 +69,8 @@ impl From<RawReading<'_>> for Reading {
             step: step.map(number),
             device: device.map(Into::into),
             machine,
+            interval_s,
+            quantity: quantity.map(Into::into),
         }
     }
 }

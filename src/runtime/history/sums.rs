@@ -65,6 +65,7 @@ impl History {
     pub fn profile(&self, (node, channel): &Source, unit: Option<&str>) -> Profile {
         let profiles = self.0.profiles.read().expect("no holder panics");
         let of = |(rules, region): &(LiveRules, RegionId)| {
+            let interval_s = rules.interval_s(node, channel);
             let rules = rules.get();
             let kind = rules.kind(region, node, channel, unit);
             let may_be_switch = match kind {
@@ -73,7 +74,7 @@ impl History {
                 Quantity::Amount => Quantity::told(channel.as_str(), unit).is_none(),
                 Quantity::Direction | Quantity::Counter | Quantity::Sum => false,
             };
-            Profile { ttl_ms: rules.ttl_ms(region, node, channel), kind, may_be_switch }
+            Profile { ttl_ms: rules.ttl_of(region, node, channel, interval_s), kind, may_be_switch }
         };
         profiles.as_ref().map(of).unwrap_or_default()
     }

@@ -33,6 +33,7 @@ impl Replay {
             reading.step = newest.step;
             reading.device.clone_from(&newest.device);
             reading.machine = newest.machine;
+            reading.quantity.clone_from(&newest.quantity);
             // A span without a value has no unit either, and would be a group of its own.
             if reading.value.is_none() && reading.unit.is_none() {
                 reading.unit.clone_from(&newest.unit);

@@ -91,6 +91,7 @@ struct Setup {
     /// The limits for readings that state no uncertainty of their own.
     limits: Limits,
     is_battery: bool,
+    interval_s: Option<u32>,
 }
 
 impl Diagnoser {
@@ -121,7 +122,7 @@ impl Diagnoser {
         let mut sensors = self.0.sensors();
         if sensors.rules.replace(rules.clone()).is_some_and(|before| !Arc::ptr_eq(&before, &rules)) {
             for (channel, sensor) in &mut sensors.by_channel {
-                sensor.setup = self.0.setup(channel, sensor.diagnosis.unit());
+                sensor.setup = self.0.setup(channel, sensor.diagnosis.unit(), sensor.setup.interval_s);
             }
         }
         let mut leapt = Vec::new();
@@ -343,8 +344,11 @@ impl Shared {
         value: f64,
         now: Now,
     ) -> Option<Verdict> {
-        let known = sensors.get(channel).filter(|sensor| sensor.diagnosis.unit() == reading.unit.as_deref());
-        let setup = known.map_or_else(|| self.setup(channel, reading.unit.as_deref()), |sensor| sensor.setup);
+        let known = sensors.get(channel).filter(|sensor| {
+            sensor.diagnosis.unit() == reading.unit.as_deref() && sensor.setup.interval_s == reading.interval_s
+        });
+        let setup = known
+            .map_or_else(|| self.setup(channel, reading.unit.as_deref(), reading.interval_s), |sensor| sensor.setup);
         if setup.is_battery {
             note_battery(sensors, channel, reading, value < self.config.battery_min);
         }
@@ -373,7 +377,7 @@ impl Shared {
     }
 
     #[inline(never)]
-    fn setup(&self, channel: &Channel, unit: Option<&str>) -> Setup {
+    fn setup(&self, channel: &Channel, unit: Option<&str>, interval_s: Option<u32>) -> Setup {
         let (params, rules) = (self.node.params(), self.node.rules().get());
         let known = rules.sensor(&params.region, &params.node, channel);
         let limits = Limits {
@@ -382,10 +386,10 @@ impl Shared {
             min: known.and_then(|rule| rule.min),
             max: known.and_then(|rule| rule.max),
             drift_after_ms: self.config.drift_after.as_millis() as u64,
-            silent_after_ms: rules.ttl_ms(&params.region, &params.node, channel).saturating_mul(3),
+            silent_after_ms: rules.ttl_of(&params.region, &params.node, channel, interval_s).saturating_mul(3),
         };
         let is_battery = self.config.battery_min > 0.0 && quantity(channel) == self.config.battery_quantity;
-        Setup { kind: rules.kind(&params.region, &params.node, channel, unit), limits, is_battery }
+        Setup { kind: rules.kind(&params.region, &params.node, channel, unit), limits, is_battery, interval_s }
     }
 }
 

@@ -4,6 +4,7 @@
 //! [`Intake`] gives them to the node.
 
 pub mod diagnosis;
+mod intervals;
 pub mod recording;
 
 use std::sync::{Arc, Mutex};
@@ -101,7 +102,14 @@ impl Intake {
     }
 
     /// Gives what the sources say to the node until it stops, or the last source does.
-    pub async fn run(&self, mut sensed: mpsc::Receiver<Sensed>) {
+    pub async fn run(&self, sensed: mpsc::Receiver<Sensed>) {
+        tokio::select! {
+            () = self.forward(sensed) => {}
+            () = intervals::follow(&self.node) => {}
+        }
+    }
+
+    async fn forward(&self, mut sensed: mpsc::Receiver<Sensed>) {
         while let Some(Sensed { at, mut readings, question }) = sensed.recv().await {
             self.units.apply(&mut readings);
             self.diagnoser.mark(&mut readings);

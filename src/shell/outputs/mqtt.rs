@@ -319,7 +319,8 @@ impl<'a> Session<'a> {
                     key.channel,
                     reading.unit.as_deref(),
                 );
-                let ttl_ms = rules.ttl_ms(regions.get(key.origin).unwrap_or(&own), key.origin, key.channel);
+                let ttl_ms =
+                    rules.ttl_of(regions.get(key.origin).unwrap_or(&own), key.origin, key.channel, reading.interval_s);
                 let is_stale = now.wall.millis_after(reading.time) > ttl_ms as i64;
                 let calibrated =
                     rules.calibrated(regions.get(key.origin).unwrap_or(&own), key.origin, key.channel, &reading);

@@ -33,7 +33,7 @@ pub(in crate::http) async fn load(
     let rules = api.node.rules().get();
     let mut parts = vec![(period.clone(), spans.clone())];
     if resumed.is_none() {
-        let ttl = rules.longest_ttl_ms();
+        let ttl = rules.longest_ttl_ms().max(rules.general_ttl_ms(api.node.rules().longest_interval_s()));
         let before = Wall::from_millis(period.start.as_millis().saturating_sub(ttl));
         parts.push((before..period.start, Spans::fixed((ttl / 4 + 1).next_multiple_of(60_000))));
     }

@@ -1,0 +1,24 @@
+//! Tells the history which sensors report rarely. It does not store that, and must know for how long a value holds.
+
+use std::time::Duration;
+
+use sensorctl_runtime::runner::NodeHandle;
+
+/// Well below the default `ttl`, for which the values of a new sensor hold until then.
+const REFRESH: Duration = Duration::from_secs(60);
+
+/// Follows the intervals in the latest readings of all gateways, until the node stops.
+pub(super) async fn follow(node: &NodeHandle) {
+    // At a start, readings are still arriving from the disk and from other gateways.
+    let mut pause = Duration::from_secs(1);
+    loop {
+        let intervals = node.inspect(|node, _| {
+            let stating = node.replica().iter().filter(|(_, entry)| entry.value.as_str().contains("interval_s"));
+            stating.filter_map(|(key, entry)| Some((key.to_key(), entry.value.reading()?.interval_s?))).collect()
+        });
+        let Ok(intervals) = intervals.await else { return };
+        node.rules().set_intervals(intervals);
+        tokio::time::sleep(pause).await;
+        pause = REFRESH.min(2 * pause);
+    }
+}
