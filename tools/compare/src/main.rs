@@ -7,6 +7,7 @@
 mod gossip;
 mod history;
 mod measured;
+mod nats_cluster;
 mod pubsub;
 mod rate;
 mod relay;

@@ -98,9 +98,9 @@ impl PubSub {
 }
 
 /// Reads an HTTP answer to its end.
-fn answer(stream: &mut TcpStream) -> std::io::Result<()> {
+pub fn answer(stream: &mut TcpStream) -> std::io::Result<()> {
     let mut bytes = Vec::new();
-    let mut chunk = [0; 4096];
+    let mut chunk = [0; 64 * 1024];
     loop {
         let n = stream.read(&mut chunk)?;
         bytes.extend_from_slice(&chunk[..n]);

@@ -1,125 +1,221 @@
-//! How many values a second three receivers get, as fast as it goes: gateways and NATS in turns.
+//! Three gateways with default settings beside three NATS servers: rate, processor time and latency, from client to client.
+//!
+//! A client writes readings of known sensors to one process. A reading counts once a subscriber on each of the three has it.
 
-use std::io::{Read, Write};
-use std::net::TcpStream;
-use std::process::Command;
-use std::thread::{JoinHandle, spawn};
+use std::io::{BufRead, BufReader, Write};
+use std::net::{Shutdown, TcpStream};
+use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::{Duration, Instant};
 
 use crate::median;
-use crate::pubsub::READERS;
-use crate::systems::{Nats, Ours, connect};
+use crate::nats_cluster::NatsCluster;
+use crate::pubsub::{READERS, answer};
+use crate::systems::{Ours, connect, words};
 
-/// Values of a round.
-const VALUES: usize = 200_000;
-/// Bytes of a value: a reading with its names and times takes as many between gateways.
-const VALUE_BYTES: usize = 130;
-/// How long a subscriber waits for more.
-const PATIENCE: Duration = Duration::from_secs(20);
+/// Readings in a batch. Two batches are in flight, so that no reading is replaced before it has arrived.
+const BATCH: usize = 500;
+/// The length of one measurement, which spans a gateway's periodic work of every two and three seconds.
+const DURATION: Duration = Duration::from_secs(6);
+const TIMEOUT: Duration = Duration::from_secs(30);
+/// The unit of processor times in `/proc`.
+const TICK_US: f64 = 10_000.0;
+const ROWS: [&str; 7] = [
+    "median latency at 100 a second, µs",
+    "processor µs for a single reading",
+    "median latency at 800 a second, µs",
+    "values a second, 1,000 sensors",
+    "processor µs for a reading, 1,000 sensors",
+    "values a second, 10,000 sensors",
+    "processor µs for a reading, 10,000 sensors",
+];
 
-/// All in turns; a table.
+enum Cluster {
+    Gateways(Box<Ours>),
+    Nats(Box<NatsCluster>),
+}
+
+/// A writer and three subscribers.
+struct Clients<'a> {
+    cluster: &'a Cluster,
+    writer: TcpStream,
+    readers: Vec<TcpStream>,
+    /// A subscriber's index, and how many readings it has had.
+    progress: Receiver<(usize, usize)>,
+    received: [usize; READERS],
+    sent: usize,
+}
+
+/// Measures the systems in turns, each round with new clusters, and returns a table.
 pub fn run(sensorctl: &str, rounds: Option<String>) -> Result<String, String> {
     let rounds = rounds.map_or(Ok(5), |text| text.parse::<usize>()).map_err(|_| "ROUNDS is a number".to_owned())?;
-    let server = Nats::start()?;
-    let (mut ours, mut posted, mut theirs) = (Vec::new(), Vec::new(), Vec::new());
-    for round in 0..=rounds {
-        eprintln!("round {round} of {rounds}");
-        let (gateways, nats, client) = (gateways(sensorctl)?, nats(&server)?, from_client(sensorctl)?);
-        // The first warms up.
-        if round > 0 {
-            ours.push(gateways);
-            posted.push(client);
-            theirs.push(nats);
+    let beside = std::env::var("BESIDE").unwrap_or_default();
+    let only = std::env::var("ONLY").unwrap_or_default();
+    let mut names = vec!["sensorctl", "NATS", "JetStream"];
+    if !beside.is_empty() {
+        names.push("sensorctl beside it");
+    }
+    names.retain(|name| only.split(',').any(|prefix| name.starts_with(prefix)));
+    let mut results = vec![Vec::new(); names.len()];
+    for round in 1..=rounds {
+        for (name, results) in names.iter().zip(&mut results) {
+            eprintln!("round {round} of {rounds}: {name}");
+            let cluster = match *name {
+                "NATS" | "JetStream" => Cluster::Nats(Box::new(NatsCluster::start(*name == "JetStream")?)),
+                "sensorctl" => Cluster::Gateways(Box::new(Ours::of(sensorctl))),
+                _ => Cluster::Gateways(Box::new(Ours::of(&beside))),
+            };
+            results.push(measure(&cluster).map_err(|why| format!("{name}: {why}"))?);
         }
     }
-    let (ours, posted, theirs) = (median(ours), median(posted), median(theirs));
-    Ok(format!(
-        "| system | values a second that all three have |\n|---|---|\n| NATS | {theirs:.0} |\n| sensorctl | {ours:.0} |\n\
-         | sensorctl, from a client | {posted:.0} |\n\n\
-         Medians of {rounds} rounds in turns, {VALUES} values of {VALUE_BYTES} bytes each."
-    ))
-}
-
-/// Distinct readings a second that all of three gateways come to hold.
-fn gateways(sensorctl: &str) -> Result<f64, String> {
-    let keys = VALUES.to_string();
-    let args =
-        ["bench", "throughput", "--repetitions", "1", "--hot-ms", "0", "--history=false", "-o", "json", "--keys"];
-    let output = Command::new(sensorctl).args(args).arg(keys).output().map_err(|error| error.to_string())?;
-    let report: serde_json::Value = serde_json::from_slice(&output.stdout)
-        .map_err(|_| String::from_utf8_lossy(&output.stderr).trim().to_owned())?;
-    report["updates_per_s"].as_f64().ok_or_else(|| "the benchmark gave no rate".to_owned())
-}
-
-/// The same on the way that users go: one HTTP stream into a new cluster, which checks for faulty sensors, keeps a history
-/// and speaks TLS.
-fn from_client(sensorctl: &str) -> Result<f64, String> {
-    let cluster = Ours::of(sensorctl);
-    let apis = cluster.apis()?;
-    let lines: String = (0..VALUES).map(|n| format!("{{\"channel\":\"room-{n}/temp\",\"value\":21.5}}\n")).collect();
-    let begun = Instant::now();
-    let answer = ask(apis[0], "POST /v1/readings/stream", &lines)?;
-    if !answer.contains(&format!("\"taken\":{VALUES},")) {
-        return Err(format!("not all readings were taken: {answer}"));
+    let mut table = format!("| | {} |\n|---|{}\n", names.join(" | "), "---|".repeat(names.len()));
+    for (row, title) in ROWS.iter().enumerate() {
+        let medians = results.iter().map(|rounds| median(rounds.iter().map(|figures| figures[row]).collect()));
+        let cells: String = medians.map(|figure| format!(" {figure:.0$} |", usize::from(figure < 100.0))).collect();
+        table += &format!("| {title} |{cells}\n");
     }
-    let all = entries_at(apis[0])?;
-    for api in &apis[1..] {
-        while entries_at(*api)? < all {
-            if begun.elapsed() > PATIENCE {
-                return Err("not all readings reached all gateways".to_owned());
+    Ok(format!("{table}\nMedians of {rounds} rounds in turns. Processor time is that of all three processes."))
+}
+
+/// One figure for each of [`ROWS`].
+fn measure(cluster: &Cluster) -> Result<[f64; ROWS.len()], String> {
+    let mut clients = Clients::connect(cluster)?;
+    let slow = clients.with_cost(|clients| clients.latency(100))?;
+    let fast = clients.latency(800)?;
+    let mut batches = |sensors| {
+        clients.rate(sensors, Duration::ZERO)?;
+        clients.with_cost(|clients| clients.rate(sensors, DURATION))
+    };
+    let few = batches(1_000)?;
+    let many = batches(10_000)?;
+    Ok([slow.0, slow.1, fast, few.0, few.1, many.0, many.1])
+}
+
+impl Cluster {
+    fn processor_us(&self) -> Result<f64, String> {
+        let pids = match self {
+            Self::Gateways(ours) => ours.pids()?,
+            Self::Nats(nats) => nats.processes.pids(),
+        };
+        let mut ticks = 0.0;
+        for pid in pids {
+            let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).map_err(words)?;
+            // `utime` and `stime`, see proc_pid_stat(5).
+            for field in stat.rsplit(')').next().unwrap_or_default().split_whitespace().skip(11).take(2) {
+                ticks += field.parse::<f64>().map_err(words)?;
             }
         }
+        Ok(ticks * TICK_US)
     }
-    Ok(VALUES as f64 / begun.elapsed().as_secs_f64())
 }
 
-/// Number of entries that a gateway holds.
-fn entries_at(api: u16) -> Result<usize, String> {
-    let answer = ask(api, "GET /v1/node", "")?;
-    let node = answer.split_once("\r\n\r\n").and_then(|(_, body)| body.parse::<serde_json::Value>().ok());
-    let count = node.and_then(|node| node["entries"].as_u64());
-    count.map(|count| count as usize).ok_or_else(|| format!("no number of entries in {answer}"))
-}
-
-/// The answer to an HTTP request, with its head.
-fn ask(api: u16, what: &str, body: &str) -> Result<String, String> {
-    let (mut stream, mut answer) = (connect(&format!("127.0.0.1:{api}"))?, String::new());
-    let limited = stream.set_read_timeout(Some(PATIENCE)).and(stream.set_write_timeout(Some(PATIENCE)));
-    let sent = limited.and_then(|()| write!(stream, "{what} HTTP/1.0\r\nContent-Length: {}\r\n\r\n{body}", body.len()));
-    sent.and_then(|()| stream.read_to_string(&mut answer)).map_err(|error| error.to_string())?;
-    Ok(answer)
-}
-
-/// Messages a second that all subscribers of a server get.
-fn nats(server: &Nats) -> Result<f64, String> {
-    let words = |error: std::io::Error| error.to_string();
-    let message = format!("PUB compare {VALUE_BYTES}\r\n{}\r\n", "x".repeat(VALUE_BYTES));
-    let readers = (0..READERS).map(|_| server.client(true)).collect::<Result<Vec<_>, _>>()?;
-    let readers: Vec<JoinHandle<Result<Instant, String>>> =
-        readers.into_iter().map(|reader| spawn(move || read_all(reader).map_err(words))).collect();
-    let mut writer = server.client(false)?;
-    let some = message.repeat(100);
-    let begun = Instant::now();
-    for _ in 0..VALUES / 100 {
-        writer.write_all(some.as_bytes()).map_err(words)?;
+impl<'a> Clients<'a> {
+    fn connect(cluster: &'a Cluster) -> Result<Self, String> {
+        let (writer, readers) = match cluster {
+            Cluster::Gateways(ours) => {
+                let apis = ours.apis()?;
+                (connect(&format!("127.0.0.1:{}", apis[0]))?, Ours::watchers(apis, "**")?)
+            }
+            Cluster::Nats(nats) => nats.clients()?,
+        };
+        let (report, progress) = channel();
+        for (index, reader) in readers.iter().enumerate() {
+            let reader = reader.try_clone().map_err(words)?;
+            let report = report.clone();
+            std::thread::spawn(move || count_readings(reader, index, &report));
+        }
+        Ok(Self { cluster, writer, readers, progress, received: [0; READERS], sent: 0 })
     }
-    let mut last = begun;
-    for reader in readers {
-        last = last.max(reader.join().map_err(|_| "a subscriber panicked".to_owned())??);
-    }
-    Ok(VALUES as f64 / last.duration_since(begun).as_secs_f64())
-}
 
-/// When the last of all messages has come.
-fn read_all(mut reader: TcpStream) -> std::io::Result<Instant> {
-    reader.set_read_timeout(Some(PATIENCE))?;
-    let mut left = VALUES * format!("MSG compare 1 {VALUE_BYTES}\r\n\r\n").len() + VALUES * VALUE_BYTES;
-    let mut chunk = vec![0; 64 * 1024];
-    while left > 0 {
-        match reader.read(&mut chunk)? {
-            0 => return Err(std::io::ErrorKind::UnexpectedEof.into()),
-            n => left = left.saturating_sub(n),
+    /// The result of a measurement, and the processor µs for each of its readings.
+    fn with_cost(&mut self, measure: impl Fn(&mut Self) -> Result<f64, String>) -> Result<(f64, f64), String> {
+        let used = self.cluster.processor_us()?;
+        let sent = self.sent;
+        let result = measure(self)?;
+        Ok((result, (self.cluster.processor_us()? - used) / (self.sent - sent) as f64))
+    }
+
+    /// The median µs until all subscribers have a single reading.
+    fn latency(&mut self, per_second: u32) -> Result<f64, String> {
+        let begun = Instant::now();
+        let mut times = Vec::new();
+        while begun.elapsed() < DURATION {
+            let sent = Instant::now();
+            self.send(1, 10)?;
+            self.wait_for(self.sent)?;
+            times.push(sent.elapsed().as_secs_f64() * 1e6);
+            self.read_answer()?;
+            std::thread::sleep((Duration::from_secs(1) / per_second).saturating_sub(sent.elapsed()));
+        }
+        Ok(median(times))
+    }
+
+    /// Readings a second in batches, for `duration` and at least once for each sensor.
+    fn rate(&mut self, sensors: usize, duration: Duration) -> Result<f64, String> {
+        let begun = Instant::now();
+        let first = self.sent;
+        while begun.elapsed() < duration || self.sent < first + sensors {
+            self.send(BATCH, sensors)?;
+            self.read_answer()?;
+            self.wait_for(self.sent - BATCH)?;
+        }
+        self.wait_for(self.sent)?;
+        Ok((self.sent - first) as f64 / begun.elapsed().as_secs_f64())
+    }
+
+    fn send(&mut self, count: usize, sensors: usize) -> Result<(), String> {
+        let readings = (self.sent..self.sent + count).map(|number| {
+            let sensor = number % sensors;
+            let hundredths = 10 + number % 7;
+            (sensor, format!(r#"{{"channel":"room-{sensor}/temp","value":21.{hundredths},"unit":"°C"}}"#))
+        });
+        let request: String = match self.cluster {
+            Cluster::Gateways(_) => {
+                let body = format!("[{}]", readings.map(|(_, json)| json).collect::<Vec<_>>().join(","));
+                format!("POST /v1/readings HTTP/1.1\r\nHost: localhost\r\nContent-Length: {}\r\n\r\n{body}", body.len())
+            }
+            Cluster::Nats(_) => {
+                readings.map(|(sensor, json)| format!("PUB in.{sensor} {}\r\n{json}\r\n", json.len())).collect()
+            }
+        };
+        self.sent += count;
+        self.writer.write_all(request.as_bytes()).map_err(words)
+    }
+
+    fn read_answer(&mut self) -> Result<(), String> {
+        match self.cluster {
+            Cluster::Gateways(_) => answer(&mut self.writer).map_err(words),
+            Cluster::Nats(_) => Ok(()),
         }
     }
-    Ok(Instant::now())
+
+    fn wait_for(&mut self, count: usize) -> Result<(), String> {
+        while self.received.iter().any(|received| *received < count) {
+            let lost = |_| format!("of {count} readings the subscribers have {:?}", self.received);
+            let (index, received) = self.progress.recv_timeout(TIMEOUT).map_err(lost)?;
+            self.received[index] = received;
+        }
+        Ok(())
+    }
+}
+
+impl Drop for Clients<'_> {
+    fn drop(&mut self) {
+        for reader in &self.readers {
+            let _ = reader.shutdown(Shutdown::Both);
+        }
+    }
+}
+
+/// Reports the number of readings whenever all that has arrived is read.
+fn count_readings(stream: TcpStream, index: usize, report: &Sender<(usize, usize)>) {
+    let mut lines = BufReader::with_capacity(256 * 1024, stream);
+    let mut line = String::new();
+    let mut count = 0;
+    while lines.read_line(&mut line).is_ok_and(|length| length > 0) {
+        count += usize::from(line.contains("\"room-"));
+        line.clear();
+        if lines.buffer().is_empty() && report.send((index, count)).is_err() {
+            return;
+        }
+    }
 }

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use crate::gossip::Chitchat;
 use crate::measured::{Effort, System};
+use crate::nats_cluster::NatsCluster;
 use crate::pubsub::{PubSub, READERS};
 
 /// Starts a system, or says why it cannot be.
@@ -28,7 +29,7 @@ pub fn all(sensorctl: &str, beside: Option<&str>) -> Vec<(String, &'static str, 
     all.extend(ours(sensorctl, "sensorctl"));
     all.extend(beside.into_iter().flat_map(|program| ours(program, "sensorctl beside it")));
     let others: [(&str, &str, Start); 5] = [
-        ("NATS", "publish, until three subscribers have it", Box::new(|_| nats())),
+        ("NATS", "publish to one of three servers, until subscribers on all have it", Box::new(|_| nats())),
         ("Mosquitto, QoS 0", "publish, until three subscribers have it", Box::new(|_| mosquitto())),
         ("Serf, user event", "sent to one of three agents, until listeners on all have it", Box::new(|_| serf())),
         (
@@ -71,14 +72,18 @@ fn ours(sensorctl: &str, name: &str) -> [(String, &'static str, Start); 3] {
 
 /// Processes that end with it, and their directory.
 #[derive(Default)]
-struct Processes {
+pub struct Processes {
     children: Vec<Child>,
-    dir: Option<PathBuf>,
+    pub dir: Option<PathBuf>,
     stop: Option<Command>,
 }
 
 impl Processes {
-    fn run(&mut self, package: &str, program: &str, args: &[&str]) -> Result<(), String> {
+    pub fn pids(&self) -> Vec<u32> {
+        self.children.iter().map(Child::id).collect()
+    }
+
+    pub fn run(&mut self, package: &str, program: &str, args: &[&str]) -> Result<(), String> {
         let mut command = Command::new(program);
         command.args(args).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
         let child =
@@ -115,12 +120,12 @@ impl System for Between {
     }
 }
 
-fn words(error: impl std::fmt::Display) -> String {
+pub fn words(error: impl std::fmt::Display) -> String {
     error.to_string()
 }
 
 /// A port that was free a moment ago.
-fn free_port() -> Result<u16, String> {
+pub fn free_port() -> Result<u16, String> {
     let listener = TcpListener::bind("127.0.0.1:0").map_err(words)?;
     Ok(listener.local_addr().map_err(words)?.port())
 }
@@ -141,8 +146,13 @@ pub fn connect(addr: &str) -> Result<TcpStream, String> {
 }
 
 /// Reads until the text has come.
-fn expect(stream: &mut TcpStream, text: &[u8]) -> Result<(), String> {
-    stream.set_read_timeout(Some(Duration::from_secs(10))).map_err(words)?;
+pub fn expect(stream: &mut TcpStream, text: &[u8]) -> Result<(), String> {
+    expect_within(stream, text, Duration::from_secs(10))
+}
+
+/// The same, and fails if nothing comes for `timeout`.
+pub fn expect_within(stream: &mut TcpStream, text: &[u8], timeout: Duration) -> Result<(), String> {
+    stream.set_read_timeout(Some(timeout)).map_err(words)?;
     let (mut all, mut chunk) = (Vec::new(), [0; 1024]);
     while !all.windows(text.len()).any(|window| window == text) {
         let n = stream.read(&mut chunk).map_err(words)?;
@@ -264,6 +274,19 @@ impl Ours {
         self.started.get_or_init(|| self.start()).clone()
     }
 
+    /// The gateways' processes: those that run `node` with a file in the cluster's directory.
+    pub fn pids(&self) -> Result<Vec<u32>, String> {
+        let dir = self.processes.borrow().dir.clone().unwrap_or_default().display().to_string();
+        let is_gateway = |pid: &u32| {
+            std::fs::read_to_string(format!("/proc/{pid}/cmdline"))
+                .is_ok_and(|line| line.contains("\0node\0") && line.contains(&dir))
+        };
+        let all = std::fs::read_dir("/proc").map_err(words)?.flatten();
+        let pids: Vec<u32> =
+            all.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).filter(is_gateway).collect();
+        if pids.len() == READERS { Ok(pids) } else { Err(format!("{} gateways run, not {READERS}", pids.len())) }
+    }
+
     fn start(&self) -> Result<[u16; 3], String> {
         // Its address tells it from another build's, which may run beside it.
         let dir = std::env::temp_dir().join(format!("compare-{}-{:x}", std::process::id(), &raw const *self as usize));
@@ -293,10 +316,10 @@ impl Ours {
         Ok(apis)
     }
 
-    fn watchers(apis: [u16; 3], channel: &str) -> Result<Vec<TcpStream>, String> {
+    pub fn watchers(apis: [u16; 3], channel: &str) -> Result<Vec<TcpStream>, String> {
         let watcher = |api| {
             let mut reader = connect(&format!("127.0.0.1:{api}"))?;
-            write!(reader, "GET /v1/watch?pattern={channel} HTTP/1.1\r\nHost: n\r\n\r\n").map_err(words)?;
+            write!(reader, "GET /v1/watch?pattern={channel} HTTP/1.1\r\nHost: localhost\r\n\r\n").map_err(words)?;
             expect(&mut reader, b"\r\n\r\n")?;
             Ok(reader)
         };
@@ -310,7 +333,7 @@ impl Ours {
         let addr = format!("127.0.0.1:{}", apis[0]);
         let request = |number: u64, payload: usize| {
             let body = reading("posted", number, payload);
-            format!("POST /v1/readings HTTP/1.1\r\nHost: n\r\nContent-Length: {}\r\n\r\n{body}", body.len())
+            format!("POST /v1/readings HTTP/1.1\r\nHost: localhost\r\nContent-Length: {}\r\n\r\n{body}", body.len())
                 .into_bytes()
         };
         let pubsub = PubSub::new(connect(&addr)?, Box::new(request), true, readers, "\"value\":");
@@ -328,7 +351,7 @@ impl Ours {
             format!("{:x}\r\n{line}\r\n", line.len()).into_bytes()
         };
         let pubsub = PubSub::new(connect(&addr)?, Box::new(request), false, readers, "\"value\":");
-        let head = b"POST /v1/readings/stream HTTP/1.1\r\nHost: n\r\nTransfer-Encoding: chunked\r\n\r\n";
+        let head = b"POST /v1/readings/stream HTTP/1.1\r\nHost: localhost\r\nTransfer-Encoding: chunked\r\n\r\n";
         Ok(Box::new(Shared { pubsub: pubsub.reconnecting(addr, head), _ours: self }))
     }
 }
@@ -349,40 +372,14 @@ impl System for Shared {
     }
 }
 
-/// A NATS server.
-pub struct Nats {
-    addr: String,
-    processes: Processes,
-}
-
-impl Nats {
-    /// Starts one.
-    pub fn start() -> Result<Self, String> {
-        let port = free_port()?;
-        let mut processes = Processes::default();
-        processes.run("nats-server", "nats-server", &["-a", "127.0.0.1", "-p", &port.to_string()])?;
-        Ok(Self { addr: format!("127.0.0.1:{port}"), processes })
-    }
-
-    /// A client, which may subscribe to the subject `compare`.
-    pub fn client(&self, subscribe: bool) -> Result<TcpStream, String> {
-        let mut stream = connect(&self.addr)?;
-        expect(&mut stream, b"INFO")?;
-        let sub = if subscribe { "SUB compare 1\r\n" } else { "" };
-        write!(stream, "CONNECT {{\"verbose\":false,\"pedantic\":false}}\r\n{sub}PING\r\n").map_err(words)?;
-        expect(&mut stream, b"PONG")?;
-        Ok(stream)
-    }
-}
-
 fn nats() -> Result<Box<dyn System>, String> {
-    let server = Nats::start()?;
-    let readers = (0..READERS).map(|_| server.client(true)).collect::<Result<Vec<_>, _>>()?;
+    let server = NatsCluster::start(false)?;
+    let (writer, readers) = server.clients()?;
     let request = |number: u64, payload: usize| {
         let value = value(number, payload);
-        format!("PUB compare {}\r\n{value}\r\n", value.len()).into_bytes()
+        format!("PUB in.compare {}\r\n{value}\r\n", value.len()).into_bytes()
     };
-    let pubsub = PubSub::new(server.client(false)?, Box::new(request), false, readers, "v#");
+    let pubsub = PubSub::new(writer, Box::new(request), false, readers, "v#");
     Ok(Box::new(Between { pubsub, _processes: server.processes }))
 }
 
