@@ -175,6 +175,13 @@ impl Lane {
         !self.sending && !self.outbox.is_empty() && self.next_flush.max(self.paused_until) <= now
     }
 
+    /// Counts a message against a token bucket that holds `burst` messages and fills in `period`.
+    pub fn pace(&mut self, now: Mono, period: Duration, burst: u32) {
+        let cost = period / burst;
+        let when_full = Mono::ZERO + now.since(Mono::ZERO + cost * (burst - 1));
+        self.next_flush = self.next_flush.max(when_full) + cost;
+    }
+
     /// Sends GRAFT and PRUNE. Origins have numbers below `numbers`, and `name` returns the node of a number.
     pub fn send_wishes(&mut self, cx: &mut Cx<'_>, link: LinkId, numbers: u32, name: impl Fn(u32) -> Option<NodeId>) {
         let named = |numbers: &mut dyn Iterator<Item = u32>| -> Vec<NodeId> { numbers.filter_map(&name).collect() };

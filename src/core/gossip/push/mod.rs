@@ -54,6 +54,10 @@ const PAUSE_MAX: Duration = Duration::from_millis(250);
 /// Number of waiting entries that end the pause of their link. More would save little, since they cost more than a message.
 const ENTRIES_ENOUGH: usize = 16;
 
+/// A node with no more links than this can afford a message for each reading, up to [`BURST`] in each `push_delay`.
+const FEW_LINKS: usize = 4;
+const BURST: u32 = 8;
+
 /// Trees and outboxes of one node.
 #[derive(Debug)]
 pub(super) struct Push {
@@ -494,6 +498,7 @@ impl Push {
         self.judge_parents(cx.now.mono);
         let mut next = Mono::NEVER;
         let params = &self.params.gossip;
+        let may_burst = self.lanes.len() <= FEW_LINKS && self.pause.is_zero();
         let (lanes, origins, numbers) = (&mut self.lanes, &self.origins, &self.numbers);
         let name = |number: u32| {
             let node = &origins[number as usize].node;
@@ -509,7 +514,7 @@ impl Push {
                 let entries = lane.outbox.take(replica, params.flush_bytes);
                 if !entries.is_empty() {
                     lane.sending = true;
-                    lane.next_flush = cx.now.mono + params.push_delay;
+                    lane.pace(cx.now.mono, params.push_delay, if may_burst && !lane.foreign { BURST } else { 1 });
                     if self.paused_until <= cx.now.mono {
                         self.paused_until = cx.now.mono + self.pause;
                     }

@@ -667,13 +667,31 @@ fn a_slow_neighbour_costs_keys_and_gets_the_newest_of_each_system_first() {
     }
     assert_eq!(world.push.waiting(), 3);
     world.push.on_ready(LinkId(1));
-    assert_eq!(world.told(), [], "not before push_delay has passed");
-    world.now = world.push.deadline();
+    world.now = world.now.max(world.push.deadline());
     let sent = world.flush();
     assert_eq!(keys(&sent, 1), ["me:@leader", "me:t1", "me:t2"]);
     let Some((_, Message::Gossip(GossipMessage::SensorUpdate(update)))) = sent.first() else { panic!("an update") };
     assert!(update.entries.iter().all(|entry| entry.stamp > Hlc::from_bits(2990)), "the newest");
     assert_eq!(world.push.deadline(), Mono::NEVER);
+}
+
+#[test]
+fn only_a_node_with_few_links_and_time_to_spare_sends_bursts() {
+    let messages_at_once = |peers: &[&str], behind_ms| {
+        let mut world = World::new(peers);
+        world.now = world.now + Duration::from_secs(1);
+        world.push.on_behind(Duration::from_millis(behind_ms));
+        let mut count = 0;
+        for _ in 0..100 {
+            world.own("t", false);
+            count += keys(&world.flush(), 1).len();
+            world.push.on_ready(LinkId(1));
+        }
+        count
+    };
+    assert_eq!(messages_at_once(&["a", "b"], 0), BURST as usize);
+    assert_eq!(messages_at_once(&["a", "b"], 5), 1);
+    assert_eq!(messages_at_once(&["a", "b", "c", "d", "e"], 0), 1);
 }
 
 #[test]
