@@ -23,6 +23,10 @@ impl<K, V> VecMap<K, V> {
         Self(Vec::new())
     }
 
+    pub fn with_capacity(capacity: usize) -> Self {
+        Self(Vec::with_capacity(capacity))
+    }
+
     pub fn len(&self) -> usize {
         self.0.len()
     }

@@ -27,9 +27,8 @@ use sensorctl_runtime::task;
 
 /// After this long without a question a fuser stops following.
 const IDLE_MAX: Duration = Duration::from_secs(60);
-/// Sensors without a new reading for this long are looked for in the node, which may have dropped them. This is also the time
-/// between two such looks.
-const QUIET_MAX: Duration = Duration::from_secs(60);
+/// Sensors are looked for in the node this often, since it drops old readings without a change.
+const PRUNE_INTERVAL: Duration = Duration::from_secs(60);
 /// While nobody asks, changes are read this often.
 const DRAIN_INTERVAL: Duration = Duration::from_secs(1);
 /// Sensors that an estimate must use to judge one of them by it.
@@ -85,7 +84,8 @@ pub struct Fuser {
 
 /// What is kept while following.
 struct Following {
-    changes: Changes,
+    /// `None` while all readings must be read from the node, since changes were missed.
+    changes: Option<Changes>,
     /// The rules that have made the groups.
     rules: Arc<Rules>,
     groups: Groups,
@@ -94,7 +94,7 @@ struct Following {
     fresh: HashMap<Key, Change>,
     /// True if a gateway or a channel was forgotten since sensors were last looked for in the node.
     forgets: bool,
-    /// When quiet sensors were last looked for in the node.
+    /// When sensors were last looked for in the node.
     looked_at: Mono,
     asked_at: Mono,
     smoothers: BTreeMap<Subject, Smoother>,
@@ -124,11 +124,24 @@ impl Fuser {
         choose: impl FnOnce(&Groups, &mut Vec<(GroupKey, Option<RegionId>)>),
         explained: bool,
     ) -> Result<Vec<EstimateView>, AskError> {
+        let subjects = |groups: &Groups| {
+            let mut subjects = groups.subjects();
+            choose(groups, &mut subjects);
+            subjects
+        };
+        self.estimates_of(subjects, explained).await
+    }
+
+    /// The estimates of the subjects that a function lists.
+    pub(crate) async fn estimates_of(
+        &self,
+        subjects: impl FnOnce(&Groups) -> Vec<(GroupKey, Option<RegionId>)>,
+        explained: bool,
+    ) -> Result<Vec<EstimateView>, AskError> {
         let mut state = self.state.lock().await;
         let now = self.catch_up(&mut state).await?;
         let following = state.as_mut().expect("it has just caught up");
-        let mut subjects = following.groups.subjects();
-        choose(&following.groups, &mut subjects);
+        let subjects = subjects(&following.groups);
         let show = |(key, region): &(GroupKey, Option<RegionId>)| {
             show(&following.groups, key, region.as_ref(), now, explained)
         };
@@ -186,27 +199,30 @@ impl Fuser {
     async fn catch_up(&self, state: &mut Option<Following>) -> Result<Wall, AskError> {
         let now = self.node.clock().now().mono;
         let rules = self.node.rules().get();
-        if state.as_mut().is_none_or(|following| {
-            !Arc::ptr_eq(&following.rules, &rules) || !following.drain() || !following.file(&self.node.params().region)
-        }) {
-            let before = state.take();
-            if before.is_none() {
-                self.stop_when_idle();
-            }
-            let smoothers = before.map(|following| following.smoothers).unwrap_or_default();
-            *state = Some(self.follow(now, smoothers).await?);
-        }
-        let following = state.as_mut().expect("it follows now");
+        let following = state.get_or_insert_with(|| {
+            self.stop_when_idle();
+            Following::new(rules.clone(), now)
+        });
         following.asked_at = now;
-        let forgets = std::mem::take(&mut following.forgets);
-        if forgets || now.since(following.looked_at) > QUIET_MAX {
+        if !Arc::ptr_eq(&following.rules, &rules) {
+            *following =
+                Following { smoothers: std::mem::take(&mut following.smoothers), ..Following::new(rules, now) };
+        }
+        following.drain();
+        following.file(&self.node.params().region);
+        if following.changes.is_none() {
+            self.read_all(following).await?;
+        }
+        if following.forgets || now.since(following.looked_at) > PRUNE_INTERVAL {
+            self.drop_gone(&mut following.groups).await?;
+            following.forgets = false;
             following.looked_at = now;
-            self.drop_gone(&mut following.groups, forgets).await?;
         }
         self.node.inspect(|_, now| now.wall).await
     }
 
-    async fn follow(&self, now: Mono, smoothers: BTreeMap<Subject, Smoother>) -> Result<Following, AskError> {
+    /// Brings the groups up to date with all readings of the node, and subscribes to changes.
+    async fn read_all(&self, following: &mut Following) -> Result<(), AskError> {
         // Subscribe first: what changes between the two is read twice rather than not at all.
         let changes = self.node.watch(|_| true);
         let readings = |node: &Node, _| {
@@ -214,23 +230,20 @@ impl Fuser {
             (Regions::known_to(node), held.map(|(key, entry)| (key.to_key(), entry.clone())).collect::<Vec<_>>())
         };
         let (regions, readings) = self.node.inspect(readings).await?;
-        let rules = self.node.rules().get();
-        let groups = Groups::new((*rules).clone());
-        let fresh = HashMap::new();
-        let (forgets, looked_at, asked_at) = (false, now, now);
-        let mut following =
-            Following { changes, rules, groups, regions, fresh, forgets, looked_at, asked_at, smoothers };
+        following.regions = regions;
         let own = &self.node.params().region;
-        readings.iter().for_each(|(key, entry)| following.put(key, entry, own));
-        Ok(following)
+        let mut count = 0;
+        for (key, entry) in &readings {
+            count += usize::from(following.put(key, entry, own));
+        }
+        following.forgets |= following.groups.known().len() > count;
+        following.changes = Some(changes);
+        Ok(())
     }
 
-    /// Takes out sensors whose readings the node has dropped. Looks for `all` sensors, or only for those that are quiet.
-    async fn drop_gone(&self, groups: &mut Groups, all: bool) -> Result<(), AskError> {
-        let now = self.node.clock().now().wall;
-        let is_quiet = |time: Wall| now.millis_after(time) > QUIET_MAX.as_millis() as i64;
-        let sought = groups.sensors().filter(|(_, time)| all || is_quiet(*time));
-        let sought: Vec<Sensor> = sought.map(|(sensor, _)| sensor.clone()).collect();
+    /// Takes out sensors whose readings the node has dropped.
+    async fn drop_gone(&self, groups: &mut Groups) -> Result<(), AskError> {
+        let sought: Vec<Sensor> = groups.known().cloned().collect();
         let is_gone = |node: &Node, sensor: &Sensor| {
             node.replica().get(&Key::new(sensor.node.clone(), sensor.channel.clone())).is_none()
         };
@@ -250,8 +263,8 @@ impl Fuser {
                 let Some(state) = state.upgrade() else { return };
                 let mut state = state.lock().await;
                 let Some(following) = state.as_mut() else { return };
-                let idle = clock.now().mono.since(following.asked_at) > IDLE_MAX;
-                if idle || !following.drain() {
+                following.drain();
+                if clock.now().mono.since(following.asked_at) > IDLE_MAX {
                     *state = None;
                     return;
                 }
@@ -261,38 +274,56 @@ impl Fuser {
 }
 
 impl Following {
-    /// Notes what has changed; false if some of it was missed.
-    fn drain(&mut self) -> bool {
-        while let Some(change) = self.changes.take() {
-            let Ok(change) = change else { return false };
-            self.fresh.insert(change.0.clone(), change);
+    fn new(rules: Arc<Rules>, now: Mono) -> Self {
+        Self {
+            changes: None,
+            groups: Groups::new((*rules).clone()),
+            rules,
+            regions: Regions::default(),
+            fresh: HashMap::new(),
+            forgets: false,
+            looked_at: now,
+            asked_at: now,
+            smoothers: BTreeMap::new(),
         }
-        true
     }
 
-    /// Files what has been noted; false if a gateway has said that it is in another region than its readings were filed
-    /// under.
-    fn file(&mut self, own: &RegionId) -> bool {
-        let fresh: Vec<Change> = std::mem::take(&mut self.fresh).into_values().collect();
-        let (system, readings): (Vec<_>, Vec<_>) = fresh.into_iter().partition(|change| change.0.channel.is_system());
+    /// Notes what has changed, or unsubscribes if some of it was missed.
+    fn drain(&mut self) {
+        while let Some(change) = self.changes.as_mut().and_then(Changes::take) {
+            if let Ok(change) = change {
+                self.fresh.insert(change.0.clone(), change);
+            } else {
+                self.changes = None;
+                self.fresh = HashMap::new();
+            }
+        }
+    }
+
+    /// Files what has been noted, or unsubscribes if a gateway is in another region than its readings were filed under.
+    fn file(&mut self, own: &RegionId) {
+        let fresh = std::mem::take(&mut self.fresh).into_values();
+        let (system, readings): (Vec<_>, Vec<_>) = fresh.partition(|change| change.0.channel.is_system());
         for change in system {
             let (key, entry) = &*change;
             self.forgets |= system::is_forget(&key.channel);
-            if self.regions.note(key, entry) && self.groups.sensors().any(|(sensor, _)| sensor.node == key.origin) {
-                return false;
+            if self.regions.note(key, entry) && self.groups.known().any(|sensor| sensor.node == key.origin) {
+                self.changes = None;
             }
         }
-        readings.iter().for_each(|change| self.put(&change.0, &change.1, own));
-        true
+        for change in readings {
+            self.put(&change.0, &change.1, own);
+        }
     }
 
-    /// Files one reading. A gateway that has not said its region is taken for one of our `own`.
-    fn put(&mut self, key: &Key, entry: &Entry, own: &RegionId) {
-        let region = self.regions.get(&key.origin).unwrap_or(own);
-        match entry.value.reading() {
-            Some(reading) => self.groups.put(region, &key.origin, &key.channel, &reading),
-            None => self.groups.remove(&Sensor { node: key.origin.clone(), channel: key.channel.clone() }),
-        }
+    /// Files an entry, and returns whether it is a reading. A gateway of an unknown region is taken for one of our `own`.
+    fn put(&mut self, key: &Key, entry: &Entry, own: &RegionId) -> bool {
+        let Some(reading) = entry.value.reading() else {
+            self.groups.remove(&Sensor { node: key.origin.clone(), channel: key.channel.clone() });
+            return false;
+        };
+        self.groups.put(self.regions.get(&key.origin).unwrap_or(own), &key.origin, &key.channel, &reading);
+        true
     }
 
     fn smooth(&mut self, mut shown: EstimateView, smoothing: f64, now: Wall) -> EstimateView {

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::fusion::derived::Derived;
 use crate::fusion::estimate::{Contribution, Estimate, OUTLIER, Status, estimate, explain};
+use crate::fusion::members::Members;
 use crate::fusion::params::{Edition, Rules};
 use crate::fusion::partial::{EXACT_MAX, Member, Partial, Rejected, Sensor, Share, Terms};
 use crate::fusion::places::{Held, held, member, places};
@@ -11,17 +12,15 @@ use crate::fusion::units;
 use crate::id::{Channel, NodeId, RegionId};
 use crate::reading::Reading;
 use crate::time::Wall;
+use crate::vec_map::VecMap;
 
 pub use crate::fusion::places::{GLOBAL, GroupKey, is_meant, quantity};
-
-/// A region's sensors of a group.
-type Sensors = BTreeMap<Sensor, Held>;
 
 /// All groups, with the newest reading of each of their sensors.
 #[derive(Clone, Debug)]
 pub struct Groups {
     rules: Rules,
-    groups: BTreeMap<GroupKey, BTreeMap<RegionId, Sensors>>,
+    groups: BTreeMap<GroupKey, VecMap<RegionId, Members>>,
     /// Which groups a sensor is in.
     places: BTreeMap<Sensor, Vec<(GroupKey, RegionId)>>,
 }
@@ -62,8 +61,8 @@ impl Groups {
             self.places.insert(sensor.clone(), places);
         }
         for (key, member) in members {
-            let group = self.groups.entry(key).or_default().entry(region.clone()).or_default();
-            group.insert(sensor.clone(), member);
+            let regions = self.groups.entry(key).or_insert_with(|| VecMap::with_capacity(1));
+            regions.entry(region.clone()).or_default().insert(member);
         }
     }
 
@@ -94,6 +93,12 @@ impl Groups {
         })
     }
 
+    /// All sensors that were put and not removed, also those that are in no group.
+    #[doc(hidden)]
+    pub fn known(&self) -> impl ExactSizeIterator<Item = &Sensor> {
+        self.places.keys()
+    }
+
     /// How many sensors a group has: in one region, or in all.
     pub fn len_of(&self, key: &GroupKey, region: Option<&RegionId>) -> usize {
         self.regions(key, region).map(|(_, sensors)| sensors.len()).sum()
@@ -101,7 +106,7 @@ impl Groups {
 
     /// The sensor that is alone in a group.
     pub fn lone<'a>(&'a self, key: &GroupKey, region: Option<&'a RegionId>) -> Option<&'a Member> {
-        let mut sensors = self.regions(key, region).flat_map(|(_, sensors)| sensors.values());
+        let mut sensors = self.regions(key, region).flat_map(|(_, sensors)| sensors.iter());
         let first = sensors.next()?;
         sensors.next().is_none().then_some(&first.member)
     }
@@ -110,14 +115,14 @@ impl Groups {
         &'a self,
         key: &GroupKey,
         region: Option<&'a RegionId>,
-    ) -> impl Iterator<Item = (&'a RegionId, &'a Sensors)> + Clone {
+    ) -> impl Iterator<Item = (&'a RegionId, &'a Members)> + Clone {
         let regions = self.groups.get(key).into_iter().flatten();
         regions.filter(move |(of, _)| region.is_none_or(|region| region == *of))
     }
 
     /// The unit that most of a group's sensors have.
     pub(super) fn unit_of(&self, key: &GroupKey, region: Option<&RegionId>) -> Option<String> {
-        let held = self.regions(key, region).flat_map(|(_, sensors)| sensors.values());
+        let held = self.regions(key, region).flat_map(|(_, sensors)| sensors.iter());
         units::common(held.filter_map(|held| Some((held.unit.as_deref()?, 1))))
     }
 
@@ -129,7 +134,7 @@ impl Groups {
         let terms = self.rules.terms(key.rule.as_deref()).of(key.kind, unit.as_deref());
         let mut partial = Partial::default();
         for (of, sensors) in regions {
-            let members: Vec<Member> = sensors.values().map(|held| held.in_unit(unit.as_deref())).collect();
+            let members: Vec<Member> = sensors.iter().map(|held| held.in_unit(unit.as_deref())).collect();
             partial.merge(&Partial::of(of.clone(), Share::new(members, EXACT_MAX, &terms, at)));
         }
         (partial, unit, terms)
@@ -175,9 +180,10 @@ impl Groups {
             outliers.map(|it| Sensor { node: it.node.clone(), channel: it.channel.clone() }).collect();
         let mut found = Vec::new();
         for (region, sensors) in self.regions(key, subject.region.as_ref()) {
-            for (sensor, held) in
-                sensors.iter().filter(|(sensor, held)| held.member.is_only_marked() || outliers.contains(sensor))
+            for held in
+                sensors.iter().filter(|held| held.member.is_only_marked() || outliers.contains(&held.member.sensor))
             {
+                let sensor = &held.member.sensor;
                 let share = Share::new(vec![held.in_unit(subject.unit.as_deref())], EXACT_MAX, &terms, at);
                 let mut alone = estimate(subject.clone(), &Partial::of(region.clone(), share), &terms, at);
                 match of.rejected.iter().position(|it| it.node == sensor.node && it.channel == sensor.channel) {
@@ -208,27 +214,37 @@ impl Groups {
 
     /// The groups that a derived value is computed from, in order.
     fn inputs<'a>(&'a self, derived: &'a Derived, region: Option<&'a RegionId>) -> impl Iterator<Item = &'a GroupKey> {
-        let sensors = self.regions(derived.key(), region).flat_map(|(_, sensors)| sensors.keys());
-        let keys = sensors.flat_map(|sensor| self.of(sensor)).map(|(key, _)| key);
+        let sensors = self.regions(derived.key(), region).flat_map(|(_, sensors)| sensors.iter());
+        let keys = sensors.flat_map(|held| self.of(&held.member.sensor)).map(|(key, _)| key);
         keys.filter(|key| derived.takes(key) && self.derived(key).is_none()).collect::<BTreeSet<_>>().into_iter()
     }
 
     /// The sensors of a group in one region, with their numbers in `unit`.
     pub(super) fn members(&self, key: &GroupKey, region: &RegionId, unit: Option<&str>) -> Vec<Member> {
-        self.regions(key, Some(region))
-            .flat_map(|(_, sensors)| sensors.values())
-            .map(|held| held.in_unit(unit))
-            .collect()
+        self.regions(key, Some(region)).flat_map(|(_, sensors)| sensors.iter()).map(|held| held.in_unit(unit)).collect()
     }
 
     /// Every region's groups, in order; where a rule's group has several regions, that of all of them first.
     pub fn subjects(&self) -> Vec<(GroupKey, Option<RegionId>)> {
+        self.subjects_without(|_, _, _| false)
+    }
+
+    /// The same without those automatic groups of a single sensor that `is_omitted` names.
+    #[doc(hidden)]
+    pub fn subjects_without(
+        &self,
+        is_omitted: impl Fn(&GroupKey, &RegionId, &Member) -> bool,
+    ) -> Vec<(GroupKey, Option<RegionId>)> {
         let mut found = Vec::new();
         for (key, regions) in &self.groups {
             if regions.len() > 1 && spans_regions(&self.rules, key.rule.as_deref()) {
                 found.push((key.clone(), None));
             }
-            found.extend(regions.keys().map(|region| (key.clone(), Some(region.clone()))));
+            for (region, members) in regions {
+                if key.rule.is_some() || !members.only().is_some_and(|only| is_omitted(key, region, &only.member)) {
+                    found.push((key.clone(), Some(region.clone())));
+                }
+            }
         }
         found
     }

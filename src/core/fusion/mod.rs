@@ -16,6 +16,7 @@ pub mod interval;
 pub mod robust;
 mod sureness;
 mod location;
+mod members;
 mod small;
 mod circle;
 mod moments;

@@ -56,7 +56,7 @@ struct Shared {
 
 #[derive(Default)]
 struct Sensors {
-    by_channel: BTreeMap<Channel, Sensor>,
+    by_channel: BTreeMap<Channel, Box<Sensor>>,
     /// What was learned before the start, of sensors that have not spoken since.
     stored: BTreeMap<Channel, Learned>,
     /// Stored sensors whose channels have not been seen in the node yet, and until when they are waited for.
@@ -227,7 +227,7 @@ impl Sensors {
     /// The groups and directions in which most sensors have just leapt.
     fn shared_leaps(&self, now: Mono) -> Vec<Leap> {
         let mut counts: BTreeMap<Leap, usize> = BTreeMap::new();
-        for leap in self.by_channel.values().filter(|sensor| sensor.is_heard(now)).filter_map(Sensor::leap) {
+        for leap in self.by_channel.values().filter(|sensor| sensor.is_heard(now)).filter_map(|sensor| sensor.leap()) {
             *counts.entry(leap).or_default() += 1;
         }
         counts.into_iter().filter(|(leap, count)| 2 * count > leap.size).map(|(leap, _)| leap).collect()
@@ -329,8 +329,11 @@ impl Shared {
                 return;
             }
             sensors.has_news = false;
-            let learned = |(channel, sensor): (&Channel, &Sensor)| Some((channel.clone(), sensor.diagnosis.learned()?));
-            sensors.by_channel.iter().filter_map(learned).chain(sensors.stored.clone()).collect()
+            let learned = sensors
+                .by_channel
+                .iter()
+                .filter_map(|(channel, sensor)| Some((channel.clone(), sensor.diagnosis.learned()?)));
+            learned.chain(sensors.stored.clone()).collect()
         };
         let levels = self.levels().clone();
         store.write(Saved { sensors, levels }, self.node.clock().now().mono).await;
@@ -366,7 +369,7 @@ impl Shared {
             let resume = |learned| Diagnosis::resume(&heard, learned);
             let diagnosis = stored.remove(channel).map_or_else(|| Diagnosis::new(&heard), resume);
             let fault = diagnosis.lasting_fault();
-            Sensor { diagnosis, limits, setup, read_at: now.mono, compared: None, group: None, fault }
+            Box::new(Sensor { diagnosis, limits, setup, read_at: now.mono, compared: None, group: None, fault })
         });
         (sensor.limits, sensor.setup, sensor.read_at) = (limits, setup, now.mono);
         let verdict = sensor.diagnosis.observe(&heard, &limits, None);
@@ -394,7 +397,7 @@ impl Shared {
 }
 
 /// Tells the sensors beside a battery's voltage whether that is low.
-fn note_battery(sensors: &mut BTreeMap<Channel, Sensor>, voltage: &Channel, reading: &Reading, is_low: bool) {
+fn note_battery(sensors: &mut BTreeMap<Channel, Box<Sensor>>, voltage: &Channel, reading: &Reading, is_low: bool) {
     let place = &voltage.as_str()[..voltage.as_str().rfind('/').map_or(0, |slash| slash + 1)];
     // The channels of a place stand together, among those of the places within it.
     let within = sensors.range_mut::<str, _>((Bound::Included(place), Bound::Unbounded));

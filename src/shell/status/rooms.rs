@@ -17,19 +17,21 @@ const DIGITS: i32 = 2;
 /// # Errors
 /// [`AskError::Stopped`] if the node has stopped.
 pub async fn all(fuser: &Fuser) -> Result<Vec<EstimateView>, AskError> {
-    Ok(worthy(fuser.chosen(leave_out, true).await?, false))
+    Ok(worthy(fuser.estimates_of(candidates, true).await?, false))
 }
 
-/// Takes out the sensors that stand alone and would not be shown anyway: among thousands most do.
-pub(crate) fn leave_out(groups: &Groups, subjects: &mut Vec<(GroupKey, Option<RegionId>)>) {
-    let by_rule =
-        subjects.iter().filter(|(key, _)| key.rule.as_deref().is_some_and(|name| !groups.rules().is_derived(name)));
-    let ruled: BTreeSet<RegionId> = by_rule.filter_map(|(_, region)| region.clone()).collect();
-    subjects.retain(|(key, region)| {
-        let lone = region.as_ref().filter(|_| key.rule.is_none()).zip(groups.lone(key, region.as_ref()));
+/// All subjects but the single sensors that would not be shown anyway, which among thousands are most.
+pub(crate) fn candidates(groups: &Groups) -> Vec<(GroupKey, Option<RegionId>)> {
+    let mut ruled = BTreeSet::new();
+    for (key, region) in groups.subjects_without(|_, _, _| true) {
+        if key.rule.is_some_and(|name| !groups.rules().is_derived(&name)) {
+            ruled.extend(region);
+        }
+    }
+    groups.subjects_without(|key, region, sensor| {
         let is_plain = matches!(key.kind, Some(Kind::Amount | Kind::Direction));
-        !lone.is_some_and(|(region, sensor)| ruled.contains(region) || (is_plain && sensor.sigma.is_none()))
-    });
+        ruled.contains(region) || (is_plain && sensor.sigma.is_none())
+    })
 }
 
 /// The estimates that say something which no other does. Those of a single sensor are among them if `single` is true, or if

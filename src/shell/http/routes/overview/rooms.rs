@@ -107,7 +107,7 @@ pub(super) fn limits(alarms: &[Checked], of: &Subject) -> Vec<LimitRow> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::status::rooms::{leave_out, worthy};
+    use crate::status::rooms::{candidates, worthy};
     use sensorctl_core::fusion::groups::Groups;
     use sensorctl_core::fusion::params::{FusionParams, GroupRule, Rules};
     use sensorctl_core::id::{Channel, NodeId};
@@ -130,10 +130,8 @@ mod tests {
             let (estimate, contributions) = groups.explain(&key, region.as_ref(), NOW);
             EstimateView { estimate, contributions, smoothed: None }
         };
-        let mut subjects = groups.subjects();
-        let all = names_of(worthy(subjects.clone().into_iter().map(explain).collect(), false));
-        leave_out(&groups, &mut subjects);
-        let worthy = worthy(subjects.into_iter().map(explain).collect(), false);
+        let all = names_of(worthy(groups.subjects().into_iter().map(explain).collect(), false));
+        let worthy = worthy(candidates(&groups).into_iter().map(explain).collect(), false);
         assert_eq!(names_of(worthy.clone()), all, "nothing is left out that is worth a look");
         let (rooms, _) = fitting(worthy);
         rooms.into_iter().map(|room| row(room, None, NOW)).collect()
