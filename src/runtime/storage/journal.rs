@@ -25,6 +25,7 @@ pub(super) const JOURNAL_BYTES: usize = 512 * 1024;
 const BATCH_BYTES_MAX: usize = 32 * 1024;
 /// Round, length, length again, and checksum.
 const HEAD_BYTES: usize = 20;
+const PAGE_BYTES: usize = 4096;
 
 /// The journal, open for writing.
 #[derive(Debug)]
@@ -85,6 +86,14 @@ impl Journal {
         let (batch, sum) = sound(bytes, self.end, self.round, self.chain)?;
         (self.end, self.chain) = (self.end + HEAD_BYTES + batch.len(), sum);
         Some(batch.to_vec())
+    }
+
+    /// Fills the file with zeros to its full length. Syncing a file that grows also writes the file system's own journal.
+    pub fn preallocate(&self) {
+        let Ok(metadata) = self.file.metadata() else { return };
+        // Page by page, or the kernel would cache and account for it in larger units. On a full disk it stays shorter.
+        let mut offsets = (metadata.len()..JOURNAL_BYTES as u64).step_by(PAGE_BYTES);
+        let _ = offsets.try_for_each(|offset| self.file.write_all_at(&[0; PAGE_BYTES], offset));
     }
 
     /// Whether a batch of this length has a place here.
@@ -171,6 +180,19 @@ mod tests {
         assert_eq!(found, [b"whole"]);
         journal.append(b"next").unwrap();
         assert_eq!(read(&path, 1), [&b"whole"[..], b"next"]);
+    }
+
+    #[test]
+    fn a_preallocated_journal_keeps_its_batches_and_its_length() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("journal");
+        let (mut journal, _) = Journal::open(&path, 1, true, true).unwrap();
+        journal.append(b"before").unwrap();
+        journal.preallocate();
+        let length = path.metadata().unwrap().len();
+        journal.append(b"after").unwrap();
+        assert_eq!(read(&path, 1), [&b"before"[..], b"after"]);
+        assert_eq!(path.metadata().unwrap().len(), length);
     }
 
     #[test]

@@ -87,6 +87,7 @@ impl Storage {
         let syncs = writing.depth == Depth::Disk;
         let (mut journal, _) = Journal::open(&Journal::path_of(&dir.join(STORE_FILE)), 0, true, syncs)?;
         if syncs {
+            journal.preallocate();
             file::sync_dir(dir)?;
         }
         let layout = Change::put(In::Meta, tables::FORMAT.as_bytes(), seal(&tables::FORMAT_VERSION));
