@@ -272,6 +272,9 @@ impl<'a> Session<'a> {
             self.publish(kind, &publication.topic, publication.payload).await?;
             self.monitor.update(|status| status.sent += 1);
         }
+        for topic in self.told.take_abandoned(now) {
+            self.link.keep(&topic, "").await?;
+        }
         Ok(())
     }
 

@@ -37,6 +37,11 @@ impl LastPublished {
         self.0.extend(news.iter().map(|saying| (saying.topic.clone(), (saying.clone(), now))));
         news
     }
+
+    /// Removes and returns the topics that have had no message for so long that their group, sensor or rule must be gone.
+    pub fn take_abandoned(&mut self, now: Mono) -> Vec<String> {
+        self.0.extract_if(.., |_, (_, at)| now.since(*at) >= 2 * REFRESH_INTERVAL).map(|(topic, _)| topic).collect()
+    }
 }
 
 #[cfg(test)]
@@ -57,5 +62,6 @@ mod tests {
         assert_eq!(told.news(say("3", "bad"), at(23)).len(), 1);
         assert_eq!(told.news(say("4", "bad"), at(33)).len(), 1);
         assert_eq!(told.news(say("4", "bad"), at(93)).len(), 1, "it would expire");
+        assert_eq!([212, 213, 214].map(|second| told.take_abandoned(at(second)).len()), [0, 1, 0]);
     }
 }
