@@ -17,12 +17,14 @@ use crate::print::order::natural;
 use crate::print::output::{Column, duration_ms, number, or_dash, say, text, wide};
 use crate::print::{output, time};
 use sensorctl_shell::api::model::{NodeStatus, Status};
-use sensorctl_shell::api::outputs::{OutputList, OutputState, OutputStatus, OutputTest, Resend, ResendRequest};
+use sensorctl_shell::api::outputs::{
+    CheckpointGap, OutputList, OutputState, OutputStatus, OutputTest, Resend, ResendRequest,
+};
 
 const PATH: &str = "/v1/outputs";
 const TIMEOUT: Duration = Duration::from_secs(10);
 const TEST_TIMEOUT: Duration = Duration::from_secs(70);
-const POLL_INTERVAL: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 #[derive(Args)]
 pub struct OutputsArgs {
@@ -165,20 +167,37 @@ async fn resend(cx: &Context, survey: &Survey, args: &ResendArgs) -> Result<(), 
     if from_ms >= to_ms {
         return Err(CliError::usage("--since must be in the past, and before --until"));
     }
+    let span = ResendRequest { from_ms, to_ms, estimates: true, after: None, skip_until: Some(0) };
     let outputs = survey.named(&args.name)?;
     let mut regions: BTreeSet<_> =
         outputs.iter().filter(|(_, it)| it.sends_estimates).map(|(_, it)| &it.region).collect();
     let sendings = outputs.iter().map(|(client, output)| {
         // During a handover no gateway of a region is the sender.
-        let request =
-            ResendRequest { from_ms, to_ms, estimates: output.sends_estimates || regions.insert(&output.region) };
+        let request = ResendRequest { estimates: output.sends_estimates || regions.insert(&output.region), ..span };
         async move {
             let failed = |error: CliError| Resend { error: Some(error.message), ..Resend::default() };
             let resend = resend_from(client, &output.name, &request).await.unwrap_or_else(failed);
             ResendRow { gateway: output.gateway.clone(), resend }
         }
     });
-    let rows = join_all(sendings).await;
+    let mut rows = join_all(sendings).await;
+    for first in 0..rows.len() {
+        let Some(gap) = rows[first].resend.gap.take() else { continue };
+        let region: Vec<usize> =
+            (0..outputs.len()).filter(|at| outputs[*at].1.region == outputs[first].1.region).collect();
+        let send = async |gateway: usize, after, skip_until| {
+            let request = ResendRequest { after: Some(after), skip_until: Some(skip_until), ..span };
+            let part = resend_from(&outputs[gateway].0, &args.name, &request).await?;
+            let total = &mut rows[gateway].resend;
+            total.sent += part.sent;
+            total.skipped += part.skipped;
+            total.error = part.error.or(total.error.take());
+            Ok(part.gap)
+        };
+        if let Err(error) = continue_estimates(&region, gap, send).await {
+            rows[first].resend.error = Some(format!("not all estimates were sent: {}", error.message));
+        }
+    }
     let whole = json!({ "schema": "sensorctl/output-resend/v1", "gateways": rows, "silent": survey.silent });
     output::print(cx.format, &whole, &rows, RESEND_COLUMNS)?;
     if outputs.iter().any(|(_, output)| output.kind == "parquet") {
@@ -187,6 +206,32 @@ async fn resend(cx: &Context, survey: &Survey, args: &ResendArgs) -> Result<(), 
         );
     }
     if rows.iter().any(|row| row.resend.error.is_some()) { Err(CliError::silent(Kind::Failed)) } else { Ok(()) }
+}
+
+/// Sends the estimates from a gap on, in order, each part by a gateway that can compute it. Only what all lack is skipped.
+///
+/// `send` takes a gateway, and `after` and `skip_until` of a [`ResendRequest`]. It returns the gap at which that has ended.
+async fn continue_estimates(
+    gateways: &[usize],
+    mut gap: CheckpointGap,
+    mut send: impl AsyncFnMut(usize, u64, u64) -> Result<Option<CheckpointGap>, CliError>,
+) -> Result<(), CliError> {
+    let mut tried = 0;
+    for gateway in gateways.iter().cycle() {
+        let skip_until = if tried < gateways.len() { 0 } else { gap.last };
+        let Some(next) = send(*gateway, gap.after, skip_until).await? else { break };
+        if next.after > gap.after {
+            gap = next;
+            tried = 1;
+        } else if skip_until > 0 {
+            // The ledger of this gateway is thinned, and has no checkpoint in the gap.
+            gap.last = next.last;
+        } else {
+            gap.last = gap.last.min(next.last);
+            tried += 1;
+        }
+    }
+    Ok(())
 }
 
 /// Lets one gateway send a span again, and waits for the end.
@@ -252,3 +297,28 @@ const RESEND_COLUMNS: &[Column<ResendRow>] = &[
     number("skipped", |row| row.resend.skipped.to_string()),
     text("error", |row| row.resend.error.clone().unwrap_or_default()),
 ];
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn gateways_take_turns_and_skip_only_what_all_of_them_lack() {
+        let stored = ["+--+---+--", "+---++----", "++-------+"];
+        let mut sent = "+".to_owned();
+        let send = async |gateway: usize, after: u64, skip_until| {
+            assert_eq!(after as usize + 1, sent.len());
+            for index in after + 1..10 {
+                let rest = &stored[gateway][index as usize..];
+                let lacking = rest.find('+').unwrap_or(rest.len()) as u64;
+                if lacking > 0 && index > skip_until {
+                    return Ok(Some(CheckpointGap { after: index - 1, last: index + lacking - 1 }));
+                }
+                sent += &rest[..1];
+            }
+            Ok(None)
+        };
+        continue_estimates(&[0, 1, 2], CheckpointGap { after: 0, last: 2 }, send).await.unwrap();
+        assert_eq!(sent, "++-+++-+-+");
+    }
+}

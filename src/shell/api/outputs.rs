@@ -77,6 +77,21 @@ pub struct ResendRequest {
     /// Send the estimates too. One gateway of a region is enough for that.
     #[serde(default)]
     pub estimates: bool,
+    /// Send no readings, and only the estimates after this checkpoint: the `after` of a gap.
+    #[serde(default)]
+    pub after: Option<u64>,
+    /// Skip derived and calibrated values that cannot be computed only up to this checkpoint, and end at a later gap.
+    #[serde(default)]
+    pub skip_until: Option<u64>,
+}
+
+/// Checkpoints whose readings a gateway lacks, so that it cannot compute their derived and calibrated values.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct CheckpointGap {
+    /// The checkpoint before the first of them.
+    pub after: u64,
+    /// The last of them.
+    pub last: u64,
 }
 
 /// The progress of a time span that is sent again.
@@ -92,4 +107,6 @@ pub struct Resend {
     pub skipped: u64,
     /// Why values were skipped, or why it ended early.
     pub error: Option<String>,
+    /// The gap at which the estimates have ended. Another gateway of the region may be able to go on.
+    pub gap: Option<CheckpointGap>,
 }

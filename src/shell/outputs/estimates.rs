@@ -13,6 +13,7 @@ use sensorctl_core::fusion::document::Fused;
 use sensorctl_core::fusion::estimate::Estimate;
 use sensorctl_core::fusion::groups::{GroupKey, Groups};
 use sensorctl_core::fusion::params::{Rules, SensorRule};
+use sensorctl_core::hard_state::Position;
 use sensorctl_core::id::{GroupId, Index, RegionId};
 use sensorctl_core::ledger::body::Body;
 use sensorctl_core::ledger::document::Document;
@@ -36,8 +37,8 @@ pub struct Request {
     pub for_file: bool,
     /// Go on although checkpoints are missing.
     pub skips_holes: bool,
-    /// Go on although the readings of checkpoints are missing.
-    pub skips_bodies: bool,
+    /// Up to this checkpoint, go on although the readings of checkpoints are missing.
+    pub skips_bodies_until: Index,
 }
 
 /// Points of checkpoints that follow each other.
@@ -47,8 +48,8 @@ pub struct Batch {
     pub checkpoints: Vec<Checkpoint>,
     /// Whether the next checkpoint is missing and may still come.
     pub has_hole: bool,
-    /// Whether the batch ends before a checkpoint whose readings this gateway lacks.
-    pub lacks_body: bool,
+    /// If the batch ends before checkpoints whose readings this gateway lacks: the last of those.
+    pub lacks_bodies_until: Option<Index>,
     /// Whether further checkpoints can be read at once.
     pub has_more: bool,
 }
@@ -86,7 +87,7 @@ impl Batch {
         }
         let mut batch = Self::default();
         let now = node.clock().now().wall;
-        for position in &positions {
+        for (offset, position) in positions.iter().enumerate() {
             // Right after a commit, the document may still be on its way to the disk.
             let Some(document) = storage.document(&position.hash)? else { break };
             let at = document.header().taken_at.time.wall();
@@ -103,8 +104,9 @@ impl Batch {
                     batch.has_hole = true;
                     break;
                 }
-                if lost > 0 && !request.skips_bodies {
-                    batch.lacks_body = true;
+                if lost > 0 && position.index > request.skips_bodies_until {
+                    batch.lacks_bodies_until =
+                        Some(last_without_body(node, &positions[offset..])?.unwrap_or(position.index));
                     break;
                 }
                 batch.points.extend(of_estimates(&node.params().cluster, at, &current, &before));
@@ -116,12 +118,25 @@ impl Batch {
                 break;
             }
         }
-        if request.for_file && !batch.lacks_body && batch.checkpoints.len() < positions.len() {
+        if request.for_file && batch.lacks_bodies_until.is_none() && batch.checkpoints.len() < positions.len() {
             return Ok(Self { has_hole: batch.has_hole, ..Self::default() });
         }
         batch.has_more = batch.checkpoints.last().is_some_and(|last| Some(last.index) < newest);
         Ok(batch)
     }
+}
+
+/// The last of the first checkpoints whose readings are not stored.
+fn last_without_body(node: &NodeHandle, positions: &[Position]) -> Result<Option<Index>, ReadError> {
+    let mut last = None;
+    for position in positions.iter().take(CHECKPOINTS_MAX) {
+        let body = node.storage().document(&position.hash)?.and_then(|document| document.header().body);
+        match body {
+            Some(hash) if node.storage().body(&hash)?.is_none() => last = Some(position.index),
+            _ => break,
+        }
+    }
+    Ok(last)
 }
 
 /// All estimates of a checkpoint, and the least number of those that cannot be computed.

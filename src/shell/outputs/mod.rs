@@ -26,7 +26,6 @@ mod published;
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
-use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -36,14 +35,13 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 
-use crate::api::outputs::{OutputState, OutputStatus, Resend};
+use crate::api::outputs::{OutputState, OutputStatus, Resend, ResendRequest};
 use crate::config::mqtt::MqttConfig;
 use crate::config::outputs::{MQTT_NAME, OutputConfig, OutputKind, names};
 use crate::fusion::Fuser;
 use sensorctl_core::delivery;
 use sensorctl_core::id::{Channel, Hash};
 use sensorctl_core::system::OutputSettings;
-use sensorctl_core::time::Wall;
 use sensorctl_runtime::runner::NodeHandle;
 use sensorctl_runtime::task;
 
@@ -159,9 +157,9 @@ impl OutputHandle {
     }
 
     /// Begins to send a time span again.
-    pub fn resend(&self, times: Range<Wall>, with_estimates: bool) -> Result<Resend, ResendError> {
+    pub fn resend(&self, request: &ResendRequest) -> Result<Resend, ResendError> {
         match &self.sender {
-            Some(sender) => resend::start(sender.clone(), times, with_estimates),
+            Some(sender) => resend::start(sender.clone(), request),
             None if self.monitor.status().name == MQTT_NAME => Err(ResendError::NoHistory),
             None => Err(ResendError::NotReady),
         }

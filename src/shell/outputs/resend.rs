@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use crate::api::outputs::{OutputState, Resend};
+use crate::api::outputs::{CheckpointGap, OutputState, Resend, ResendRequest};
 use crate::outputs::monitor::Monitor;
 use crate::outputs::output::Tally;
 use crate::outputs::run::Sender;
@@ -26,8 +26,8 @@ pub enum ResendError {
     Busy,
 }
 
-/// Begins to send the readings that this gateway is the sender of, and the estimates if `with_estimates`.
-pub fn start(sender: Sender, times: Range<Wall>, with_estimates: bool) -> Result<Resend, ResendError> {
+/// Begins to send the readings that this gateway is the sender of, and the estimates if they are asked for.
+pub fn start(sender: Sender, request: &ResendRequest) -> Result<Resend, ResendError> {
     let now = sender.node.clock().now().wall;
     let resend = sender.monitor.update(|status| {
         if status.resend.as_ref().is_some_and(|resend| !resend.done) {
@@ -40,10 +40,16 @@ pub fn start(sender: Sender, times: Range<Wall>, with_estimates: bool) -> Result
         Ok(status.resend.insert(Resend { id: now.as_millis(), ..Resend::default() }).clone())
     })?;
     // A file of estimates that is written again could have fewer rows, since the ledger is thinned.
-    let estimates_after = (with_estimates && matches!(sender.target, Target::Points(_))).then_some(Index(0));
-    let mut progress = Progress { monitor: sender.monitor.clone(), chains: BTreeMap::new(), estimates_after };
+    let with_estimates = request.estimates && matches!(sender.target, Target::Points(_));
+    let mut progress = Progress {
+        monitor: sender.monitor.clone(),
+        chains: BTreeMap::new(),
+        with_readings: request.after.is_none(),
+        estimates_after: with_estimates.then_some(Index(request.after.unwrap_or(0))),
+        skips_until: Index(request.skip_until.unwrap_or(u64::MAX)),
+    };
+    let times = Wall::from_millis(request.from_ms).min(now)..Wall::from_millis(request.to_ms).min(now);
     task::spawn(async move {
-        let times = times.start.min(now)..times.end.min(now);
         let Some(result) = sender.stop.run_until_cancelled(run(&sender, times, &mut progress)).await else { return };
         progress.update(|resend| {
             resend.done = true;
@@ -71,7 +77,11 @@ async fn run(sender: &Sender, times: Range<Wall>, progress: &mut Progress) -> Re
                 history.held().into_iter().filter(|chain| owners.contains(&chain.node) || is_offline(&chain.node));
             chains.map(|chain| ChainTask::again(history, chain, known.remove(chain))).collect()
         };
-        let tasks = node.inspect(tasks).await.map_err(|error| error.to_string())?;
+        let tasks = if progress.with_readings {
+            node.inspect(tasks).await.map_err(|error| error.to_string())?
+        } else {
+            Vec::new()
+        };
         if !transfer.round(tasks, progress.estimates_after, progress).await.map_err(|down| down.why)? {
             if !transfer.is_behind() {
                 return Ok(());
@@ -84,7 +94,9 @@ async fn run(sender: &Sender, times: Range<Wall>, progress: &mut Progress) -> Re
 struct Progress {
     monitor: Monitor,
     chains: BTreeMap<Voter, ChainProgress>,
+    with_readings: bool,
     estimates_after: Option<Index>,
+    skips_until: Index,
 }
 
 impl Progress {
@@ -102,6 +114,15 @@ impl Progress {
 }
 
 impl Recorder for Progress {
+    fn skips_until(&self) -> Index {
+        self.skips_until
+    }
+
+    fn hand_over(&mut self, after: Index, last: Index) {
+        self.estimates_after = None;
+        self.update(|resend| resend.gap = Some(CheckpointGap { after: after.get(), last: last.get() }));
+    }
+
     fn on_readings(&mut self, progress: &ChainProgress, tally: Tally) {
         // Without a newest time, a target that needs order gets everything in order.
         self.chains.insert(progress.chain(), ChainProgress { newest: None, ..progress.clone() });

@@ -266,11 +266,11 @@ impl Task {
 }
 
 impl Recorder for Task {
-    fn can_hand_over(&self) -> bool {
-        self.can_hand_over
+    fn skips_until(&self) -> Index {
+        Index(if self.can_hand_over { 0 } else { u64::MAX })
     }
 
-    fn hand_over(&mut self, after: Index) {
+    fn hand_over(&mut self, after: Index, _last: Index) {
         self.sender.delivery().on_lacking(after);
     }
 

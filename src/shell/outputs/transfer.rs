@@ -48,12 +48,10 @@ pub trait Recorder: Send {
     fn on_readings(&mut self, progress: &ChainProgress, tally: Tally);
     /// The target has the estimates up to this checkpoint.
     fn on_estimates(&mut self, index: Index, tally: Tally);
-    /// Whether another gateway could send values that this one cannot compute.
-    fn can_hand_over(&self) -> bool {
-        false
-    }
-    /// Leaves the estimates after this checkpoint to another gateway.
-    fn hand_over(&mut self, _after: Index) {}
+    /// Values that this gateway cannot compute are skipped up to this checkpoint. Later ones are left to another gateway.
+    fn skips_until(&self) -> Index;
+    /// Leaves the estimates after a checkpoint to another gateway, since this one cannot compute them up to `last`.
+    fn hand_over(&mut self, after: Index, last: Index);
 }
 
 /// A transfer to one target.
@@ -202,13 +200,15 @@ impl Transfer {
             after,
             times: self.times.clone(),
             for_file: matches!(self.sink, Sink::Files(_)),
-            skips_bodies: !recorder.can_hand_over(),
+            skips_bodies_until: recorder.skips_until(),
             skips_holes: is_resend || self.hole.is_some_and(|since| now.since(since) >= HOLE_MAX),
         };
         let batch = offload(async move { Batch::read(&node, &request) }).await.map_err(|error| error.to_string())?;
         self.hole = batch.has_hole.then(|| self.hole.unwrap_or(now));
-        if batch.lacks_body && batch.checkpoints.is_empty() {
-            recorder.hand_over(after);
+        if let Some(last) = batch.lacks_bodies_until
+            && batch.checkpoints.is_empty()
+        {
+            recorder.hand_over(after, last);
         }
         // Estimates are sent in order, so one that is out of order was sent before.
         let maybe_sent = if is_resend { Range::default() } else { ChainProgress::ALL_TIMES };

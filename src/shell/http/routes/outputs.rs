@@ -9,7 +9,6 @@ use crate::api::outputs::{OutputList, OutputTest, Resend, ResendRequest};
 use crate::http::error::Failure;
 use crate::http::state::Api;
 use crate::outputs::{OutputHandle, ResendError};
-use sensorctl_core::time::Wall;
 
 pub(super) async fn list(State(api): State<Api>) -> Json<OutputList> {
     let outputs = all(&api).iter().map(OutputHandle::status).collect();
@@ -30,8 +29,7 @@ pub(super) async fn resend(
     if request.from_ms >= request.to_ms {
         return Err(Failure::bad_request("from_ms must be before to_ms"));
     }
-    let times = Wall::from_millis(request.from_ms)..Wall::from_millis(request.to_ms);
-    find(&api, &name)?.resend(times, request.estimates).map(Json).map_err(|error| match error {
+    find(&api, &name)?.resend(&request).map(Json).map_err(|error| match error {
         ResendError::NoHistory => Failure::bad_request(error.to_string()),
         ResendError::NotReady | ResendError::Busy => Failure::new(StatusCode::CONFLICT, "conflict", error.to_string()),
     })

@@ -1,6 +1,7 @@
 use tokio::task::JoinHandle;
 
 use super::*;
+use crate::api::outputs::ResendRequest;
 use crate::api::outputs::{OutputState, OutputStatus};
 use crate::config::{NodeConfig, Overrides};
 use crate::gateway::Gateway;
@@ -122,8 +123,8 @@ async fn readings_arrive_once_across_a_restart_an_outage_and_a_corrected_address
     until(|| received().contains(&(at + 19))).await;
     assert_eq!(received(), (at..at + 20).collect::<Vec<_>>());
 
-    let span = Wall::from_millis(at + 3)..Wall::from_millis(at + 7);
-    until(|| resend::start(running.sender.clone(), span.clone(), false).is_ok()).await;
+    let span = ResendRequest { from_ms: at + 3, to_ms: at + 7, estimates: false, after: None, skip_until: None };
+    until(|| resend::start(running.sender.clone(), &span).is_ok()).await;
     until(|| running.sender.monitor.status().resend.is_some_and(|resend| resend.done)).await;
     assert_eq!(received()[20..], [at + 3, at + 4, at + 5, at + 6]);
 }
