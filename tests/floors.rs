@@ -43,7 +43,7 @@ const RUNTIME: Floors = &[
 ];
 
 const SHELL: Floors = &[
-    &["text", "offload", "ports", "regions", "new_regions", "rekey"],
+    &["text", "offload", "ports", "regions", "new_regions", "rekey", "version"],
     &["formats", "tls", "process"],
     &["api", "config", "fusion"],
     &["connect", "intake", "spans"],

@@ -13,9 +13,11 @@ use sensorctl_cli::values;
 use sensorctl_runtime::storage::abort_on_panic;
 use sensorctl_shell::process::allow_large_pages;
 
+const VERSION: &str = env!("PROGRAM_VERSION");
+
 /// Gateways that share sensor readings, agree on checkpoints, and say how sure they are.
 #[derive(Parser)]
-#[command(name = "sensorctl", version, max_term_width = 100, infer_subcommands = false)]
+#[command(name = "sensorctl", version = VERSION, max_term_width = 100, infer_subcommands = false)]
 #[command(
     after_help = "Begin with `sensorctl cluster start --demo`. Exit codes: 0 done, 1 failed, 2 usage, 3 unhealthy, \
     4 unreachable or timed out, 5 threshold missed, 78 configuration, 130 interrupted."
@@ -43,6 +45,7 @@ enum Verb {
 /// Parses the command line, runs it, prints what went wrong, and gives the exit code.
 pub fn main() -> ExitCode {
     abort_on_panic();
+    sensorctl_shell::version::set(VERSION);
     help::answer_completion();
     let matches = command().try_get_matches_from(std::env::args_os().map(values::not_an_option));
     let cli = matches.and_then(|matches| Cli::from_arg_matches(&matches));

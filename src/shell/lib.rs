@@ -9,6 +9,8 @@ pub mod ports;
 pub mod regions;
 pub mod new_regions;
 pub mod rekey;
+#[doc(hidden)]
+pub mod version;
 // Formats and the process.
 pub mod formats;
 pub mod tls;

@@ -187,6 +187,7 @@ pub(super) fn node(mut raw: RawNode, at: &Locator<'_>, folders: Folders<'_>) -> 
             rules: alarms.iter().map(|rule| rule.rule().clone()).collect(),
             sends: raw.send.iter().filter(|send| send.heartbeat.is_none()).map(|send| send.name.clone()).collect(),
         },
+        software: crate::version::get().to_owned(),
         ..Params::new(&raw.cluster.name, id, region, advertise.as_str().into())
     };
     let offset = raw.node.clock_offset.0.as_millis();
