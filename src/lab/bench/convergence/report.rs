@@ -23,6 +23,11 @@ pub fn page(report: &Report, baseline: Option<&Report>) -> String {
     for line in live.iter().flat_map(|(run, live)| show::missing(run, live)) {
         let _ = write!(html, "<p class=\"bad\">Missing from the figures, {}</p>", escape(&line));
     }
+    for run in &report.runs {
+        if let Some(why) = run.complaint() {
+            let _ = write!(html, "<p class=\"bad\">{}</p>", escape(&format!("Failed: {}: {why}", run.as_run())));
+        }
+    }
     html.push_str(&tiles(report));
     html.push_str("<div class=\"charts\">");
     let curves = curves(&report.runs, report.sweep);
@@ -130,13 +135,20 @@ fn lead(report: &Report) -> String {
     }
     let effort =
         first.map(|run| format!("{} repetitions of {} updates", run.repetitions, run.writes)).unwrap_or_default();
-    escape(&format!("{} settings, {effort} each, seed {}, {}", report.runs.len(), report.seed, report.host.started_at))
+    let links = if report.closed { "links encrypted (TLS)" } else { "links not encrypted" };
+    escape(&format!(
+        "{} settings, {effort} each, {links}, seed {}, {}",
+        report.runs.len(),
+        report.seed,
+        report.host.started_at
+    ))
 }
 
 /// The most important figures, at the top of the page.
 fn tiles(report: &Report) -> String {
     let mut html = String::from("<div class=\"tiles\">");
-    let measured: Vec<&Run> = report.runs.iter().filter(|run| run.complaint().is_none()).collect();
+    let mut measured: Vec<&Run> = report.runs.iter().filter(|run| run.complaint().is_none()).collect();
+    measured.sort_by_key(|run| Reverse(run.setting.nodes));
     let mut shown: Vec<&Run> = measured.first().into_iter().chain(measured.last()).copied().collect();
     shown.dedup_by(|a, b| std::ptr::eq(*a, *b));
     for run in shown {

@@ -10,9 +10,9 @@ use tokio::time::Instant;
 
 use crate::bench::crew::nodes::Nodes;
 use crate::bench::crew::orders::WorkerMessage;
-use sensorctl_core::params::CROWD;
 
-/// Most gateways that have started and are not known to the others yet, on average.
+/// Bounds of the gateways that have started and are not known to the others yet, on average. Between them it is a quarter of all.
+const JOINING_MIN: usize = 10;
 const JOINING_MAX: usize = 80;
 /// Time between two looks at what the gateways know.
 const LOOK: Duration = Duration::from_millis(10);
@@ -33,8 +33,8 @@ impl<'a> Starting<'a> {
 
     /// Waits until the gateway with this number may start.
     pub async fn wait_for_turn(&mut self, own: &Nodes, place: usize) {
-        if place >= CROWD {
-            self.wait_until_known(own, place - JOINING_MAX).await;
+        if place > JOINING_MIN {
+            self.wait_until_known(own, place - (place / 4).clamp(JOINING_MIN, JOINING_MAX)).await;
         }
     }
 
