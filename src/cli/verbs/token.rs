@@ -1,5 +1,6 @@
 //! `sensorctl token`: who may come in, as a gateway or as a client.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
@@ -14,6 +15,7 @@ use crate::print::{output, time};
 use crate::verbs::status;
 use sensorctl_core::id::{NodeId, RegionId};
 use sensorctl_core::spelling::encode;
+use sensorctl_runtime::file;
 use sensorctl_shell::api::model::{TokenRow, Tokens, WantedToken};
 use sensorctl_shell::config::Span;
 use std::collections::{BTreeMap, BTreeSet};
@@ -71,6 +73,9 @@ pub struct GatewayArgs {
     /// How long it counts [default: 1h]
     #[arg(long = "for", value_name = "DURATION")]
     valid: Option<Span>,
+    /// Write the token to this file, which only you can read, for the setting access.token
+    #[arg(long, value_name = "FILE", value_parser = crate::values::path())]
+    file: Option<PathBuf>,
 }
 
 #[derive(Args)]
@@ -170,6 +175,12 @@ pub async fn for_gateway(client: &Client, args: &GatewayArgs) -> Result<(), CliE
         (None, Some(uses)) => format!("{uses} gateways"),
     };
     let until = made.until_ms.map(time::minute_at).unwrap_or_default();
+    if let Some(path) = &args.file {
+        file::replace_with(path, made.token.as_bytes(), &file::Options { mode: 0o600, ..file::Options::default() })
+            .map_err(|error| CliError::because(format!("cannot write {}", path.display()), &error))?;
+        say(&format!("{} has a token for {who}, until {until}", path.display()));
+        return Ok(());
+    }
     say(&format!("on the next machine, for {who}, until {until}:"));
     println!("sensorctl join {}", made.token);
     Ok(())

@@ -42,6 +42,10 @@ impl Machine {
 
     /// A name that no other machine is likely to have: many are called `raspberrypi`.
     pub fn gateway_name(&self) -> NodeId {
+        // This setting would override any other name when the gateway starts.
+        if let Some(name) = std::env::var("SENSORCTL_NODE_ID").ok().and_then(|name| name.parse().ok()) {
+            return name;
+        }
         let host = if self.is_elsewhere { self.path("etc/hostname") } else { "/proc/sys/kernel/hostname".into() };
         let host = fs::read_to_string(host).unwrap_or_default();
         // machine-id(5): the id itself is nobody else's business, but what is made of it may be shown.
