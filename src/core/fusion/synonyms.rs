@@ -14,8 +14,13 @@ pub(super) fn usual(name: &str) -> Option<&'static str> {
     SYNONYMS.iter().find(|names| names.iter().any(|other| other.eq_ignore_ascii_case(name))).map(|names| names[0])
 }
 
-/// Whether both are known names of one quantity.
+/// Whether an alarm, a query or an input that names one also means the other. A limit for `temp` is none for `tempf`.
 pub(super) fn are_synonyms(one: &str, other: &str) -> bool {
+    let is_fahrenheit = |name: &str| name.ends_with(['f', 'F']);
+    is_same_quantity(one, other) && is_fahrenheit(one) == is_fahrenheit(other)
+}
+
+fn is_same_quantity(one: &str, other: &str) -> bool {
     usual(one).is_some_and(|one| Some(one) == usual(other))
 }
 
@@ -28,7 +33,7 @@ pub(super) fn in_group<'a>(patterns: &'a [String], last: &'a str, stated: Option
         return last;
     }
     let name = stated.unwrap_or(last);
-    endings.find(|ending| are_synonyms(ending, name)).unwrap_or(name)
+    endings.find(|ending| is_same_quantity(ending, name)).unwrap_or(name)
 }
 
 #[cfg(test)]
@@ -63,7 +68,7 @@ mod tests {
         assert_eq!(room(FusionParams::default(), &["a/*", "c/*"], 0), ["temperature 2"]);
         let released = FusionParams { edition: Edition::SMALL_GROUPS, ..FusionParams::default() };
         assert_eq!(room(released, &mixed, 6), ["tC 0", "temp 0", "temperature 0"]);
-        assert!(is_meant("tC", "temperature") && !is_meant("tC", "humidity"));
+        assert!(is_meant("tC", "temperature") && !is_meant("tC", "humidity") && !is_meant("temp", "tF"));
     }
 
     #[test]
