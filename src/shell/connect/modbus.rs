@@ -1,7 +1,10 @@
 //! Reads registers through `tokio-modbus`: over Modbus TCP, or as RTU on a serial port or over TCP.
 //!
 //! Invariant: an answer counts only for the request that it belongs to. It must come from the device that was asked, and have
-//! the length that was asked for; what comes late is thrown away.
+//! the length that was asked for; what comes late is thrown away. An answer in RTU does not name its request, so
+//! nothing is asked while answers of the same form come for another client.
+
+mod rtu_line;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -22,9 +25,16 @@ use tokio_serial::{SerialStream, StopBits};
 
 use crate::config::sources::modbus::{Framing, Parity};
 use crate::formats::registers::Table;
+use sensorctl_runtime::entropy;
+
+use rtu_line::{Header, RECEIVED_BYTES_MAX, RtuLine};
 
 /// How long a server may take to accept a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a second answer is waited for: on a new RTU connection, and on a line that another client has used.
+const SECOND_ANSWER_WAIT: Duration = Duration::from_millis(250);
+/// How long another client must have been silent, at least. Up to as much is added at random, so that one of two goes on.
+const OTHER_CLIENT_SECS: u64 = 60;
 
 /// Why there is no value.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -126,6 +136,8 @@ struct Line {
     used: Option<Instant>,
     /// Until when each device may still send an answer in RTU that nobody waits for, and that looks like any other.
     late: BTreeMap<u8, Instant>,
+    /// Answers that have come for another client, and until when those like them are not trusted.
+    foreign: BTreeMap<Header, Instant>,
 }
 
 /// All servers that somebody uses, by address or path.
@@ -181,7 +193,29 @@ impl Server {
             if let Some(used) = line.used {
                 sleep_until(used + timing.pause.max(endpoint.gap())).await;
             }
+            let header = header(unit, range);
+            if let Err(error) = line.check_alone(link.take_answers(), header) {
+                return line.keep(link, Err(error));
+            }
+            let asked_at = Instant::now();
             let answer = timeout(timing.timeout, link.ask(unit, range)).await;
+            if endpoint.is_rtu() && matches!(answer, Ok(Ok(Ok(_)))) {
+                if !is_old || line.foreign.contains_key(&header) {
+                    sleep(SECOND_ANSWER_WAIT + asked_at.elapsed()).await;
+                }
+                let mut others = link.take_answers();
+                if let Some(own) = others.iter().position(|other| *other == header) {
+                    others.remove(own);
+                }
+                if others.contains(&header) && line.late.remove(&unit).is_some() {
+                    let why = format!("device {unit} has answered an earlier request too late; raise `timeout`");
+                    return line.keep(link, Err(ReadError::Unanswered(why)));
+                }
+                line.late.remove(&unit);
+                if let Err(error) = line.check_alone(others, header) {
+                    return line.keep(link, Err(error));
+                }
+            }
             line.used = Some(Instant::now());
             let why = match answer {
                 Ok(Ok(Ok(words))) => return line.keep(link, Ok(words)),
@@ -206,6 +240,21 @@ impl Server {
 }
 
 impl Line {
+    /// Takes note of answers that were not requested, and fails if the `wanted` one could be confused with such.
+    fn check_alone(&mut self, unrequested: Vec<Header>, wanted: Header) -> Result<(), ReadError> {
+        let now = Instant::now();
+        // A device that has timed out owes one answer.
+        for header in unrequested.into_iter().filter(|[unit, ..]| self.late.remove(unit).is_none()) {
+            self.foreign
+                .insert(header, now + Duration::from_secs(OTHER_CLIENT_SECS + entropy::seed() % OTHER_CLIENT_SECS));
+        }
+        if self.foreign.get(&wanted).is_none_or(|until| *until <= now) {
+            return Ok(());
+        }
+        let why = "answers for another client come on this line, and look like ours; read the device from one gateway, or set the converter to Modbus TCP";
+        Err(ReadError::Unreachable(why.to_owned()))
+    }
+
     /// Keeps a connection whose exchange has ended in order.
     fn keep<T>(&mut self, link: Link, outcome: T) -> T {
         self.link = Some(link);
@@ -230,6 +279,17 @@ impl Endpoint {
 /// A table, the first address and the count.
 type Range = (Table, u16, usize);
 
+/// How the answer to a request begins in RTU.
+fn header(unit: u8, (table, _, count): Range) -> Header {
+    let (function, bytes) = match table {
+        Table::Coil => (1, count.div_ceil(8)),
+        Table::Discrete => (2, count.div_ceil(8)),
+        Table::Holding => (3, 2 * count),
+        Table::Input => (4, 2 * count),
+    };
+    [unit, function, u8::try_from(bytes).unwrap_or(u8::MAX)]
+}
+
 /// Why a connection is of no more use.
 enum LinkError {
     Closed,
@@ -239,12 +299,15 @@ enum LinkError {
 struct Link {
     endpoint: Endpoint,
     context: Context,
-    /// The same connection, to throw away what has come unasked.
+    /// The same connection, to read what has come unasked.
     input: File,
+    /// What `context` has read in RTU.
+    received: Arc<Mutex<Vec<u8>>>,
 }
 
 impl Link {
     async fn open(endpoint: &Endpoint, timing: Timing) -> Result<Self, String> {
+        let received = Arc::new(Mutex::default());
         let (context, input) = match endpoint {
             Endpoint::Network { host, port, framing } => {
                 let stream = timeout(CONNECT_TIMEOUT, TcpStream::connect((host.as_str(), *port))).await;
@@ -253,21 +316,34 @@ impl Link {
                 // Without it a request waits for the last one to be acknowledged.
                 let _ = stream.set_nodelay(true);
                 let input = stream.as_fd().try_clone_to_owned().map_err(|error| error.to_string())?;
-                (if *framing == Framing::Rtu { rtu::attach(stream) } else { tcp::attach(stream) }, input)
+                (
+                    if *framing == Framing::Rtu {
+                        rtu::attach(RtuLine::new(stream, received.clone()))
+                    } else {
+                        tcp::attach(stream)
+                    },
+                    input,
+                )
             }
             Endpoint::Serial { path, baud, parity, stop_bits } => {
                 let (port, input) = serial_port(path, *baud, *parity, *stop_bits)?;
-                (rtu::attach(port), input)
+                (rtu::attach(RtuLine::new(port, received.clone())), input)
             }
         };
         sleep(timing.connect_pause).await;
-        Ok(Self { endpoint: endpoint.clone(), context, input: input.into() })
+        Ok(Self { endpoint: endpoint.clone(), context, input: input.into(), received })
+    }
+
+    /// Empties the input. In RTU, returns the answers that have come since the last call.
+    fn take_answers(&mut self) -> Vec<Header> {
+        let mut bytes = std::mem::take(&mut *self.received.lock().expect("no holder panics"));
+        // The descriptor does not block.
+        let _ = (&self.input).take(64 * RECEIVED_BYTES_MAX as u64).read_to_end(&mut bytes);
+        if self.endpoint.is_rtu() { rtu_line::answers(&bytes) } else { Vec::new() }
     }
 
     /// The registers, or the code with which the device refuses.
     async fn ask(&mut self, unit: u8, (table, first, count): Range) -> Result<Result<Vec<u16>, u8>, LinkError> {
-        // The descriptor does not block.
-        let _ = self.input.read(&mut [0; 4096]);
         let quantity = u16::try_from(count).unwrap_or(u16::MAX);
         let request = match table {
             Table::Coil => Request::ReadCoils(first, quantity),

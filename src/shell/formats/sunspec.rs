@@ -1,6 +1,6 @@
 //! Measurements in the SunSpec models of inverters, meters and storage.
 //!
-//! Source: the SunSpec Alliance's definitions of the models 1, 101 to 103, 111 to 113, 124, 160, 201 to 204 and 211 to 214.
+//! Source: the SunSpec Alliance's definitions of the models 1, 101 to 103, 111 to 113, 124, 160, 201 to 204, 211 to 214, 701 and 802.
 //! Offsets count from the register after a model's id and length.
 
 use crate::formats::registers::{self, Order, Type};
@@ -83,6 +83,55 @@ const STORAGE: &[Run] = &[
     ("ChaSt", 9, Type::U16, None, ""),
 ];
 
+const DER: &[Run] = &[
+    ("St InvSt ConnSt", 1, Type::U16, None, ""),
+    ("W", 8, Type::I16, Some(114), "W"),
+    ("VA", 9, Type::I16, Some(116), "VA"),
+    ("Var", 10, Type::I16, Some(117), "var"),
+    ("PF", 11, Type::I16, Some(115), ""),
+    ("A", 12, Type::I16, Some(111), "A"),
+    ("LLV LNV", 13, Type::U16, Some(112), "V"),
+    ("Hz", 15, Type::U32, Some(113), "Hz"),
+    ("TotWhInj TotWhAbs", 17, Type::U64, Some(118), "Wh"),
+    ("TmpAmb TmpCab TmpSnk TmpTrns TmpSw TmpOt", 33, Type::I16, Some(120), "°C"),
+    ("WL1", 39, Type::I16, Some(114), "W"),
+    ("VAL1", 40, Type::I16, Some(116), "VA"),
+    ("VarL1", 41, Type::I16, Some(117), "var"),
+    ("PFL1", 42, Type::I16, Some(115), ""),
+    ("AL1", 43, Type::I16, Some(111), "A"),
+    ("VL1L2 VL1", 44, Type::U16, Some(112), "V"),
+    ("TotWhInjL1 TotWhAbsL1", 46, Type::U64, Some(118), "Wh"),
+    ("WL2", 62, Type::I16, Some(114), "W"),
+    ("VAL2", 63, Type::I16, Some(116), "VA"),
+    ("VarL2", 64, Type::I16, Some(117), "var"),
+    ("PFL2", 65, Type::I16, Some(115), ""),
+    ("AL2", 66, Type::I16, Some(111), "A"),
+    ("VL2L3 VL2", 67, Type::U16, Some(112), "V"),
+    ("TotWhInjL2 TotWhAbsL2", 69, Type::U64, Some(118), "Wh"),
+    ("WL3", 85, Type::I16, Some(114), "W"),
+    ("VAL3", 86, Type::I16, Some(116), "VA"),
+    ("VarL3", 87, Type::I16, Some(117), "var"),
+    ("PFL3", 88, Type::I16, Some(115), ""),
+    ("AL3", 89, Type::I16, Some(111), "A"),
+    ("VL3L1 VL3", 90, Type::U16, Some(112), "V"),
+    ("TotWhInjL3 TotWhAbsL3", 92, Type::U64, Some(118), "Wh"),
+];
+
+const BATTERY: &[Run] = &[
+    ("SoC", 9, Type::U16, Some(54), "%"),
+    ("DoD", 10, Type::U16, Some(55), "%"),
+    ("SoH", 11, Type::U16, Some(56), "%"),
+    ("NCyc", 12, Type::U32, None, ""),
+    ("ChaSt", 14, Type::U16, None, ""),
+    ("State", 20, Type::U16, None, ""),
+    ("V", 32, Type::U16, Some(57), "V"),
+    ("CellVMax", 35, Type::U16, Some(58), "V"),
+    ("CellVMin", 38, Type::U16, Some(58), "V"),
+    ("CellVAvg", 41, Type::U16, Some(58), "V"),
+    ("A", 42, Type::I16, Some(59), "A"),
+    ("W", 45, Type::I16, Some(61), "W"),
+];
+
 /// One input of model 160. Its scale factors stand at the start of the model.
 const MODULE: &[Run] = &[
     ("DCA", 9, Type::U16, Some(0), "A"),
@@ -102,6 +151,8 @@ fn layout(model: u16) -> Option<(&'static str, &'static [Run])> {
         160 => ("mppt", MODULE),
         201..=204 => ("meter", METER),
         211..=214 => ("meter", FLOAT_METER),
+        701 => ("der", DER),
+        802 => ("battery", BATTERY),
         _ => return None,
     })
 }
@@ -115,18 +166,17 @@ pub(crate) fn kind(model: u16) -> Option<&'static str> {
 pub(crate) fn points(model: u16, words: &[u16]) -> Vec<Point> {
     let Some((_, runs)) = layout(model) else { return Vec::new() };
     if model != 160 {
-        return read(runs, words, words, "");
+        return read(model, runs, words, words, "");
     }
     let modules = words.get(MODULES_FROM..).unwrap_or_default().chunks_exact(MODULE_LENGTH);
-    modules.flat_map(|module| read(runs, module, words, &format!("{}/", module[0]))).collect()
+    modules.flat_map(|module| read(model, runs, module, words, &format!("{}/", module[0]))).collect()
 }
 
-fn read(runs: &[Run], words: &[u16], factors: &[u16], prefix: &str) -> Vec<Point> {
+fn read(model: u16, runs: &[Run], words: &[u16], factors: &[u16], prefix: &str) -> Vec<Point> {
     let of_run = |&(names, first, kind, factor, unit): &Run| {
         names.split(' ').enumerate().filter_map(move |(place, name)| {
             let words = words.get(first + place * kind.registers()..)?.get(..kind.registers())?;
-            // Each type has a value for "not implemented". The 32-bit integers here are counters, for which it is 0.
-            if matches!((kind, words), (Type::U16, [0xFFFF]) | (Type::I16, [0x8000]) | (Type::U32, [0, 0])) {
+            if is_not_implemented(model, kind, words) {
                 return None;
             }
             let factor = factor.map_or(Some(0), |at| factors.get(at).copied())?;
@@ -135,6 +185,15 @@ fn read(runs: &[Run], words: &[u16], factors: &[u16], prefix: &str) -> Vec<Point
         })
     };
     runs.iter().flat_map(of_run).collect()
+}
+
+/// Each type has a value for that. Before model 701 the 32-bit integers are accumulators, for which it is 0.
+fn is_not_implemented(model: u16, kind: Type, words: &[u16]) -> bool {
+    match kind {
+        Type::U32 if model < 701 => words == [0, 0],
+        Type::U16 | Type::U32 | Type::U64 => words.iter().all(|word| *word == 0xFFFF),
+        _ => words == [0x8000],
+    }
 }
 
 /// The maker and the serial number in the common model.
@@ -162,6 +221,20 @@ mod tests {
         (words[31], words[35]) = (-55_i16 as u16, -1_i16 as u16);
         assert_eq!(shown(103, &words), ["W 234.56W", "TmpCab -5.5°C", "St 4"]);
         assert_eq!(shown(103, &words[..13]), [""; 0], "a model that ends before the factor");
+    }
+
+    #[test]
+    fn newer_models_have_wide_integers_in_which_zero_is_a_value() {
+        let mut words = [0xFFFF; 153];
+        words[15..21].copy_from_slice(&[0, 5001, 0, 0, 1, 0]);
+        words[111..121].fill(0x8000);
+        words[113] = -2_i16 as u16;
+        words[118] = 0;
+        assert_eq!(shown(701, &words), ["Hz 50.01Hz", "TotWhInj 65536Wh"]);
+        let mut words = [0xFFFF; 55];
+        words[9] = 875;
+        words[12..14].fill(0);
+        assert_eq!(shown(802, &words), ["SoC 87.5%", "NCyc 0"]);
     }
 
     #[test]
