@@ -22,6 +22,7 @@ macro_rules! pages {
             "[import]: crate::docs::import\n",
             "[install]: crate::docs::install\n",
             "[measuring]: crate::docs::measuring\n",
+            "[profiles]: crate::docs::profiles\n",
             "[protocol]: crate::docs::protocol\n",
             "[recovery]: crate::docs::recovery\n",
             "[regions]: crate::docs::regions\n",
@@ -46,6 +47,6 @@ macro_rules! pages {
 }
 
 pages! {
-    tutorial guide install sensors history import regions sites alarms rules backup recovery troubleshooting connect devices http access
+    tutorial guide install sensors history import regions sites alarms rules backup recovery troubleshooting connect devices profiles http access
     guarantees glossary architecture protocol wire decisions fusion calibration scale measuring verification
 }

@@ -294,6 +294,9 @@ def listener(folder):
         meant = {f"lobby/qos{qos}": 21.5 for qos in range(3)}
         seen = lambda: {name: row.get("value") for name, row in gateway.readings().items()}
         check("Mosquitto's client publishes to the listener with each QoS", within(60, lambda: seen() == meant), seen())
+        for version in "31", "5":
+            sent = [publish(LISTENER, f"v{version}/{qos}", ["4"], "-q", str(qos), "-V", version) for qos in (1, 2)]
+            check(f"and with -V {version}", all(sent) and seen().get(f"v{version}/2") == 4, seen())
     finally:
         gateway.stop()
 
@@ -303,7 +306,7 @@ def exporter(folder):
     if not program:
         return
     quiet = {"stdout": subprocess.DEVNULL, "stderr": subprocess.DEVNULL}
-    own = "/CN=exporter -addext subjectAltName=IP:127.0.0.1 -addext basicConstraints=critical,CA:FALSE".split()
+    own = "/CN=exporter -addext subjectAltName=DNS:exporter".split()
     command = ["openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-keyout", "key.pem", "-out", "cert.pem", "-subj", *own]
     subprocess.run(command, cwd=folder, check=True, **quiet)
     (folder / "web.yml").write_text("tls_server_config:\n  cert_file: cert.pem\n  key_file: key.pem\n")

@@ -1,10 +1,12 @@
 //! The JSON of maintenance: settings of regions, backups of the roster, and reloads.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::formats::description::Identity;
 use sensorctl_core::id::Hash;
 use sensorctl_core::roster::Line;
 
@@ -52,4 +54,24 @@ pub struct Reloaded {
 pub struct RunningConfig {
     /// The settings in effect, without the secrets of receivers.
     pub toml: String,
+    /// The file that they were read from.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub file: Option<ConfigFile>,
+}
+
+/// A file on a gateway's machine.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ConfigFile {
+    /// Its whole path.
+    pub path: String,
+    /// What tells it from the file with this path on another machine.
+    pub id: String,
+}
+
+impl ConfigFile {
+    /// The file with this path on this machine.
+    pub fn here(path: &Path) -> Option<Self> {
+        let path = std::path::absolute(path).ok()?.to_str()?.to_owned();
+        Some(Self { id: Identity::on_this_machine(&path).id().to_string(), path })
+    }
 }

@@ -723,6 +723,9 @@ pub struct SourceStatus {
     pub failures: u64,
     /// Channels it has fed.
     pub channels: Vec<String>,
+    /// What some of them measure, where a profile says so.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub quantities: BTreeMap<String, String>,
     /// Time since its last reading.
     pub last_reading_ms: Option<u64>,
     /// What it has left out of its input.

@@ -8,6 +8,7 @@ mod http;
 mod lines;
 mod machine;
 mod mqtt;
+mod profiles;
 mod sysfs;
 mod weather;
 
@@ -37,6 +38,8 @@ pub use lines::{ExecSource, FileSource, ReplaySource, StdinSource};
 pub use machine::{HwmonSource, SimulatedSource, SystemSource};
 pub(crate) use mqtt::without_share;
 pub use mqtt::{MqttListenerSource, MqttSource};
+#[doc(hidden)]
+pub use profiles::ProfileFiles;
 pub use sysfs::{IioSource, W1Source};
 pub use weather::WeatherSource;
 
@@ -198,6 +201,42 @@ impl SourceConfig {
     /// See [`Source::meet`].
     pub(super) fn meet(&mut self, usual: Option<&Broker>, folder: &FsPath, add: &mut dyn FnMut(&'static str, String)) {
         self.source_mut().meet(usual, folder, add);
+        if let Err(why) = self.load_profiles(folder) {
+            add("profiles", why);
+        }
+    }
+
+    fn load_profiles(&mut self, folder: &FsPath) -> Result<(), String> {
+        match self {
+            Self::Mqtt(MqttSource { profiles, .. })
+            | Self::MqttListener(MqttListenerSource { profiles, .. })
+            | Self::Weather(WeatherSource { profiles, .. })
+            | Self::Http(HttpSource { profiles, .. })
+            | Self::Modbus(ModbusSource { profiles, .. })
+            | Self::Iio(IioSource { profiles, .. })
+            | Self::W1(W1Source { profiles, .. }) => profiles.load(folder),
+            _ => Ok(()),
+        }
+    }
+
+    /// The time between two readings, if the settings say it.
+    pub(crate) fn interval(&self) -> Option<Duration> {
+        match self {
+            Self::System(SystemSource { interval, .. })
+            | Self::Simulated(SimulatedSource { interval, .. })
+            | Self::Hwmon(HwmonSource { interval, .. })
+            | Self::Exec(ExecSource { interval, .. })
+            | Self::Http(HttpSource { interval, .. })
+            | Self::Modbus(ModbusSource { interval, .. })
+            | Self::Scrape(ScrapeSource { interval, .. })
+            | Self::Opcua(OpcuaSource { interval, .. })
+            | Self::Iio(IioSource { interval, .. })
+            | Self::W1(W1Source { interval, .. }) => Some(interval.0),
+            Self::Mqtt(MqttSource { interval, .. }) | Self::MqttListener(MqttListenerSource { interval, .. }) => {
+                interval.map(|interval| interval.0)
+            }
+            Self::Stdin(_) | Self::File(_) | Self::Replay(_) | Self::Weather(_) => None,
+        }
     }
 
     /// What of it is not there, or is not what it has to be, each with the setting. It may come later.
@@ -231,6 +270,7 @@ impl SourceConfig {
         let mut settled = self.clone();
         // What is wrong with it is found when its node's file is checked.
         let _ = settled.settle(folder);
+        let _ = settled.load_profiles(folder);
         settled
     }
 }
@@ -240,13 +280,21 @@ impl SourceConfig {
 /// # Errors
 /// [`ConfigError`] names file, line and what is wrong.
 pub fn load(path: &FsPath) -> Result<(Vec<SourceConfig>, Vec<String>), ConfigError> {
-    let toml = text::read(path)?;
+    parse(&text::read(path)?, path)
+}
+
+/// Does the same with the text that the file at `path` is to have.
+///
+/// # Errors
+/// See [`load`].
+#[doc(hidden)]
+pub fn parse(toml: &str, path: &FsPath) -> Result<(Vec<SourceConfig>, Vec<String>), ConfigError> {
     let file = path.display().to_string();
     if toml.parse::<Table>().is_ok_and(|table| table.contains_key("nodes")) {
         return Err(ConfigError::new(format!("{file} is the file of a cluster; name the file of one gateway")));
     }
-    let at = Locator::new(&toml, &file);
-    let raw: RawNode = error::parse(&toml, &at)?;
+    let at = Locator::new(toml, &file);
+    let raw: RawNode = error::parse(toml, &at)?;
     if raw.sources.is_empty() {
         return Err(ConfigError::new(format!("{file}: there are no [[sources]] in it")));
     }

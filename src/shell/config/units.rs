@@ -1,4 +1,4 @@
-//! `[[units]]`: units for the channels of this gateway whose readings bring none, however they come in.
+//! `[[units]]`: units for the channels of this gateway whose readings bring none or a wrong one, however they come in.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -21,11 +21,14 @@ pub struct RawUnitRule {
     pub channels: Vec<String>,
     /// Their unit.
     pub unit: String,
+    /// Whether it also replaces the unit that a reading has. The number stays, and an empty `unit` removes it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub replace: bool,
 }
 
 /// The checked rules, in the order of the file. Cheap to clone.
 #[derive(Clone, Debug, Default)]
-pub struct UnitRules(Arc<[(Pattern, String)]>);
+pub struct UnitRules(Arc<[(Pattern, RawUnitRule)]>);
 
 impl UnitRules {
     /// Reads the rules of a file that need not say anything else.
@@ -42,17 +45,17 @@ impl UnitRules {
         ConfigError::from_findings(found).map(|()| rules)
     }
 
-    /// Gives each reading without a unit that of the first rule for its channel. One that has a unit keeps it: the number is
-    /// in that unit.
+    /// Gives each reading without a unit that of the first rule for its channel. One that has a unit keeps it, unless a rule
+    /// replaces it.
     pub fn apply(&self, readings: &mut [(Channel, Reading)]) {
         if self.0.is_empty() {
             return;
         }
-        for (channel, reading) in
-            readings.iter_mut().filter(|(channel, reading)| reading.unit.is_none() && !channel.is_system())
-        {
-            let rule = self.0.iter().find(|(pattern, _)| pattern.matches("", "", &channel.written()));
-            reading.unit = rule.map(|(_, unit)| unit.clone());
+        for (channel, reading) in readings.iter_mut().filter(|(channel, _)| !channel.is_system()) {
+            let mut applying = self.0.iter().filter(|(_, rule)| rule.replace || reading.unit.is_none());
+            if let Some((_, rule)) = applying.find(|(pattern, _)| pattern.matches("", "", &channel.written())) {
+                reading.unit = Some(rule.unit.clone()).filter(|unit| !unit.trim().is_empty());
+            }
         }
     }
 }
@@ -62,7 +65,7 @@ pub(super) fn check(raw: &RawNode, mut add: impl FnMut(&[&str], String)) -> Unit
     let mut rules = Vec::new();
     for (place, rule) in raw.units.iter().enumerate() {
         let mut add = |key, why| add(&["units", &place.to_string(), key], why);
-        if rule.unit.trim().is_empty() || rule.unit.len() > UNIT_BYTES_MAX {
+        if (rule.unit.trim().is_empty() && !rule.replace) || rule.unit.len() > UNIT_BYTES_MAX {
             add("unit", format!("must have 1 to {UNIT_BYTES_MAX} bytes; write \"°C\", for instance"));
         }
         if rule.channels.is_empty() {
@@ -73,7 +76,7 @@ pub(super) fn check(raw: &RawNode, mut add: impl FnMut(&[&str], String)) -> Unit
                 Ok(_) if text.contains(':') => {
                     add("channels", format!("has {text:?}; a rule is for this gateway, so write the channel alone"));
                 }
-                Ok(pattern) => rules.push((pattern, rule.unit.clone())),
+                Ok(pattern) => rules.push((pattern, rule.clone())),
                 Err(error) => add("channels", format!("is refused: {error}")),
             }
         }
@@ -104,6 +107,17 @@ mod tests {
             readings.each_ref().map(|(_, reading)| reading.unit.as_deref()),
             [Some("K"), Some("°C"), Some("°F"), None]
         );
+    }
+
+    #[test]
+    fn a_wrong_unit_can_be_replaced_or_removed() {
+        let (rules, _) = checked(
+            "units = [{ channels = ['a'], unit = 'mm', replace = true }, { channels = ['b'], replace = true }]",
+        );
+        let wrong = Reading { unit: Some("kWh".into()), ..Reading::new(1.0, Wall::default()) };
+        let mut readings = ["a", "b"].map(|name| (Channel::new(name).unwrap(), wrong.clone()));
+        rules.apply(&mut readings);
+        assert_eq!(readings.map(|(_, reading)| reading.unit), [Some("mm".to_owned()), None]);
     }
 
     #[test]

@@ -1,20 +1,17 @@
 //! Fetches the page of a device or an exporter again and again, and logs in as it asks: by a bearer token, or by a password in the
-//! Basic scheme (RFC 7617) or the Digest scheme with SHA-256 (RFC 7616), as Shelly's devices have it.
+//! Basic scheme (RFC 7617) or the Digest scheme (RFC 7616).
 //!
 //! Invariant: a device that asks for Digest is never sent the password itself.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
-use data_encoding::HEXLOWER;
+use http_auth::{ChallengeParser, DigestClient, PasswordParams};
 use reqwest::header::{ACCEPT, AUTHORIZATION, LOCATION, WWW_AUTHENTICATE};
-use reqwest::{Client, Response, StatusCode, Url};
-use ring::digest::{SHA256, digest};
+use reqwest::{Client, RequestBuilder, Response, StatusCode, Url};
 
 use crate::config::sources::WebSettings;
 use crate::connect::http;
-use crate::tls::ca_file::explain;
-use sensorctl_runtime::entropy;
+use crate::text::{cause, chain};
 
 /// Longest page, in bytes.
 const PAGE_BYTES_MAX: usize = 16 << 20;
@@ -33,8 +30,7 @@ pub(crate) struct Page<'a> {
 /// How the server wants a password.
 enum Scheme {
     Basic,
-    /// The parameters of its challenge, and how often that was answered.
-    Digest(BTreeMap<String, String>, u32),
+    Digest(DigestClient),
 }
 
 impl<'a> Page<'a> {
@@ -46,7 +42,7 @@ impl<'a> Page<'a> {
     /// Why there is no page. The address is not repeated, since it may hold a key.
     pub async fn fetch(&mut self) -> Result<Vec<u8>, String> {
         // Made anew after a failure: another authority may have signed the server's certificate by then.
-        let new = || http::client(self.settings.url, self.settings.ca_file, self.timeout);
+        let new = || http::device_client(self.settings.url, self.settings.ca_file, self.timeout);
         let client = self.client.take().map_or_else(new, Ok)?;
         let mut answer = self.ask(&client).await?;
         if is_refusal(answer.status()) && !self.settings.user.is_empty() {
@@ -68,6 +64,15 @@ impl<'a> Page<'a> {
     }
 
     async fn ask(&mut self, client: &Client) -> Result<Response, String> {
+        let mut answer = self.request(client)?.send().await;
+        // A server may close a kept connection just as it is used again: RFC 9112, section 9.3.1.
+        if answer.as_ref().is_err_and(|error| !error.is_connect() && !error.is_timeout()) {
+            answer = self.request(client)?.send().await;
+        }
+        answer.map_err(|error| self.failed(error))
+    }
+
+    fn request(&mut self, client: &Client) -> Result<RequestBuilder, String> {
         let WebSettings { url, user, password_file, token_file, .. } = self.settings;
         let url: Url = url.parse().map_err(|_| "the address is none".to_owned())?;
         let request = client.get(url.clone()).header(ACCEPT, self.accept);
@@ -75,18 +80,25 @@ impl<'a> Page<'a> {
             None if token_file.is_empty() => request,
             None => request.bearer_auth(secret(token_file)?.trim()),
             Some(Scheme::Basic) => request.basic_auth(user, Some(secret(password_file)?)),
-            Some(Scheme::Digest(challenge, count)) => {
-                *count = count.wrapping_add(1);
+            Some(Scheme::Digest(digest)) => {
                 let uri = url.query().map_or_else(|| url.path().to_owned(), |query| format!("{}?{query}", url.path()));
-                let (password, own) = (secret(password_file)?, format!("{:016x}", entropy::seed()));
-                request.header(AUTHORIZATION, digest_answer(challenge, (user, &password), &uri, *count, &own))
+                let password = secret(password_file)?;
+                let params =
+                    PasswordParams { username: user, password: &password, uri: &uri, method: "GET", body: None };
+                request.header(AUTHORIZATION, digest.respond(&params)?)
             }
         };
-        request.send().await.map_err(|error| self.failed(error))
+        Ok(request)
     }
 
     fn failed(&self, error: reqwest::Error) -> String {
-        format!("{} does not answer: {}", self.who, explain(&error.without_url()))
+        let hint = match cause(&error) {
+            Some(rustls::Error::InvalidCertificate(_)) => {
+                "; put its certificate, or the authority that has signed it, into ca_file"
+            }
+            _ => "",
+        };
+        format!("{} does not answer: {}{hint}", self.who, chain(&error.without_url()))
     }
 
     fn advice(&self, answer: &Response) -> String {
@@ -119,52 +131,21 @@ fn secret(file: &str) -> Result<String, String> {
 }
 
 /// The scheme that a refusal asks for.
-fn scheme(refusal: &Response) -> Result<Scheme, &'static str> {
-    let challenges = refusal.headers().get_all(WWW_AUTHENTICATE).iter().filter_map(|value| value.to_str().ok());
-    let digests =
-        challenges.filter_map(|text| text.split_once(' ').filter(|(name, _)| name.eq_ignore_ascii_case("digest")));
-    let digests: Vec<_> = digests.map(|(_, text)| parameters(text)).collect();
-    let is_known = |challenge: &&BTreeMap<String, String>| {
-        challenge.get("algorithm").is_some_and(|name| name.eq_ignore_ascii_case("SHA-256"))
-    };
-    match digests.iter().find(is_known) {
-        Some(challenge) => Ok(Scheme::Digest(challenge.clone(), 0)),
-        None if digests.is_empty() => Ok(Scheme::Basic),
-        None => Err(
-            "asks for a Digest login without SHA-256, which is not supported; set it to Basic, or use curl --digest in an exec source",
-        ),
+fn scheme(refusal: &Response) -> Result<Scheme, String> {
+    let mut scheme = Ok(Scheme::Basic);
+    for header in refusal.headers().get_all(WWW_AUTHENTICATE) {
+        let text = String::from_utf8_lossy(header.as_bytes());
+        let mut challenges = ChallengeParser::new(&text).map_while(Result::ok);
+        if let Some(digest) = challenges.find_map(|challenge| DigestClient::try_from(&challenge).ok()) {
+            return Ok(Scheme::Digest(digest));
+        }
+        if text.split(',').any(|part| part.trim_start().to_ascii_lowercase().starts_with("digest ")) {
+            scheme = Err(
+                "asks for a kind of Digest login that is not supported; set it to SHA-256, MD5 or Basic".to_owned()
+            );
+        }
     }
-}
-
-/// Reads `name=value, name="value"`.
-fn parameters(text: &str) -> BTreeMap<String, String> {
-    let mut is_quoted = false;
-    let pairs = text.split(|c| {
-        is_quoted ^= c == '"';
-        c == ',' && !is_quoted
-    });
-    let pairs = pairs.filter_map(|pair| pair.split_once('='));
-    pairs.map(|(name, value)| (name.trim().to_ascii_lowercase(), value.trim().trim_matches('"').to_owned())).collect()
-}
-
-/// The header that answers a challenge for the `count`th time. `own` is the client's nonce.
-fn digest_answer(
-    challenge: &BTreeMap<String, String>,
-    login: (&str, &str),
-    uri: &str,
-    count: u32,
-    own: &str,
-) -> String {
-    let hash = |text: String| HEXLOWER.encode(digest(&SHA256, text.as_bytes()).as_ref());
-    let [realm, nonce] = ["realm", "nonce"].map(|name| challenge.get(name).map_or("", String::as_str));
-    let (user, password) = login;
-    let (secret, request) = (hash(format!("{user}:{realm}:{password}")), hash(format!("GET:{uri}")));
-    let response = hash(format!("{secret}:{nonce}:{count:08x}:{own}:auth:{request}"));
-    let opaque = challenge.get("opaque").map(|opaque| format!(", opaque=\"{opaque}\"")).unwrap_or_default();
-    format!(
-        "Digest username=\"{user}\", realm=\"{realm}\", nonce=\"{nonce}\", uri=\"{uri}\", algorithm=SHA-256, qop=auth, \
-         nc={count:08x}, cnonce=\"{own}\", response=\"{response}\"{opaque}"
-    )
+    scheme
 }
 
 #[cfg(test)]
@@ -178,15 +159,19 @@ mod tests {
     use super::*;
     use sensorctl_runtime::task;
 
-    #[test]
-    fn a_challenge_is_answered_as_in_the_example_of_rfc_7616() {
-        let challenge = parameters(
-            r#"realm="http-auth@example.org", qop="auth, auth-int", algorithm=SHA-256,
-               nonce="7ypf/xlj9XXwfDPEoM4URrv/xwf94BcCAzFZH4GiTo0v""#,
-        );
-        let own = "f2/wE4q74E6zIJEtWaHKaf5wv/H5QzzpXusqGemxURZJ";
-        let answer = digest_answer(&challenge, ("Mufasa", "Circle of Life"), "/dir/index.html", 1, own);
-        assert!(answer.contains("753927fa0e85d155564e2e272a28d1802ca10daf4496794697cf8db5856cb6c1"), "{answer}");
+    #[tokio::test]
+    async fn a_request_on_a_connection_that_closes_is_sent_again() {
+        use tokio::io::AsyncReadExt as _;
+
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("http://{}", listener.local_addr().unwrap());
+        task::spawn(async {
+            listener.accept().await.unwrap().0.read_u8().await.unwrap();
+            axum::serve(listener, Router::new().fallback(async || "1")).await
+        });
+        let mut page =
+            Page::new(WebSettings { url: &url, ..WebSettings::default() }, "it", "*/*", Duration::from_secs(30));
+        assert_eq!(page.fetch().await, Ok(b"1".to_vec()));
     }
 
     /// Asks for the login that its path names, and repeats the one that it gets.
@@ -216,7 +201,7 @@ mod tests {
             ("basic", user, "Basic bWU6cHc="),
             ("basic", token, "Bearer pw"),
             ("sha", user, "nc=00000002"),
-            ("md5", user, "without SHA-256"),
+            ("md5", user, "Digest username"),
             ("basic", nobody, "401 Unauthorized; log in by"),
             ("moved", nobody, "/new as url"),
         ] {
@@ -224,7 +209,7 @@ mod tests {
             let mut page = Page::new(WebSettings { url: &url, ..login }, "it", "*/*", Duration::from_secs(30));
             let _ = page.fetch().await;
             let said = page.fetch().await.map_or_else(|why| why, |page| String::from_utf8(page).unwrap());
-            assert!(said.contains(part) && (path == "sha" || !said.contains("secret")), "{path}: {said}");
+            assert!(said.contains(part) && (said.starts_with("Digest") || !said.contains("secret")), "{path}: {said}");
         }
     }
 }

@@ -9,7 +9,7 @@ use reqwest::{Client, Proxy, Url};
 use rustls::RootCertStore;
 
 use crate::text::chain;
-use crate::tls::ca_file;
+use crate::tls::{ca_file, pinned};
 
 /// The start of an address that is asked over TLS.
 const SECURE: &str = "https:";
@@ -31,6 +31,19 @@ pub(crate) fn client_through(proxy: &str, url: &str, ca_file: &str, timeout: Dur
         // A machine may have no authorities at all, and needs none for plain HTTP.
         false => ca_file::trusting(RootCertStore::empty()),
     };
+    build(tls, proxy, timeout)
+}
+
+/// Like [`client`], for a device. `ca_file` may hold its own certificate.
+pub(crate) fn device_client(url: &str, ca_file: &str, timeout: Duration) -> Result<Client, String> {
+    if ca_file.is_empty() {
+        client(url, "", timeout)
+    } else {
+        build(pinned::client_config(Path::new(ca_file))?, "", timeout)
+    }
+}
+
+fn build(tls: rustls::ClientConfig, proxy: &str, timeout: Duration) -> Result<Client, String> {
     let client = Client::builder().timeout(timeout).redirect(Policy::none()).no_proxy().tls_backend_preconfigured(tls);
     let mut client = client.user_agent(concat!("sensorctl/", env!("CARGO_PKG_VERSION")));
     if !proxy.is_empty() {

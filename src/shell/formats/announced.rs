@@ -1,41 +1,90 @@
-//! Units that devices and their bridges announce once, and leave out of their messages.
+//! What devices and their bridges announce once, and leave out of their messages: Home Assistant's discovery, Homie's
+//! attributes, and zigbee2mqtt's list of devices.
 
-use std::collections::BTreeMap;
+mod home_assistant;
 
-use serde_json::{Map, Value, json};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
-use crate::formats::topics::Message;
-use crate::formats::{Readings, topics};
+use serde_json::{Value, json};
+
+use crate::formats::description::{bad, stated_interval};
+use crate::formats::profile::{Content, Envelope, Profiles, Transport};
+use crate::formats::{Readings, path, payload, value};
 use sensorctl_core::id::Channel;
 use sensorctl_core::reading::{Reading, UNIT_BYTES_MAX};
 use sensorctl_core::time::Wall;
 
 /// Where zigbee2mqtt lists its devices, and where ESPHome and others tell Home Assistant of each sensor.
 pub const TOPICS: [&str; 2] = ["zigbee2mqtt/bridge/devices", "homeassistant/sensor/+/+/config"];
+/// Home Assistant's other forms.
+pub(crate) const MORE_TOPICS: [&str; 5] = [
+    "homeassistant/sensor/+/config",
+    "homeassistant/binary_sensor/+/config",
+    "homeassistant/binary_sensor/+/+/config",
+    "homeassistant/device/+/config",
+    "homeassistant/device/+/+/config",
+];
 /// Deepest list of features that is looked into.
 const DEPTH_MAX: usize = 4;
+/// Sensors and topics that are remembered.
+const ENTRIES_MAX: usize = 50_000;
 
-/// The units that are known.
+/// What was announced.
 #[derive(Default)]
 pub struct Announced {
-    units: BTreeMap<Channel, String>,
+    profiles: Profiles,
+    sensors: BTreeMap<Channel, Details>,
+    state_topics: BTreeSet<String>,
+    /// The last message on each availability topic; null before the first.
+    availability: BTreeMap<String, Value>,
+}
+
+/// One sensor.
+struct Announcement {
+    topic: String,
+    /// A message with a number where the sensor's will be.
+    message: Value,
+    details: Details,
+}
+
+#[derive(Default)]
+struct Details {
+    unit: Option<String>,
+    quantity: Option<String>,
+    interval: Option<Duration>,
+    availability: Vec<AvailabilityTopic>,
+    /// Whether it is offline only if all those topics say so.
+    needs_one_online: bool,
+}
+
+struct AvailabilityTopic {
+    topic: String,
+    /// Where in its messages the state is.
+    path: String,
+    offline: String,
 }
 
 impl Announced {
+    /// For messages that these profiles read.
+    pub(crate) fn new(profiles: Profiles) -> Self {
+        Self { profiles, ..Self::default() }
+    }
+
     /// Takes note of a message if it is an announcement, and says whether it is.
     pub fn hear(&mut self, topic: &str, payload: &[u8]) -> bool {
-        let base = topic.strip_suffix("/bridge/devices");
-        let is_sensor = topic.starts_with("homeassistant/sensor/") && topic.ends_with("/config");
-        if base.is_none() && !is_sensor {
+        // An empty message takes an announcement back: what it said stays true of readings that still come.
+        let json = || serde_json::from_slice::<Value>(payload).unwrap_or_default();
+        if let Some(base) = topic.strip_suffix("/bridge/devices") {
+            json().as_array().into_iter().flatten().for_each(|device| self.device(base, device));
+        } else if topic.starts_with("homeassistant/") && topic.ends_with("/config") {
+            home_assistant::sensors(&json()).into_iter().for_each(|sensor| self.learn(sensor));
+        } else if let Some(property) = topic.strip_suffix("/$unit") {
+            self.learn_unit(property, json!(0), value::text_of(payload).trim());
+        } else if let Some(device) = topic.strip_suffix("/$description") {
+            self.homie_device(device, &json());
+        } else {
             return false;
-        }
-        match serde_json::from_slice(payload) {
-            Ok(Value::Array(devices)) => {
-                devices.iter().for_each(|device| self.device(base.unwrap_or_default(), device))
-            }
-            Ok(Value::Object(sensor)) => self.sensor(&sensor),
-            // An empty message takes an announcement back: what it said stays true of readings that still come.
-            _ => {}
         }
         true
     }
@@ -47,11 +96,44 @@ impl Announced {
         }
     }
 
-    /// Gives one reading the unit that was announced for it.
+    /// Adds to a reading what was announced for it.
     pub(crate) fn complete_one(&self, channel: &Channel, reading: &mut Reading) {
-        if let Some(unit) = self.units.get(channel) {
-            reading.unit = Some(unit.clone());
+        let Some(details) = self.sensors.get(channel) else { return };
+        reading.unit = details.unit.clone().or(reading.unit.take());
+        reading.quantity = reading.quantity.take().or_else(|| details.quantity.as_deref().map(Into::into));
+        reading.interval_s = details.interval.map_or(reading.interval_s, stated_interval);
+    }
+
+    /// Takes the value from a reading whose sensor is offline: bridges repeat the last one.
+    pub(crate) fn fail_if_offline(&self, channel: &Channel, reading: &mut Reading) {
+        if self.is_offline(channel) {
+            let Reading { value, quality, note, .. } = bad("it is offline", reading.time);
+            *reading = Reading { value, quality, note, ..reading.clone() };
         }
+    }
+
+    pub(crate) fn is_state_topic(&self, topic: &str) -> bool {
+        self.state_topics.contains(topic)
+    }
+
+    /// The topics that say whether a sensor is online.
+    pub(crate) fn availability_topics(&self, channel: &Channel) -> impl Iterator<Item = &String> {
+        self.sensors.get(channel).into_iter().flat_map(|details| &details.availability).map(|it| &it.topic)
+    }
+
+    /// Takes note of a message if its topic is one of those, and says whether it is.
+    pub(crate) fn hear_availability(&mut self, topic: &str, message: &Value) -> bool {
+        self.availability.get_mut(topic).map(|last| last.clone_from(message)).is_some()
+    }
+
+    pub(crate) fn is_offline(&self, channel: &Channel) -> bool {
+        let Some(details) = self.sensors.get(channel) else { return false };
+        let says_offline = |it: &&AvailabilityTopic| {
+            let state = self.availability.get(&it.topic).and_then(|last| path::find(last, &it.path));
+            state.is_some_and(|state| home_assistant::word(state).eq_ignore_ascii_case(&it.offline))
+        };
+        let offline = details.availability.iter().filter(says_offline).count();
+        offline > 0 && (!details.needs_one_online || offline == details.availability.len())
     }
 
     /// A device as zigbee2mqtt lists it.
@@ -72,57 +154,67 @@ impl Announced {
             if let Some(inner) = feature.get("features").and_then(Value::as_array) {
                 self.features(topic, inner, &placed, depth + 1);
             } else if let Some(unit) = text("unit").filter(|_| property.is_some()) {
-                self.learn(topic, &placed(json!(0)), unit);
+                self.learn_unit(topic, placed(json!(0)), unit);
             }
         }
     }
 
-    /// A sensor as Home Assistant is told of it, with long names of keys or short ones.
-    fn sensor(&mut self, sensor: &Map<String, Value>) {
-        let text = |names: [&str; 2]| names.iter().find_map(|name| sensor.get(*name)?.as_str());
-        let message = text(["value_template", "val_tpl"]).map_or(Some(json!(0)), message_for);
-        let told = text(["state_topic", "stat_t"]).zip(text(["unit_of_measurement", "unit_of_meas"]));
-        if let Some(((topic, unit), message)) = told.zip(message) {
-            let topic = topic.replace('~', text(["~", "~"]).unwrap_or("~"));
-            self.learn(&topic, &message, unit);
+    /// A device as Homie 5 describes it.
+    fn homie_device(&mut self, device: &str, description: &Value) {
+        for (node, about) in description["nodes"].as_object().into_iter().flatten() {
+            for (property, about) in about["properties"].as_object().into_iter().flatten() {
+                self.learn_unit(
+                    &format!("{device}/{node}/{property}"),
+                    json!(0),
+                    about["unit"].as_str().unwrap_or_default(),
+                );
+            }
         }
+    }
+
+    fn learn_unit(&mut self, topic: &str, message: Value, unit: &str) {
+        let details = Details { unit: Some(unit.to_owned()), ..Details::default() };
+        self.learn(Announcement { topic: topic.to_owned(), message, details });
     }
 
     /// Finds the channel by reading a message as it will come.
-    fn learn(&mut self, topic: &str, message: &Value, unit: &str) {
-        if unit.is_empty() || unit.len() > UNIT_BYTES_MAX {
+    fn learn(&mut self, Announcement { topic, message, mut details }: Announcement) {
+        if self.sensors.len().max(self.state_topics.len()).max(self.availability.len()) >= ENTRIES_MAX {
             return;
         }
-        let read = topics::read(topic, message.to_string().as_bytes(), Wall::from_millis(1));
-        let Ok(Message::Readings(_, readings)) = read else { return };
-        self.units.extend(readings.into_iter().map(|(channel, _)| (channel, unit.to_owned())));
+        let (_, content) = self.profiles.classify(&Envelope::new(Transport::Mqtt, &topic), &message);
+        let Content::Data(origin) = content else { return };
+        self.state_topics.insert(topic);
+        let values = payload::all(&origin, &message, Wall::default()).values;
+        let Some(value) = values.into_iter().find(|value| value.reading.value.is_some() || !message.is_null()) else {
+            return;
+        };
+        let is_unusable = |text: &mut String| text.is_empty() || text.len() > UNIT_BYTES_MAX;
+        // Any other name says more than a class does: water and air both have a temperature.
+        let is_named = !matches!(value.channel.as_str().rsplit('/').next(), Some("state" | "value"));
+        details.quantity.take_if(|quantity| is_named || is_unusable(quantity));
+        details.unit.take_if(is_unusable);
+        // Several entities may show one field, some without its unit.
+        details.unit = details.unit.or_else(|| self.sensors.remove(&value.channel)?.unit);
+        // The user's own profile knows better.
+        if !origin.profile.is_builtin && value.reading.unit.is_some() {
+            details.unit = None;
+        }
+        // A bridge calls a device online only after its first message, and its profile knows the topics.
+        if origin.bridge.is_some() {
+            details.availability.clear();
+        }
+        for it in &details.availability {
+            self.availability.entry(it.topic.clone()).or_default();
+        }
+        self.sensors.insert(value.channel, details);
     }
-}
-
-/// A message with a number where a template of Home Assistant looks for it. `None` if the template computes: then the unit is
-/// not that of the number in the message.
-fn message_for(template: &str) -> Option<Value> {
-    let mut steps = template.trim().strip_prefix("{{")?.strip_suffix("}}")?.split('|').map(str::trim);
-    let path = steps.next()?;
-    let keeps_value = |filter: &str| {
-        let (name, arguments) = filter.split_once('(').unwrap_or((filter, ")"));
-        let ends = arguments.find(')') == Some(arguments.len().saturating_sub(1));
-        ends && ["float", "int", "round", "default", "is_defined"].contains(&name.trim())
-    };
-    if !steps.all(keeps_value) {
-        return None;
-    }
-    if path == "value" {
-        return Some(json!(0));
-    }
-    let keys = path.strip_prefix("value_json")?.split(['.', '[', ']', '\'', '"']).filter(|key| !key.is_empty());
-    let is_key = |key: &str| key.chars().all(|c| c.is_alphanumeric() || c == '_' || c == '-' && path.ends_with(']'));
-    keys.rev().try_fold(json!(0), |inner, key| is_key(key).then(|| json!({ key: inner })))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::formats::topics::{self, Message};
 
     /// The readings of a message, with their units.
     fn read(announced: &Announced, topic: &str, payload: &str) -> Vec<String> {

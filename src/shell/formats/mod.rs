@@ -7,7 +7,8 @@
 //! | [`value`], [`times`], [`names`] | numbers with units, dates, and channel names as devices write them |
 //! | [`table`], [`logger`], [`columns`] | tables of spreadsheets and data loggers |
 //! | [`topics`], [`announced`] | MQTT messages, and the units that devices announce once |
-//! | `payload`, `conventions` | numbers in the JSON of devices, and the units of each device family |
+//! | `payload`, `path`, `conventions` | numbers in the JSON of devices |
+//! | `profile`, `description` | what is known of each make, and of one sensor |
 //! | `sunspec`, `weather` | SunSpec models, uploads of weather stations |
 //! | [`registers`], [`exposition`], [`line_protocol`] | Modbus registers, Prometheus exporters, InfluxDB lines |
 
@@ -16,6 +17,7 @@ pub mod arrival;
 pub(crate) mod body_template;
 pub mod columns;
 pub(crate) mod conventions;
+pub(crate) mod description;
 pub mod exposition;
 pub mod gunzip;
 pub mod json;
@@ -23,7 +25,9 @@ pub mod line_protocol;
 pub mod lines;
 pub mod logger;
 pub mod names;
+mod path;
 pub(crate) mod payload;
+pub(crate) mod profile;
 pub mod registers;
 pub(crate) mod sunspec;
 pub mod table;

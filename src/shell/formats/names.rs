@@ -2,12 +2,10 @@
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 use icu_normalizer::ComposingNormalizerBorrowed;
 
 use sensorctl_core::id::{Channel, Hash};
-use sensorctl_core::reading::DEVICE_BYTES_MAX;
 use sensorctl_core::spelling::{is_letter, spelled};
 
 /// Longest name of one part, in characters.
@@ -65,11 +63,6 @@ pub(crate) fn beside(taken: &Channel, owner: &str) -> Channel {
 /// Eight digits that stand for a text.
 pub(crate) fn digest(text: &str) -> String {
     Hash::of(text.as_bytes()).to_string()[..8].to_owned()
-}
-
-/// What [`Reading::device`](sensorctl_core::reading::Reading::device) is for the sensor with this identity.
-pub(crate) fn sensor_id(identity: &str) -> Arc<str> {
-    short(identity, DEVICE_BYTES_MAX).into()
 }
 
 /// A name of at most so many bytes. The end of a longer one is a digest, so that it stays apart from others that begin like it.
@@ -138,7 +131,7 @@ mod tests {
         assert!(of("кухня").as_str().ends_with("/temperature"));
         assert_eq!(channel_of(["Датчик температуры кухня", "t"]).to_string(), "Датчик_температуры_кухня/t");
         assert_eq!(channel_of(["@x", ""]).as_str(), "_x/_");
-        assert_ne!(sensor_id(&format!("{}1", "x".repeat(70))), sensor_id(&format!("{}2", "x".repeat(70))));
+        assert_ne!(short(&format!("{}1", "x".repeat(70)), 64), short(&format!("{}2", "x".repeat(70)), 64));
     }
 
     #[test]

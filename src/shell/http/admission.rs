@@ -21,7 +21,7 @@ use sensorctl_runtime::clock::Clock;
 const REFUSAL_BYTES_MAX: usize = 64 << 10;
 
 /// In place of the API's hints, which are about HTTP headers.
-const HINT: &str = "a device sends a token as its password over TLS, or needs anyone = [\"write\"] in [access]";
+const HINT: &str = "a device sends a token as its password over TLS, or needs anyone = true in its source";
 
 /// The admission by the rules of this API.
 pub(crate) fn of(api: &Api) -> Arc<dyn Admission> {

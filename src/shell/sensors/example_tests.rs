@@ -111,6 +111,24 @@ async fn a_meter_is_read_on_a_serial_port() {
 }
 
 #[tokio::test]
+async fn an_echo_is_ignored_and_an_answer_for_another_client_fails_the_device() {
+    let dir = tempdir().unwrap();
+    let (converter, addr) = port().await;
+    let server = format!("server = '{addr}'\nframing = 'rtu'\ninterval = '10ms'\ntimeout = '1m'");
+    let mut source = Running::start(&dir, &example("serial = \"/dev/ttyUSB0\"", &server));
+    let (mut line, _) = converter.accept().await.unwrap();
+    let answer = [2, 4, 4, 0x43, 0x66, 0x80, 0, 0x5C, 0xDF];
+    let mut request = [0; 8];
+    line.read_exact(&mut request).await.unwrap();
+    line.write_all(&[&request[..], &answer].concat()).await.unwrap();
+    source.expect(&["meter/voltage 230.5V"]).await;
+    line.read_exact(&mut request).await.unwrap();
+    line.write_all(&answer.repeat(2)).await.unwrap();
+    source.expect(&["meter/voltage bad"]).await;
+    assert!(source.status(|status| !status.ok).await.error.unwrap().contains("another client"));
+}
+
+#[tokio::test]
 async fn sunspec_models_are_found() {
     let (mut common, mut inverter) = ([0; 66], [0x8000; 50]);
     common[48..52].copy_from_slice(&[0x3745, 0x3132, 0x3334, 0x3536]);
@@ -201,14 +219,12 @@ async fn iio_inputs_are_named_by_their_bus_address_and_scaled() {
 async fn weather_stations_upload_in_both_protocols_and_browsers_do_not() {
     let (dir, (_port, addr)) = (tempdir().unwrap(), free_address().await);
     let mut source = Running::start(&dir, &example("0.0.0.0:7580", &addr));
-    let ecowitt = async |form: &str| {
-        request(&addr, "POST /data/report/ HTTP/1.1", &format!("PASSKEY=K&dateutc=now&{form}")).await
-    };
+    let ecowitt = async |form: &str| request(&addr, "POST  HTTP/1.1", &format!("PASSKEY=K&dateutc=now&{form}")).await;
     assert!(ecowitt("tempf=50.5&soilmoisture1=31").await.contains(" 200 "));
     assert!(ecowitt("tempf=51").await.contains(" 200 "));
     let [temp, soil] = ["tempf 51°F", "soilmoisture1 bad"].map(|rest| format!("weather/{}/{rest}", digest("K")));
     for head in
-        ["GET /weatherstation/updateweatherstation.php?ID=roof&tempf=40 HTTP/1.1", "GET /ID=shed&tempf=41 HTTP/1.0"]
+        ["GET /weatherstation/updateweatherstation.php?ID=roof&tempf=40 HTTP/1.1", "GET data/ID=shed&tempf=41 HTTP/1.0"]
     {
         assert!(request(&addr, head, "").await.contains("success"), "{head}");
     }

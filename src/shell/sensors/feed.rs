@@ -1,19 +1,22 @@
 //! What every source is given: a way to send, to fail, and to be looked at.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex};
+use std::sync::{Mutex, MutexGuard};
+use std::time::Duration;
 
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{Notify, mpsc, oneshot};
 use tracing::{info, warn};
 
 use crate::api::model::{SkippedInput, SourceStatus};
 use crate::config::sources::ReadingDefaults;
 use crate::formats::Readings;
+use crate::formats::description::{bad, clip, stated_interval};
 use crate::formats::json::read_line;
 use crate::formats::lines::Line;
+use crate::formats::payload::Decoded;
 use crate::intake::{Sensed, SourceQuery};
+use crate::sensors::tracker::{AHEAD_MAX_MS, Known, Tracker};
 use sensorctl_core::id::Channel;
-use sensorctl_core::reading::{NOTE_BYTES_MAX, Quality, Reading};
 use sensorctl_core::time::{Mono, Wall};
 use sensorctl_runtime::clock::Clock;
 
@@ -28,7 +31,11 @@ pub struct Feed {
     clock: Clock,
     out: mpsc::Sender<Sensed>,
     defaults: ReadingDefaults,
+    /// The time between two readings, if the settings say it.
+    interval: Option<Duration>,
     state: Mutex<State>,
+    tracker: Mutex<Tracker>,
+    tracker_changed: Notify,
 }
 
 #[derive(Default)]
@@ -45,23 +52,43 @@ struct State {
     failures: u64,
     /// What keeps a part of the input away while the rest comes.
     fault: Option<String>,
-    /// The channels that were fed, with the unit and the sensor of their last readings.
-    channels: BTreeMap<Channel, (Option<String>, Option<Arc<str>>)>,
     /// What was left out of the input: why, and how often.
     skipped: BTreeMap<String, (String, u64)>,
-    /// What a source gave last that gives all its channels each time.
-    given: BTreeSet<Channel>,
     last: Option<Mono>,
 }
 
 impl Feed {
     pub fn new(name: &str, kind: &'static str, clock: Clock, out: mpsc::Sender<Sensed>) -> Self {
-        Self { name: name.to_owned(), kind, clock, out, defaults: ReadingDefaults::default(), state: Mutex::default() }
+        Self {
+            name: name.to_owned(),
+            kind,
+            clock,
+            out,
+            defaults: ReadingDefaults::default(),
+            interval: None,
+            state: Mutex::default(),
+            tracker: Mutex::default(),
+            tracker_changed: Notify::new(),
+        }
     }
 
     /// The same feed, which completes each reading with `defaults`.
     pub fn with_defaults(self, defaults: ReadingDefaults) -> Self {
         Self { defaults, ..self }
+    }
+
+    /// The same feed, whose readings state this interval.
+    pub(super) fn with_interval(self, interval: Option<Duration>) -> Self {
+        Self { interval, ..self }
+    }
+
+    pub(super) fn tracker(&self) -> MutexGuard<'_, Tracker> {
+        self.tracker.lock().expect("no holder panics")
+    }
+
+    /// Waits until the tracker may have something to store.
+    pub(super) async fn channels_changed(&self) {
+        self.tracker_changed.notified().await;
     }
 
     /// The wall clock, for readings that bring no time of their own.
@@ -115,7 +142,8 @@ impl Feed {
         if readings.is_empty() {
             return;
         }
-        readings.iter_mut().for_each(|(_, reading)| self.defaults.apply(reading));
+        self.complete(&mut readings);
+        self.record(&readings);
         let at = self.clock.now().mono;
         {
             let mut state = self.state.lock().expect("no holder panics");
@@ -125,25 +153,48 @@ impl Feed {
             }
             state.readings += readings.len() as u64;
             state.last = Some(at);
-            for (channel, reading) in &readings {
-                let (unit, device) = state.channels.entry(channel.clone()).or_default();
-                if reading.value.is_some() || reading.unit.is_some() {
-                    unit.clone_from(&reading.unit);
-                }
-                device.clone_from(&reading.device);
-            }
         }
         // A node that has stopped stops its sources too.
         let _ = self.out.send(Sensed { at, readings, question }).await;
+    }
+
+    /// Adds what the settings say of all sensors of the source.
+    fn complete(&self, readings: &mut Readings) {
+        for (_, reading) in readings {
+            self.defaults.apply(reading);
+            reading.interval_s = self.interval.map_or(reading.interval_s, stated_interval);
+        }
+    }
+
+    fn record(&self, readings: &Readings) {
+        let mut tracker = self.tracker();
+        readings.iter().for_each(|(channel, reading)| tracker.record(channel, reading));
+        if tracker.is_changed() {
+            self.tracker_changed.notify_one();
+        }
+    }
+
+    /// Sends what a device's message holds, and takes note of what it does not. `now` is when it has arrived.
+    pub(super) async fn send_message(&self, mut message: Decoded, now: Wall) {
+        message.skipped.iter().for_each(|(what, why)| self.skip(what, why));
+        let readings = self.tracker().take(&mut message, now);
+        let ahead = readings.iter().map(|(_, reading)| reading.time.millis_after(now)).max().unwrap_or(0);
+        if ahead >= AHEAD_MAX_MS {
+            tokio::time::sleep(Duration::from_millis(ahead.unsigned_abs())).await;
+        }
+        self.send_beside(readings, message.refused).await;
     }
 
     /// Sends the readings of a source that gives all its channels each time. Those that are missing since the last time are
     /// bad: their sensors have gone, or `refused` says why.
     pub async fn send_all(&self, mut readings: Readings, refused: Vec<String>) {
         let given: BTreeSet<Channel> = readings.iter().map(|(channel, _)| channel.clone()).collect();
-        let last = std::mem::replace(&mut self.state.lock().expect("no holder panics").given, given.clone());
         let why = refused.first().map_or("its sensor has gone", String::as_str);
-        readings.extend(last.difference(&given).map(|channel| self.none(channel.clone(), why)));
+        readings.extend(self.tracker().fail(
+            |channel, known| !known.is_bad && !given.contains(channel),
+            why,
+            self.now(),
+        ));
         self.send_beside(readings, refused).await;
     }
 
@@ -162,21 +213,19 @@ impl Feed {
     /// Takes note of a failure, and says so on the source's channels, or on `channel` before there are any.
     pub async fn fail(&self, channel: &str, why: impl Into<String>) {
         let why = why.into();
-        let channels: Vec<String> = {
+        {
             let mut state = self.state.lock().expect("no holder panics");
             state.failures += 1;
             if state.error.as_ref() != Some(&why) {
                 warn!(err = %why, "fails");
             }
             state.error = Some(why.clone());
-            match state.channels.is_empty() {
-                true => vec![channel.to_owned()],
-                false => state.channels.keys().map(ToString::to_string).collect(),
-            }
-        };
-        let bad = channels.iter().filter_map(|channel| Some(self.none(Channel::new(channel).ok()?, &why)));
-        let (at, readings) = (self.clock.now().mono, bad.collect());
-        let _ = self.out.send(Sensed { at, readings, question: None }).await;
+        }
+        let mut readings = Readings::new();
+        if self.tracker().fed().next().is_none() {
+            readings.extend(Channel::new(channel).map(|channel| (channel, bad(&why, self.now()))));
+        }
+        self.all_offline(readings, &why).await;
     }
 
     /// Takes note that what the source listens to cannot be reached. What its sensors have said stays true meanwhile.
@@ -196,28 +245,25 @@ impl Feed {
         }
     }
 
-    /// Says that sensors do not answer.
-    pub async fn silence(&self, channels: impl IntoIterator<Item = Channel>, why: &str) {
-        let readings = channels.into_iter().map(|channel| self.none(channel, why)).collect();
-        let _ = self.out.send(Sensed { at: self.clock.now().mono, readings, question: None }).await;
+    /// Says that some sensors have gone, unless that has been said.
+    pub(super) async fn offline(&self, has_gone: impl Fn(&Channel, &Known) -> bool, why: &str) {
+        let readings = self.tracker().fail(|channel, known| !known.is_bad && has_gone(channel, known), why, self.now());
+        self.send_bad(readings).await;
     }
 
-    /// Says that no sensor of the source answers: by `readings` for some channels, and for `why` on all others.
-    pub(super) async fn send_failures(&self, mut readings: Readings, why: &str) {
-        let mut others: BTreeSet<Channel> =
-            self.state.lock().expect("no holder panics").channels.keys().cloned().collect();
-        readings.iter().for_each(|(channel, _)| _ = others.remove(channel));
-        readings.extend(others.into_iter().map(|channel| self.none(channel, why)));
-        let _ = self.out.send(Sensed { at: self.clock.now().mono, readings, question: None }).await;
+    /// Says that no sensor answers. `configured` are bad readings for those that may never have done so.
+    pub(super) async fn all_offline(&self, configured: Readings, why: &str) {
+        let mut readings: BTreeMap<_, _> = configured.into_iter().collect();
+        readings.extend(self.tracker().fail(|_, known| known.is_fed, why, self.now()));
+        self.send_bad(readings.into_iter().collect()).await;
     }
 
-    /// A reading without a value. It keeps the unit and the sensor of the channel, by which groups know it.
-    fn none(&self, channel: Channel, why: &str) -> (Channel, Reading) {
-        let known = self.state.lock().expect("no holder panics").channels.get(&channel).cloned();
-        let (unit, device) = known.unwrap_or_default();
-        let mut reading = Reading { unit, device, ..bad(why, self.now()) };
-        self.defaults.apply(&mut reading);
-        (channel, reading)
+    /// Unlike other readings, these do not show that the source works.
+    async fn send_bad(&self, mut readings: Readings) {
+        if !readings.is_empty() {
+            self.complete(&mut readings);
+            let _ = self.out.send(Sensed { at: self.clock.now().mono, readings, question: None }).await;
+        }
     }
 
     /// Takes note of input that is no measurement. Status shows it, and the source counts as working.
@@ -239,11 +285,6 @@ impl Feed {
         state.fault = fault;
     }
 
-    /// No longer counts a channel among those of the source.
-    pub(super) fn forget(&self, channel: &Channel) {
-        self.state.lock().expect("no holder panics").channels.remove(channel);
-    }
-
     /// Takes note of something wrong in one item of the input; the source goes on, and status keeps showing it.
     pub fn complain(&self, why: String) {
         let mut state = self.state.lock().expect("no holder panics");
@@ -258,7 +299,11 @@ impl Feed {
 
     pub fn status(&self) -> SourceStatus {
         let state = self.state.lock().expect("no holder panics");
-        let mut channels: Vec<String> = state.channels.keys().map(ToString::to_string).collect();
+        let tracker = self.tracker();
+        let quantities = tracker
+            .fed()
+            .filter_map(|(channel, known)| Some((channel.to_string(), known.quantity.as_deref()?.to_owned())));
+        let mut channels: Vec<String> = tracker.fed().map(|(channel, _)| channel.to_string()).collect();
         channels.sort();
         let skipped = |(what, (why, count)): (&String, &(String, u64))| SkippedInput {
             what: what.clone(),
@@ -276,22 +321,9 @@ impl Feed {
             readings: state.readings,
             failures: state.failures,
             channels,
+            quantities: quantities.collect(),
             skipped: state.skipped.iter().map(skipped).collect(),
             last_reading_ms: state.last.map(|last| self.clock.now().mono.since(last).as_millis() as u64),
         }
     }
-}
-
-/// A reading without a value.
-pub(super) fn bad(why: &str, time: Wall) -> Reading {
-    Reading { value: None, quality: Quality::Bad, note: Some(clip(why)), ..Reading::new(0.0, time) }
-}
-
-/// A note as long as the state allows.
-fn clip(text: &str) -> String {
-    let mut end = text.len().min(NOTE_BYTES_MAX);
-    while !text.is_char_boundary(end) {
-        end -= 1;
-    }
-    text[..end].to_owned()
 }

@@ -10,11 +10,12 @@ use std::time::Duration;
 use crate::config::sources::HwmonSource;
 use crate::formats::Readings;
 use crate::formats::names::{Names, part};
+use crate::formats::profile::{Profiles, Transport};
 use crate::sensors::feed::Feed;
 use crate::sensors::sysfs::{self, Reader, file_name, first_line};
 use crate::sensors::w1;
 use sensorctl_core::id::Channel;
-use sensorctl_core::reading::{Quality, Reading};
+use sensorctl_core::reading::Reading;
 use sensorctl_core::time::Wall;
 
 /// How long the drivers may take, all together. Some read slow buses.
@@ -40,7 +41,10 @@ struct Sensor {
     /// Its file, by a path that stays the same when devices are numbered anew.
     id: String,
     channel: String,
-    unit: &'static str,
+    /// The type of its file, as `temp`.
+    kind: &'static str,
+    /// Its serial number, if it is a 1-Wire thermometer.
+    serial: Option<String>,
     value: Result<f64, String>,
 }
 
@@ -66,30 +70,20 @@ fn devices(root: &Path) -> Vec<PathBuf> {
 /// Readings in the order of the devices' stable paths, by which equal names are told apart.
 fn readings(mut sensors: Vec<Sensor>, names: &mut Names, time: Wall) -> Readings {
     sensors.sort_by(|a, b| a.id.cmp(&b.id));
+    let profiles = Profiles::default();
     let reading = |sensor: Sensor| {
-        let unit = Some(sensor.unit.to_owned());
-        let reading = match sensor.value {
-            Ok(value) => Reading { unit, machine: true, ..Reading::new(value, time) },
-            Err(why) => {
-                let (quality, note) = (Quality::Bad, Some(why));
-                Reading { value: None, unit, quality, note, machine: true, ..Reading::new(0.0, time) }
-            }
+        let description = match &sensor.serial {
+            Some(serial) => w1::describe(&profiles, serial),
+            None => profiles.describe(Transport::Hwmon, ["", sensor.kind], None),
         };
+        let reading = Reading { machine: true, ..description.reading(sensor.value, time) };
         Some((Channel::new(&names.apart(&sensor.id, sensor.channel)).ok()?, reading))
     };
     sensors.into_iter().filter_map(reading).collect()
 }
 
-/// Kind of a file, its unit, and how many of the kernel's units are one of it.
-const KINDS: &[(&str, &str, f64)] = &[
-    ("temp", "°C", 1e3),
-    ("in", "V", 1e3),
-    ("curr", "A", 1e3),
-    ("power", "W", 1e6),
-    ("energy", "J", 1e6),
-    ("fan", "rpm", 1.0),
-    ("humidity", "%", 1e3),
-];
+/// The types of files that are read.
+const KINDS: &[&str] = &["temp", "in", "curr", "power", "energy", "fan", "humidity"];
 
 /// The sensors of a thermal zone or a chip.
 fn read_device(device: &Path) -> Vec<Sensor> {
@@ -99,7 +93,13 @@ fn read_device(device: &Path) -> Vec<Sensor> {
     if number.starts_with("thermal_zone") {
         let name = first_line(&device.join("type")).unwrap_or(number);
         let channel = format!("thermal/{}", part(&name));
-        return vec![Sensor { id: stable, channel, unit: "°C", value: value(&device.join("temp"), 1e3) }];
+        return vec![Sensor {
+            id: stable,
+            channel,
+            kind: "temp",
+            serial: None,
+            value: sysfs::number(&device.join("temp")),
+        }];
     }
     let chip = first_line(&device.join("name")).unwrap_or(number);
     // All 1-Wire thermometers have the same chip and the same file: their serial numbers tell them apart.
@@ -107,7 +107,7 @@ fn read_device(device: &Path) -> Vec<Sensor> {
     // Older drivers have their files one folder further down.
     let folders = [device.to_owned(), device.join("device")];
     let found = folders.iter().map(|folder| inputs(folder)).find(|inputs| !inputs.is_empty()).unwrap_or_default();
-    let sensors = found.into_iter().filter_map(|(file, stem, unit, scale)| {
+    let sensors = found.into_iter().filter_map(|(file, stem, kind)| {
         let beside = |what: &str| first_line(&file.with_file_name(format!("{stem}_{what}")));
         if beside("enable").as_deref() == Some("0") {
             return None;
@@ -115,21 +115,16 @@ fn read_device(device: &Path) -> Vec<Sensor> {
         let label = serial.clone().or_else(|| beside("label")).unwrap_or_else(|| stem.clone());
         let value = match beside("fault").as_deref() {
             Some("1") => Err(format!("{stem}_fault says that this sensor is broken or not connected")),
-            _ => value(&file, scale),
+            _ => sysfs::number(&file),
         };
         let channel = format!("hwmon/{}/{}", part(&chip), part(&label));
-        Some(Sensor { id: format!("{stable}/{chip}/{stem}"), channel, unit, value })
+        Some(Sensor { id: format!("{stable}/{chip}/{stem}"), channel, kind, serial: serial.clone(), value })
     });
     sensors.collect()
 }
 
-fn value(path: &Path, scale: f64) -> Result<f64, String> {
-    // Dividing leaves no tail of digits that nobody measured.
-    Ok(sysfs::number(path)? / scale)
-}
-
-/// Files such as `temp1_input`, with their stem, unit and scale. A power that is only told as an average is that.
-fn inputs(folder: &Path) -> Vec<(PathBuf, String, &'static str, f64)> {
+/// Files such as `temp1_input`, with their stem and type. A power that is only told as an average is that.
+fn inputs(folder: &Path) -> Vec<(PathBuf, String, &'static str)> {
     let entries = fs::read_dir(folder).into_iter().flatten().flatten();
     let mut found = Vec::new();
     for name in entries.filter_map(|entry| entry.file_name().into_string().ok()) {
@@ -138,9 +133,9 @@ fn inputs(folder: &Path) -> Vec<(PathBuf, String, &'static str, f64)> {
             (!folder.join(format!("{stem}_input")).exists()).then_some(stem)
         });
         let Some(stem) = stem else { continue };
-        let kind = KINDS.iter().find(|(prefix, ..)| stem.strip_prefix(prefix).is_some_and(is_number));
-        if let Some((_, unit, scale)) = kind {
-            found.push((folder.join(&name), stem.to_owned(), *unit, *scale));
+        let kind = KINDS.iter().find(|prefix| stem.strip_prefix(**prefix).is_some_and(is_number));
+        if let Some(kind) = kind {
+            found.push((folder.join(&name), stem.to_owned(), *kind));
         }
     }
     found

@@ -10,41 +10,27 @@ use std::time::Duration;
 use tokio::time::MissedTickBehavior;
 
 use crate::config::sources::IioSource;
-use crate::formats::names::{channel_of, sensor_id};
-use crate::sensors::feed::{Feed, bad};
+use crate::formats::description::{Description, Identity};
+use crate::formats::names::channel_of;
+use crate::formats::profile::Transport;
+use crate::sensors::feed::Feed;
 use crate::sensors::sysfs::{self, Reader, file_name, first_line, number};
 use sensorctl_core::id::Channel;
-use sensorctl_core::reading::Reading;
 
 /// How long the drivers may take, all together.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often an input is asked: a DHT22 often misses a request.
 const TRIES: usize = 3;
 
-/// Type of an input, its unit, and how many of the kernel's units are one of it.
-const TYPES: &[(&str, &str, f64)] = &[
-    ("temp", "°C", 1e3),
-    ("humidityrelative", "%", 1e3),
-    ("pressure", "hPa", 0.1),
-    ("voltage", "V", 1e3),
-    ("current", "A", 1e3),
-    ("power", "W", 1e3),
-    ("resistance", "Ω", 1.0),
-    ("illuminance", "lx", 1.0),
-    ("distance", "m", 1.0),
-    ("accel", "m/s²", 1.0),
-    ("anglvel", "rad/s", 1.0),
-    ("magn", "µT", 0.01),
-    ("concentration", "ppm", 1e-4),
-    ("massconcentration", "µg/m³", 1.0),
-];
-
 /// One input of a device.
 struct Input {
     channel: Channel,
     /// The serial number of its device and its name, if the driver tells that number.
-    identity: Option<String>,
-    unit: Option<&'static str>,
+    identity: Option<Identity>,
+    chip: String,
+    name: String,
+    /// Without a scale a raw number is a count of the converter.
+    has_unit: bool,
     value: Result<f64, String>,
 }
 
@@ -58,9 +44,16 @@ pub async fn run(config: IioSource, feed: &Feed) {
             sysfs::entries(&config.folder()).into_iter().filter(|path| file_name(path).starts_with("iio:device"));
         let (inputs, silent) = reader.read(devices.collect(), ANSWER_TIMEOUT).await;
         let reading = |input: Input| {
-            let reading = input.value.map_or_else(|why| bad(&why, feed.now()), |value| Reading::new(value, feed.now()));
-            let (unit, device) = (input.unit.map(str::to_owned), input.identity.as_deref().map(sensor_id));
-            (input.channel, Reading { unit, device, ..reading })
+            let mut sensor = Description::default();
+            if input.has_unit {
+                sensor = config.profiles.loaded.describe(
+                    Transport::Iio,
+                    [&input.chip, &input.name],
+                    input.value.clone().ok(),
+                );
+            }
+            sensor.identity = input.identity;
+            (input.channel, sensor.reading(input.value, feed.now()))
         };
         sysfs::send(feed, (inputs.into_iter().map(reading).collect(), silent), "iio", config.none()).await;
     }
@@ -82,18 +75,16 @@ fn read_device(device: &Path) -> Vec<Input> {
             true => (setting(device, name, kind, "offset"), setting(device, name, kind, "scale")),
             false => (None, Some(Ok(1.0))),
         };
-        // Without a scale a raw number is a count of the converter.
-        let known = TYPES.iter().find(|(known, ..)| *known == kind).filter(|_| scale.is_some());
-        let value = (1..TRIES).fold(number(&file), |read, _| read.or_else(|_| number(&file))).and_then(|number| {
-            let value = (number + offset.unwrap_or(Ok(0.0))?) * scale.unwrap_or(Ok(1.0))?;
-            // Multiplying or dividing by a whole number leaves no tail of digits that nobody measured.
-            Ok(known.map_or(value, |&(.., per)| if per < 1.0 { value * per.recip().round() } else { value / per }))
-        });
-        let identity = serial.as_ref().map(|serial| format!("iio/{chip}/{serial}/{name}"));
+        let has_unit = scale.is_some();
+        let value = (1..TRIES).fold(number(&file), |read, _| read.or_else(|_| number(&file)));
+        let value = value.and_then(|number| Ok((number + offset.unwrap_or(Ok(0.0))?) * scale.unwrap_or(Ok(1.0))?));
+        let identity = serial.as_ref().map(|serial| Identity::worldwide(&format!("iio/{chip}/{serial}/{name}")));
         Some(Input {
             channel: channel_of(["iio", &chip, &own, name]),
             identity,
-            unit: known.map(|known| known.1),
+            chip: chip.clone(),
+            name: name.to_owned(),
+            has_unit,
             value,
         })
     };

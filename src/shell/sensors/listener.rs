@@ -55,14 +55,18 @@ pub type PendingAdmission = watch::Receiver<Option<Arc<dyn Admission>>>;
 
 /// The admission of sources that run without a gateway.
 pub fn everybody() -> PendingAdmission {
-    watch::channel(Some(Arc::new(Everybody) as Arc<dyn Admission>)).1
+    watch::channel(Some(Arc::new(Everybody(None)) as Arc<dyn Admission>)).1
 }
 
-struct Everybody;
+/// Needs no token. It has the TLS of the admission that it replaces.
+struct Everybody(Option<Arc<dyn Admission>>);
 
 impl Admission for Everybody {
     fn open(&self, stream: TcpStream) -> BoxFuture<'_, io::Result<(Box<dyn Stream>, bool)>> {
-        async { Ok((Box::new(stream) as _, false)) }.boxed()
+        match &self.0 {
+            Some(api) => api.open(stream),
+            None => async { Ok((Box::new(stream) as _, false)) }.boxed(),
+        }
     }
 
     fn check<'a>(&'a self, _: Peer, _: &'a HeaderMap) -> BoxFuture<'a, Result<(), String>> {
@@ -89,6 +93,7 @@ pub fn add_password(headers: &mut HeaderMap, password: &[u8]) {
 /// Gives each connection to `serve`. They all end with this future.
 pub async fn run<F: Future<Output = ()> + Send + 'static>(
     addr: &str,
+    admits_anyone: bool,
     mut admission: PendingAdmission,
     feed: &Feed,
     serve: impl Fn(Connection) -> F + Clone + Send + 'static,
@@ -97,6 +102,7 @@ pub async fn run<F: Future<Output = ()> + Send + 'static>(
     let Some(admission) = admission else {
         return feed.lose("takes its access rules from the API, and this gateway has none; set node.api");
     };
+    let admission: Arc<dyn Admission> = if admits_anyone { Arc::new(Everybody(Some(admission))) } else { admission };
     let port = loop {
         match TcpListener::bind(addr).await {
             Ok(port) => break port,

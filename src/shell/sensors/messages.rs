@@ -6,21 +6,22 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use serde_json::Value;
+
 use crate::config::sources::without_share;
 use crate::connect::mqtt::{IncomingMessage, MESSAGE_BYTES_MAX};
 use crate::formats::announced::Announced;
-use crate::formats::conventions::Family;
-use crate::formats::payload::{Decoded, Origin};
-use crate::formats::topics::{Pick, Topic};
-use crate::formats::{payload, topics, value};
-use crate::sensors::channels::{CHANNELS_MAX, Channels, Known, Sender, is_within};
+use crate::formats::description::Identity;
+use crate::formats::payload::Decoded;
+use crate::formats::profile::{Availability, Content, Envelope, Origin, Profiles, Transport};
+use crate::formats::topics::Pick;
+use crate::formats::{payload, topics};
 use crate::sensors::feed::Feed;
+use crate::sensors::tracker::{CHANNELS_MAX, Known, is_within};
 use sensorctl_core::id::Hash;
 use sensorctl_core::reading::Quality;
 use sensorctl_core::time::Wall;
 
-/// What gateways and Home Assistant publish themselves.
-const NOT_SENSORS: [&str; 2] = ["sensorctl/", "homeassistant/"];
 /// For how long after its start zigbee2mqtt may be sending its cache.
 const CACHE_MS: i64 = 30_000;
 /// Base topics of zigbee2mqtt that are remembered.
@@ -39,8 +40,11 @@ pub struct Delivery<'a> {
 pub struct Messages {
     filters: Vec<String>,
     picks: Vec<Pick>,
-    channels: Channels,
+    profiles: Profiles,
+    broker: Identity,
     announced: Announced,
+    /// The announced availability topics of the sensors that were read.
+    availability_topics: BTreeSet<String>,
     /// Base topics of zigbee2mqtt besides the usual one.
     bases: BTreeSet<String>,
     /// When each zigbee2mqtt was seen to start.
@@ -56,10 +60,24 @@ struct ZigbeeDevice {
 }
 
 impl Messages {
-    pub fn new(subscriptions: &[String], picks: Vec<Pick>, channels: Channels) -> Self {
+    pub fn new(subscriptions: &[String], picks: Vec<Pick>, profiles: Profiles, broker: Identity) -> Self {
         let filters = subscriptions.iter().map(|subscription| without_share(subscription).to_owned()).collect();
-        let (announced, bases, started, zigbee) = Default::default();
-        Self { filters, picks, channels, announced, bases, started, zigbee }
+        Self {
+            filters,
+            picks,
+            announced: Announced::new(profiles.clone()),
+            profiles,
+            broker,
+            availability_topics: BTreeSet::new(),
+            bases: BTreeSet::new(),
+            started: BTreeMap::new(),
+            zigbee: BTreeMap::new(),
+        }
+    }
+
+    /// Topics outside the source's filters that say whether its sensors are online.
+    pub fn availability_topics(&self) -> &BTreeSet<String> {
+        &self.availability_topics
     }
 
     /// Whether announced units count. A pick has its own.
@@ -74,66 +92,96 @@ impl Messages {
         if self.reads_units() && self.announced.hear(topic, &message.payload) {
             return;
         }
-        if let Some(own) = NOT_SENSORS.iter().find(|own| topic.starts_with(*own)) {
-            return feed.skip(&format!("{own}#"), "no device publishes there");
+        if topic.starts_with("sensorctl/") {
+            return feed.skip("sensorctl/#", "no device publishes there");
         }
-        let Some(open) = self.filters.iter().find_map(|filter| topics::matched(filter, topic)) else {
-            return feed.skip(topic, "`topics` does not name it");
+        let parsed = if message.payload.len() > MESSAGE_BYTES_MAX {
+            Err(format!("{topic} has a message above {} KiB", MESSAGE_BYTES_MAX >> 10))
+        } else {
+            topics::parse(topic, &message.payload)
         };
-        let text = value::text_of(&message.payload);
-        let origin = match topics::classify(topic, &text, &self.bases) {
-            Topic::Availability { device, is_online } => return self.on_availability(&device, is_online, feed).await,
-            Topic::Bridge { base, is_online } => {
-                return self.on_bridge(base, is_online, message.is_retained, feed).await;
+        let json = parsed.as_ref().unwrap_or(&Value::Null);
+        if self.announced.hear_availability(topic, json) {
+            feed.offline(|channel, _| self.announced.is_offline(channel), "it is offline").await;
+        }
+        if topic.starts_with("homeassistant/") && !self.announced.is_state_topic(topic) && self.reads_units() {
+            return feed.skip("homeassistant/#", "no announcement names it as a state topic");
+        }
+        let Some(open) = self.matched(topic) else {
+            if !self.availability_topics.contains(topic) {
+                feed.skip(topic, "`topics` does not name it");
             }
-            Topic::Ignored(why) if self.picks.is_empty() => return feed.skip(topic, why),
-            Topic::Data(origin) if self.picks.is_empty() || origin.family != Family::Radio => origin,
-            // What is picked from Tasmota's other topics goes offline with the device.
-            Topic::Data(_) | Topic::Ignored(_) => {
-                let below = topic.strip_prefix("tele/").or_else(|| topic.strip_prefix("stat/"));
-                Origin { device: below.unwrap_or(topic).to_owned(), ..Origin::named(topic, Family::Unknown) }
+            return;
+        };
+        let profiles = self.profiles.clone();
+        let envelope =
+            Envelope { transport: Transport::Mqtt, topic, broker: Some(&self.broker), bridges: Some(&self.bases) };
+        let (availability, content) = profiles.classify(&envelope, json);
+        if let Some(availability) = availability {
+            self.on_availability(availability, message, feed).await;
+            if !self.picks.is_empty() && self.picks.iter().all(|pick| !pick.path.is_empty()) {
+                return;
             }
+        }
+        let origin = match content {
+            Content::Nothing => return,
+            Content::Ignored(why, _) if self.picks.is_empty() => return feed.skip(topic, why),
+            Content::Data(origin) | Content::Ignored(_, origin) => origin,
         };
         if message.is_retained {
             return feed.skip(topic, "the broker has kept it from before, and nobody knows how old it is");
         }
-        if message.payload.len() > MESSAGE_BYTES_MAX {
-            return feed.complain(format!("{topic} has a message above {} KiB", MESSAGE_BYTES_MAX >> 10));
-        }
-        let is_picked = !self.picks.is_empty();
-        let mut decoded = match is_picked {
-            true => payload::pick(&self.picks, &open, &origin, topic, &text, now),
-            false => topics::decode(&origin, topic, &text, now),
+        let mut decoded = match parsed {
+            Ok(json) if self.picks.is_empty() => payload::all(&origin, &json, now),
+            Ok(json) => payload::pick(&self.picks, &open, &origin, topic, &json, now),
+            Err(why) => return feed.complain(why),
         };
-        decoded.values.iter_mut().for_each(|value| self.announced.complete_one(&value.channel, &mut value.reading));
+        self.add_announced(&mut decoded);
         if let Err(why) = self.check_cache(&origin, &message.payload, &mut decoded, now) {
             return feed.skip(topic, why);
         }
         if delivery.is_late && !decoded.has_time {
             doubt(&mut decoded, "it has waited at the broker, and has the time of its arrival");
         }
-        let sender = Sender { bridge: origin.bridge.as_deref(), client: delivery.client, is_picked };
-        self.channels.send(decoded, sender, now, feed).await;
+        decoded.client = delivery.client.map(str::to_owned);
+        feed.send_message(decoded, now).await;
     }
 
-    async fn on_availability(&mut self, device: &str, is_online: bool, feed: &Feed) {
-        if let Some(known) = self.zigbee_device(device) {
+    fn matched<'a>(&self, topic: &'a str) -> Option<Vec<&'a str>> {
+        self.filters.iter().find_map(|filter| topics::matched(filter, topic))
+    }
+
+    fn add_announced(&mut self, decoded: &mut Decoded) {
+        for value in &mut decoded.values {
+            self.announced.complete_one(&value.channel, &mut value.reading);
+            self.announced.fail_if_offline(&value.channel, &mut value.reading);
+            for topic in self.announced.availability_topics(&value.channel) {
+                if self.matched(topic).is_none() {
+                    self.availability_topics.insert(topic.clone());
+                }
+            }
+        }
+    }
+
+    async fn on_availability(&mut self, availability: Availability, message: &IncomingMessage, feed: &Feed) {
+        let Availability { name, is_bridge, is_online } = availability;
+        if is_bridge {
+            if !is_online {
+                feed.offline(|_, known| known.bridge.as_ref() == Some(&name), "its bridge is offline").await;
+            } else if !message.is_retained {
+                self.started.insert(name, feed.now());
+            }
+            return;
+        }
+        if let Some(known) = self.zigbee_device(&name) {
             known.is_offline = !is_online;
         }
         if !is_online {
             // A name of zigbee2mqtt may begin with that of another device.
             let is_its =
-                |known: &Known| known.device == device || known.bridge.is_none() && is_within(&known.device, device);
-            feed.send(self.channels.fail(is_its, "it is offline", feed.now())).await;
-        }
-    }
-
-    async fn on_bridge(&mut self, base: String, is_online: bool, is_retained: bool, feed: &Feed) {
-        if !is_online {
-            let is_its = |known: &Known| known.bridge.as_ref() == Some(&base);
-            feed.send(self.channels.fail(is_its, "its bridge is offline", feed.now())).await;
-        } else if !is_retained {
-            self.started.insert(base, feed.now());
+                |known: &Known| known.device == name || known.bridge.is_none() && is_within(&known.device, &name);
+            let gets_value = |known: &Known| known.device == message.topic && !message.is_retained;
+            feed.offline(|_, known| is_its(known) && !known.sleeps && !gets_value(known), "it is offline").await;
         }
     }
 
@@ -143,7 +191,7 @@ impl Messages {
     /// Why the message is such a one. If it only may be, its readings become uncertain.
     fn check_cache(
         &mut self,
-        origin: &Origin,
+        origin: &Origin<'_>,
         payload: &[u8],
         decoded: &mut Decoded,
         now: Wall,

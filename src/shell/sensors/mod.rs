@@ -3,8 +3,6 @@
 //! A source that fails publishes a reading of quality `bad` with the reason on its channels, shows in status,
 //! and tries again; it never stops the node.
 
-mod address;
-mod channels;
 mod exec;
 mod feed;
 mod file;
@@ -20,7 +18,9 @@ pub mod opcua;
 mod replay;
 pub mod scrape;
 mod simulated;
+mod state_file;
 mod stdin;
+mod tracker;
 mod sysfs;
 mod system;
 mod w1;
@@ -43,6 +43,7 @@ use feed::Feed;
 pub use file::positions::Positions;
 use listener::PendingAdmission;
 pub use simulated::Simulated;
+use state_file::{StateFile, with_channels};
 
 /// The running sources of one node.
 pub struct Sources {
@@ -77,8 +78,11 @@ pub(crate) fn start_guarded(
 ) -> Sources {
     let mut sources = Sources { feeds: Vec::new(), tasks: Vec::new() };
     for config in configs {
-        let feed =
-            Arc::new(Feed::new(config.name(), config.kind(), clock, out.clone()).with_defaults(config.defaults()));
+        let feed = Arc::new(
+            Feed::new(config.name(), config.kind(), clock, out.clone())
+                .with_defaults(config.defaults())
+                .with_interval(config.interval()),
+        );
         let span = tracing::info_span!("source", name = config.name());
         sources.tasks.push(task::spawn(
             run(config.clone(), node.clone(), feed.clone(), places.clone(), admission.clone()).instrument(span),
@@ -89,6 +93,7 @@ pub(crate) fn start_guarded(
 }
 
 async fn run(config: SourceConfig, node: NodeId, feed: Arc<Feed>, places: Positions, admission: PendingAdmission) {
+    let file = StateFile::of(&places, config.name(), "channels");
     match config {
         SourceConfig::System(config) => system::run(config, &feed).await,
         SourceConfig::Simulated(config) => simulated::run(config, &node, &feed).await,
@@ -97,10 +102,14 @@ async fn run(config: SourceConfig, node: NodeId, feed: Arc<Feed>, places: Positi
         SourceConfig::Stdin(config) => stdin::run(config, &feed).await,
         SourceConfig::File(config) => file::run(config, &feed, places).await,
         SourceConfig::Replay(config) => replay::run(config, feed).await,
-        SourceConfig::Mqtt(config) => mqtt::run(config, &node, &feed, &places).await,
-        SourceConfig::MqttListener(config) => mqtt_listener::run(config, feed, &places, admission).await,
-        SourceConfig::Weather(config) => weather::run(config, feed, &places, admission).await,
-        SourceConfig::Http(config) => http::run(config, &feed).await,
+        SourceConfig::Mqtt(config) => with_channels(file, &feed, mqtt::run(config, &node, &feed, &places)).await,
+        SourceConfig::MqttListener(config) => {
+            with_channels(file, &feed, mqtt_listener::run(config, feed.clone(), admission)).await
+        }
+        SourceConfig::Weather(config) => {
+            with_channels(file, &feed, weather::run(config, feed.clone(), admission)).await
+        }
+        SourceConfig::Http(config) => with_channels(file, &feed, http::run(config, &feed)).await,
         SourceConfig::W1(config) => w1::run(config, &feed).await,
         SourceConfig::Iio(config) => iio::run(config, &feed).await,
         SourceConfig::Modbus(config) => modbus::run(config, &feed).await,

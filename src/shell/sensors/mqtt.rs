@@ -11,10 +11,11 @@ use tokio::time::{Instant, interval_at, sleep};
 use crate::config::sources::MqttSource;
 use crate::connect::mqtt::{Incoming, Receipt, Subscriber};
 use crate::formats::announced;
-use crate::sensors::channels::{Channels, StateFile};
+use crate::formats::description::Identity;
 use crate::sensors::feed::Feed;
 use crate::sensors::file::positions::Positions;
 use crate::sensors::messages::{Delivery, Messages};
+use crate::sensors::state_file::StateFile;
 use sensorctl_core::id::NodeId;
 use sensorctl_runtime::backoff::Backoff;
 use sensorctl_runtime::entropy;
@@ -26,6 +27,8 @@ const RETRY_MAX: Duration = Duration::from_secs(60);
 const STABLE: Duration = Duration::from_secs(10);
 /// After a longer time without a connection, what the broker has queued is not of now.
 const AWAY_MAX_MS: i64 = 60_000;
+/// After a longer time without a connection, the last values of rare reporters can no longer be relied on.
+const UNREACHABLE_MAX: Duration = Duration::from_secs(300);
 /// The queue has been sent when nothing has come for so long, and at the latest after the second.
 const QUEUE_GAP: Duration = Duration::from_millis(500);
 const QUEUE_MAX: Duration = Duration::from_secs(30);
@@ -46,10 +49,11 @@ pub async fn run(config: MqttSource, node: &NodeId, feed: &Feed, positions: &Pos
     // A session whose name is forgotten would stay at the broker for ever.
     let is_kept = file.write(&session).await;
     let id = format!("sensorctl-{node}-{:016x}", session.number);
-    let channels = Channels::open(StateFile::of(positions, &config.name, "channels"), feed.now());
-    let messages = Messages::new(&config.topics, config.pick.clone(), channels);
+    let identity = Identity::of_server(&broker.host, broker.port).unless_named(&config.broker_name);
+    let messages = Messages::new(&config.topics, config.pick.clone(), config.profiles.loaded.clone(), identity);
     let mut source = Source { topics: &config.topics, feed, messages, asks_for_units: config.pick.is_empty() };
     let mut connected_until = positions.last_read(&[]);
+    let mut lost_at = Instant::now();
     let mut backoff = Backoff::new(RETRY_MIN, RETRY_MAX);
     loop {
         let why = match Subscriber::open(&broker, &id, is_kept).await {
@@ -68,6 +72,7 @@ pub async fn run(config: MqttSource, node: &NodeId, feed: &Feed, positions: &Pos
                 let is_late = link.is_resumed && feed.now().millis_after(connected_until) > AWAY_MAX_MS;
                 source.listen(&mut link, is_late).await;
                 connected_until = feed.now();
+                lost_at = Instant::now();
                 if opened.elapsed() >= STABLE {
                     backoff.reset();
                 }
@@ -76,6 +81,9 @@ pub async fn run(config: MqttSource, node: &NodeId, feed: &Feed, positions: &Pos
             Err(why) => why,
         };
         feed.lose(&format!("the MQTT broker {}:{}: {why}", broker.host, broker.port));
+        if lost_at.elapsed() >= UNREACHABLE_MAX {
+            feed.offline(|_, known| known.is_fed, "its broker cannot be reached").await;
+        }
         sleep(backoff.next_delay()).await;
     }
 }
@@ -94,12 +102,21 @@ impl Source<'_> {
     async fn listen(&mut self, link: &mut Subscriber, mut is_late: bool) {
         // What is announced comes first, so that the first readings have their units.
         let is_extra = |filter: &&str| self.asks_for_units && !self.topics.iter().any(|own| own == filter);
-        let mut unanswered: BTreeSet<&str> = announced::TOPICS.into_iter().filter(is_extra).collect();
+        let mut unanswered: BTreeSet<&str> =
+            announced::TOPICS.into_iter().chain(announced::MORE_TOPICS).filter(is_extra).collect();
         unanswered.iter().for_each(|filter| link.subscribe(filter, false));
         self.topics.iter().for_each(|filter| link.subscribe(filter, true));
         let (opened, mut refused) = (Instant::now(), BTreeSet::<String>::new());
         let mut retries = interval_at(opened + RETRY_MAX, RETRY_MAX);
+        let mut followed = BTreeSet::new();
         loop {
+            if self.asks_for_units && followed.len() < self.messages.availability_topics().len() {
+                self.messages
+                    .availability_topics()
+                    .difference(&followed)
+                    .for_each(|topic| link.subscribe(topic, false));
+                followed.clone_from(self.messages.availability_topics());
+            }
             let batch = tokio::select! {
                 biased;
                 _ = retries.tick() => {
@@ -129,6 +146,10 @@ impl Source<'_> {
                         if !is_granted {
                             self.feed.skip(&filter, "the broker refuses the subscription, so no units come from there");
                         }
+                    }
+                    Incoming::Subscribed { filter, is_granted: false } if followed.contains(&filter) => {
+                        self.feed
+                            .skip(&filter, "the broker refuses the subscription, so its device never goes offline");
                     }
                     Incoming::Subscribed { filter, is_granted } => {
                         _ = if is_granted { refused.remove(&filter) } else { refused.insert(filter) };

@@ -1,8 +1,10 @@
-//! Devices that publish by MQTT 3.1.1 to the gateway itself.
+//! Devices that publish by MQTT 3.1, 3.1.1 or 5 to the gateway itself.
 //!
 //! It is no broker: subscriptions are granted, since devices expect that, and nothing is ever sent to them. Sessions are not kept.
 //!
 //! Invariant: a message is acknowledged only when the node has its readings.
+
+mod codec;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -11,11 +13,11 @@ use std::time::Duration;
 
 use axum::http::HeaderMap;
 use futures_util::{SinkExt as _, StreamExt as _};
+use rumqttc::mqttbytes::QoS;
 use rumqttc::mqttbytes::v4::{
-    Codec, ConnAck, Connect, ConnectAuth, ConnectReturnCode, Packet, PubAck, PubComp, PubRec, Publish, SubAck,
+    ConnAck, Connect, ConnectAuth, ConnectReturnCode, Packet, PubAck, PubComp, PubRec, Publish, SubAck,
     SubscribeReasonCode, UnsubAck,
 };
-use rumqttc::mqttbytes::{Error, QoS};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout};
 use tokio_util::codec::Framed;
@@ -23,11 +25,12 @@ use tokio_util::sync::CancellationToken;
 
 use crate::config::sources::MqttListenerSource;
 use crate::connect::mqtt::IncomingMessage;
-use crate::sensors::channels::{Channels, StateFile};
+use crate::formats::description::Identity;
 use crate::sensors::feed::Feed;
-use crate::sensors::file::positions::Positions;
 use crate::sensors::listener::{self, Admission, Connection, OPENING_TIMEOUT, Peer, PendingAdmission, Stream};
 use crate::sensors::messages::{Delivery, Messages};
+
+use codec::{Codec, CodecError};
 
 /// Largest packet of a client that has not been let in, and of one that has: bridges list all their devices in one.
 const CONNECT_BYTES_MAX: usize = 16 << 10;
@@ -36,12 +39,16 @@ const PACKET_BYTES_MAX: usize = 4 << 20;
 const RECHECK: Duration = Duration::from_secs(1);
 /// How long a client without a keep-alive may be silent.
 const SILENCE_MAX: Duration = Duration::from_secs(24 * 3600);
+/// A bridging broker has sent what it retains when no new topic has come for so long.
+const REPLAY_GAP: Duration = Duration::from_secs(2);
+const REPLAY_TOPICS_MAX: usize = 100_000;
 
-pub async fn run(config: MqttListenerSource, feed: Arc<Feed>, positions: &Positions, admission: PendingAdmission) {
-    let channels = Channels::open(StateFile::of(positions, &config.name, "channels"), feed.now());
-    let messages = Mutex::new(Messages::new(&config.topics, config.pick, channels));
+pub async fn run(config: MqttListenerSource, feed: Arc<Feed>, admission: PendingAdmission) {
+    let broker = Identity::on_this_machine(&config.listen);
+    let messages = Mutex::new(Messages::new(&config.topics, config.pick, config.profiles.loaded, broker));
     let shared = Arc::new(Shared { feed: feed.clone(), messages, clients: Mutex::default(), count: AtomicU64::new(0) });
-    listener::run(&config.listen, admission, &feed, move |connection| serve(shared.clone(), connection)).await;
+    listener::run(&config.listen, config.anyone, admission, &feed, move |connection| serve(shared.clone(), connection))
+        .await;
 }
 
 /// What all connections share.
@@ -71,12 +78,31 @@ struct Client {
     headers: HeaderMap,
     /// Messages of QoS 2 that were read and not released yet.
     received: BTreeSet<u16>,
+    replay: Option<Replay>,
+}
+
+/// The retained messages that a bridging broker sends when it connects, one for each topic. New ones have the same flag.
+struct Replay {
+    last: Instant,
+    topics: BTreeSet<u64>,
+}
+
+impl Replay {
+    fn includes(&mut self, message: &Publish) -> bool {
+        let goes_on = self.last.elapsed() < REPLAY_GAP && self.topics.len() < REPLAY_TOPICS_MAX;
+        let is_old = message.retain && goes_on && self.topics.insert(xxhash_rust::xxh3::xxh3_64(&message.topic));
+        if is_old {
+            self.last = Instant::now();
+        }
+        is_old
+    }
 }
 
 async fn serve(shared: Arc<Shared>, connection: Connection) {
     let Connection { stream, peer, admission } = connection;
-    let link = Framed::new(stream, Codec { max_incoming_size: CONNECT_BYTES_MAX, max_outgoing_size: PACKET_BYTES_MAX });
-    let mut client = Client { link, peer, admission, headers: HeaderMap::new(), received: BTreeSet::new() };
+    let link = Framed::new(stream, Codec::new(CONNECT_BYTES_MAX));
+    let mut client =
+        Client { link, peer, admission, headers: HeaderMap::new(), received: BTreeSet::new(), replay: None };
     let connect = match client.accept().await {
         Ok(connect) => connect,
         // Anybody can connect, so a stranger does not make the source fail.
@@ -95,15 +121,19 @@ async fn serve(shared: Arc<Shared>, connection: Connection) {
         shared.feed.complain(format!("the client {name}: {why}"));
     }
     // The will of a device that is back already would call it offline.
-    if let Some(will) = connect.last_will.filter(|_| !matches!(end, End::Left) && !replaced.is_cancelled()) {
-        shared.take(will.topic, &will.message, &name).await;
+    if let Some(will) = connect.last_will
+        && !matches!(end, End::Left)
+        && !replaced.is_cancelled()
+    {
+        // Whatever a will says, its client wants to be missed.
+        shared.feed.offline(|_, known| known.client.as_ref() == Some(&name) && !known.sleeps, "it is offline").await;
+        shared.take(will.topic, &will.message, false, &name).await;
     }
 }
 
 impl Shared {
-    async fn take(&self, topic: String, payload: &[u8], client: &str) {
-        // A device asks to retain what it measures now.
-        let message = IncomingMessage { topic, payload: payload.to_vec(), is_retained: false };
+    async fn take(&self, topic: String, payload: &[u8], is_retained: bool, client: &str) {
+        let message = IncomingMessage { topic, payload: payload.to_vec(), is_retained };
         self.messages.lock().await.take(&message, Delivery { is_late: false, client: Some(client) }, &self.feed).await;
     }
 }
@@ -113,11 +143,11 @@ impl Client {
     async fn accept(&mut self) -> Result<Connect, End> {
         let connect = match timeout(OPENING_TIMEOUT, self.link.next()).await {
             Ok(Some(Ok(Packet::Connect(connect)))) => connect,
-            Ok(Some(Err(Error::InvalidProtocol | Error::InvalidProtocolLevel(_)))) => {
+            Ok(Some(Err(error @ CodecError::Version))) => {
                 self.answer(ConnectReturnCode::RefusedProtocolVersion).await?;
-                return Err(End::Refused("it speaks another version of MQTT; set it to 3.1.1".to_owned()));
+                return Err(End::Refused(error.to_string()));
             }
-            Ok(Some(_)) => return Err(End::Refused("it does not speak MQTT 3.1.1".to_owned())),
+            Ok(Some(_)) => return Err(End::Refused("it does not speak MQTT".to_owned())),
             Ok(None) | Err(_) => return Err(End::Lost),
         };
         if let ConnectAuth::UsernamePassword { password, .. } = &connect.auth {
@@ -128,7 +158,12 @@ impl Client {
             return Err(End::Refused(why));
         }
         self.answer(ConnectReturnCode::Success).await?;
-        self.link.codec_mut().max_incoming_size = PACKET_BYTES_MAX;
+        self.link.codec_mut().packet_bytes_max = PACKET_BYTES_MAX;
+        let has_bridge_will =
+            connect.last_will.as_ref().is_some_and(|will| will.topic.starts_with("$SYS/broker/connection/"));
+        if self.link.codec().is_bridge || has_bridge_will {
+            self.replay = Some(Replay { last: Instant::now(), topics: BTreeSet::new() });
+        }
         Ok(connect)
     }
 
@@ -151,8 +186,8 @@ impl Client {
             }
             let packet = match next {
                 Ok(Some(Ok(packet))) => packet,
-                Ok(None | Some(Err(Error::Io(_)))) => return End::Lost,
-                Ok(Some(Err(error))) => return End::Refused(format!("a packet cannot be read: {error}")),
+                Ok(None | Some(Err(CodecError::Lost))) => return End::Lost,
+                Ok(Some(Err(error))) => return End::Refused(error.to_string()),
                 // What an earlier connection has sent is read to its end first.
                 Err(_) if replaced.is_cancelled() => return End::Left,
                 Err(_) if heard.elapsed() > silence_max => return End::Lost,
@@ -186,7 +221,9 @@ impl Client {
 
     async fn on_publish(&mut self, message: Publish, shared: &Shared, name: &str) -> Result<(), End> {
         if message.qos != QoS::ExactlyOnce || self.received.insert(message.pkid) {
-            shared.take(String::from_utf8_lossy(&message.topic).into_owned(), &message.payload, name).await;
+            // A device asks to retain what it measures now.
+            let is_old = self.replay.as_mut().is_some_and(|replay| replay.includes(&message));
+            shared.take(String::from_utf8_lossy(&message.topic).into_owned(), &message.payload, is_old, name).await;
         }
         let answer = match message.qos {
             QoS::AtMostOnce => return Ok(()),

@@ -8,12 +8,12 @@ use tokio::time::MissedTickBehavior;
 
 use crate::config::sources::scrape::ScrapeSource;
 use crate::connect::device_page::Page;
+use crate::formats::description::Identity;
 use crate::formats::exposition::Sample;
-use crate::formats::names::{NAME_BYTES_MAX, beside, channel_of, sensor_id, short};
+use crate::formats::names::{NAME_BYTES_MAX, beside, channel_of, short};
 use crate::formats::{Readings, columns, exposition, value};
-use crate::sensors::address;
-use crate::sensors::channels::CHANNELS_MAX;
 use crate::sensors::feed::Feed;
+use crate::sensors::tracker::CHANNELS_MAX;
 use sensorctl_core::id::Channel;
 use sensorctl_core::reading::{Quality, Reading};
 use sensorctl_core::time::Wall;
@@ -39,7 +39,7 @@ pub async fn run(config: ScrapeSource, feed: &Feed) {
             }
             Err(why) => {
                 feed.lose(&why);
-                feed.silence(taken.channels.iter().cloned(), &why).await;
+                feed.all_offline(Readings::new(), &why).await;
             }
         }
     }
@@ -50,7 +50,7 @@ struct Selection {
     metrics: Vec<Pattern>,
     prefix: String,
     /// What all gateways know the exporter by.
-    address: String,
+    address: Identity,
     /// The channel and the unit of each series.
     series: BTreeMap<String, (Channel, Option<String>)>,
     channels: BTreeSet<Channel>,
@@ -60,7 +60,7 @@ impl Selection {
     fn new(config: &ScrapeSource) -> Self {
         // The configuration was checked: each one can be read.
         let metrics = config.metrics.iter().filter_map(|text| Pattern::new(text).ok()).collect();
-        let (prefix, address) = (config.prefix.clone(), address::of_url(&config.url));
+        let (prefix, address) = (config.prefix.clone(), Identity::of_url(&config.url));
         Self { metrics, prefix, address, series: BTreeMap::new(), channels: BTreeSet::new() }
     }
 
@@ -83,7 +83,7 @@ impl Selection {
         self.name(&samples);
         let reading = |(series, sample): (&String, &Sample)| {
             let (channel, unit) = self.series.get(series)?.clone();
-            let device = Some(sensor_id(&format!("{} {series}", self.address)));
+            let device = Some(self.address.item(series).id());
             Some((channel, Reading { unit, device, ..reading(sample, now) }))
         };
         let readings: Readings = samples.iter().filter_map(reading).collect();

@@ -10,10 +10,11 @@ use tokio::time::MissedTickBehavior;
 
 use crate::config::sources::W1Source;
 use crate::formats::Readings;
-use crate::formats::names::{channel_of, sensor_id};
-use crate::sensors::feed::{Feed, bad};
+use crate::formats::description::{Description, Identity};
+use crate::formats::names::channel_of;
+use crate::formats::profile::{Profiles, Transport};
+use crate::sensors::feed::Feed;
 use crate::sensors::sysfs::{self, Reader, file_name};
-use sensorctl_core::reading::Reading;
 
 /// The family codes with which the serial numbers of thermometers begin.
 const THERMOMETERS: [&str; 5] = ["10-", "22-", "28-", "3b-", "42-"];
@@ -33,13 +34,18 @@ pub async fn run(config: W1Source, feed: &Feed) {
         let within = TIMEOUT_EACH * thermometers.len() as u32;
         let (values, silent) = reader.read(thermometers, within).await;
         let reading = |(serial, value): (String, Result<f64, String>)| {
-            let reading = value.map_or_else(|why| bad(&why, feed.now()), |value| Reading::new(value, feed.now()));
-            let (unit, device) = (Some("°C".to_owned()), Some(sensor_id(&format!("w1/{serial}"))));
-            (channel_of(["w1", &serial, "temperature"]), Reading { unit, device, ..reading })
+            let reading = describe(&config.profiles.loaded, &serial).reading(value, feed.now());
+            (channel_of(["w1", &serial, "temperature"]), reading)
         };
         let readings: Readings = values.into_iter().map(reading).collect();
         sysfs::send(feed, (readings, silent), "w1", config.none()).await;
     }
+}
+
+/// The thermometer with this serial number.
+pub fn describe<'a>(profiles: &'a Profiles, serial: &str) -> Description<'a> {
+    let identity = Some(Identity::worldwide("w1").below(serial));
+    Description { identity, ..profiles.describe(Transport::W1, [serial, "temperature"], None) }
 }
 
 /// Whether this is the serial number of a thermometer: its family, and twelve digits.
@@ -49,13 +55,20 @@ pub fn is_thermometer(name: &str) -> bool {
 }
 
 fn read(device: &Path) -> Result<f64, String> {
-    celsius(&std::fs::read_to_string(device.join("w1_slave")).map_err(|error| error.to_string())?)
+    millidegrees(
+        &file_name(device),
+        &std::fs::read_to_string(device.join("w1_slave")).map_err(|error| error.to_string())?,
+    )
 }
 
-fn celsius(text: &str) -> Result<f64, String> {
+fn millidegrees(serial: &str, text: &str) -> Result<f64, String> {
     let wrong = |what: &str| Err(format!("{what}; check its wiring and its power"));
     let (first, second) = text.split_once('\n').unwrap_or_default();
     let bytes: Vec<&str> = first.split(' ').take(9).collect();
+    // A MAX31850 has a fault bit in its first byte, and the kind of the fault in its third.
+    let bits = |index: usize| bytes.get(index).and_then(|byte| u8::from_str_radix(byte, 16).ok()).unwrap_or(0);
+    // The DS1825 has the same family code, and not the top bit of the fifth byte.
+    let has_fault = serial.starts_with("3b-") && bits(4) & 0x80 != 0 && (bits(0) & 1 != 0 || bits(2) & 7 != 0);
     match second.split_once("t=").and_then(|(_, number)| number.trim().parse::<i32>().ok()) {
         None => wrong("the sensor does not answer"),
         Some(_) if !first.trim_end().ends_with("YES") => wrong("the checksum of its answer is wrong"),
@@ -63,8 +76,8 @@ fn celsius(text: &str) -> Result<f64, String> {
         Some(_) if bytes.iter().all(|byte| *byte == "00") => wrong("the sensor answers with zeros"),
         // A measured 85 °C has 0x10 there.
         Some(85_000) if bytes.get(6) == Some(&"0c") => wrong("the sensor has its power-on value, 85 °C"),
-        Some(127_937) => wrong("the sensor has too little power to measure"),
-        Some(millidegrees) => Ok(f64::from(millidegrees) / 1000.0),
+        Some(_) if has_fault => wrong("the thermocouple is open or shorted"),
+        Some(millidegrees) => Ok(f64::from(millidegrees)),
     }
 }
 
@@ -74,16 +87,17 @@ mod tests {
 
     #[test]
     fn values_that_a_sensor_has_not_measured_are_errors() {
-        let read =
-            |bytes: &str, check: &str, value: i32| celsius(&format!("{bytes} : crc=00 {check}\n{bytes} t={value}\n"));
-        assert_eq!(read("5e ff 4b 46 7f ff 02 10 b6", "YES", -10_125), Ok(-10.125));
-        assert_eq!(read("50 05 4b 46 7f ff 10 10 bd", "YES", 85_000), Ok(85.0));
+        let read = |bytes: &str, check: &str, value: i32| {
+            millidegrees("3b-1", &format!("{bytes} : crc=00 {check}\n{bytes} t={value}\n"))
+        };
+        assert_eq!(read("5e ff 4b 46 7f ff 02 10 b6", "YES", -10_125), Ok(-10_125.0));
+        assert_eq!(read("50 05 4b 46 7f ff 10 10 bd", "YES", 85_000), Ok(85_000.0));
         for (wrong, part) in [
             (read("50 05 4b 46 7f ff 0c 10 1c", "YES", 85_000), "power-on"),
             (read("72 01 4b 46 7f ff 0e 10 57", "NO", 23_125), "checksum"),
             (read("00 00 00 00 00 00 00 00 00", "YES", 0), "zeros"),
-            (read("ff 07 4b 46 7f ff 01 10 2f", "YES", 127_937), "too little"),
-            (celsius(""), "does not answer"),
+            (read("91 01 12 19 f0 ff ff ff 2f", "YES", 25_000), "thermocouple"),
+            (millidegrees("", ""), "does not answer"),
         ] {
             assert!(wrong.as_ref().is_err_and(|why| why.contains(part)), "{wrong:?}");
         }

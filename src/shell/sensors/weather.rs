@@ -1,4 +1,4 @@
-//! Weather stations that upload to a "customized" server, in Ecowitt's protocol or in Weather Underground's. Any path is taken.
+//! Weather stations that upload to a "customized" server, in a protocol that a profile knows. Any path is taken.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -11,33 +11,33 @@ use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
-use reqwest::Url;
-use tokio::sync::Mutex;
+use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, BufReader};
 use tokio::time::timeout;
 
 use crate::config::sources::WeatherSource;
+use crate::formats::profile::Profiles;
 use crate::formats::weather;
-use crate::sensors::channels::{Channels, Sender, StateFile};
 use crate::sensors::feed::Feed;
-use crate::sensors::file::positions::Positions;
-use crate::sensors::listener::{self, Admission, Connection, Peer, PendingAdmission};
+use crate::sensors::listener::{self, Admission, Connection, Peer, PendingAdmission, Stream};
 
 /// Longest head of an upload, and longest body, in bytes.
 const UPLOAD_BYTES_MAX: usize = 16 << 10;
 /// How long an upload may take.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-pub async fn run(config: WeatherSource, feed: Arc<Feed>, positions: &Positions, admission: PendingAdmission) {
-    let channels = Mutex::new(Channels::open(StateFile::of(positions, &config.name, "channels"), feed.now()));
+pub async fn run(config: WeatherSource, feed: Arc<Feed>, admission: PendingAdmission) {
     let prefix = if config.prefix.is_empty() { config.name } else { config.prefix };
-    let stations = Arc::new(Stations { prefix, feed: feed.clone(), channels });
-    listener::run(&config.listen, admission, &feed, move |connection| serve(stations.clone(), connection)).await;
+    let stations = Arc::new(Stations { prefix, feed: feed.clone(), profiles: config.profiles.loaded });
+    listener::run(&config.listen, config.anyone, admission, &feed, move |connection| {
+        serve(stations.clone(), connection)
+    })
+    .await;
 }
 
 struct Stations {
     prefix: String,
     feed: Arc<Feed>,
-    channels: Mutex<Channels>,
+    profiles: Profiles,
 }
 
 /// Answers one upload.
@@ -56,6 +56,9 @@ async fn serve(stations: Arc<Stations>, connection: Connection) {
         *answer.status_mut() = status;
         Ok::<_, Infallible>(answer)
     });
+    let Ok(Ok(stream)) = timeout(TIMEOUT, with_valid_path(stream)).await else {
+        return stations.feed.skip(&client, "it has sent no request");
+    };
     let mut http = http1::Builder::new();
     // Stations close their side as soon as they have sent.
     http.keep_alive(false).half_close(true).max_buf_size(UPLOAD_BYTES_MAX);
@@ -86,25 +89,30 @@ impl Stations {
             to_bytes(Body::new(body), UPLOAD_BYTES_MAX).await.map_err(|_| (StatusCode::BAD_REQUEST, too_long))?;
         // Stations append their fields to the path that they were given, even if that does not end in `?`.
         let path = head.uri.path();
-        let appended = ["PASSKEY=", "ID="].iter().find_map(|first| path.get(path.find(first)?..));
+        let appended = ["PASSKEY=", "ID=", "wsid=", "id="].iter().find_map(|first| path.get(path.find(first)?..));
         let in_address = head.uri.query().or(appended).unwrap_or_default();
-        let fields = fields(&format!("{in_address}&{}", String::from_utf8_lossy(&body).trim()));
-        if let Some((_, password)) = fields.iter().find(|(key, _)| key == "PASSWORD") {
+        let fields = weather::fields(&format!("{in_address}&{}", String::from_utf8_lossy(&body).trim()));
+        if let Some((_, password)) = fields.iter().find(|(key, _)| key == "PASSWORD" || key == "wspw") {
             listener::add_password(&mut head.headers, password.as_bytes());
         }
         admission.check(peer, &head.headers).await.map_err(|why| (StatusCode::UNAUTHORIZED, why))?;
-        let mut channels = self.channels.lock().await;
         let now = self.feed.now();
-        let decoded = weather::read(&self.prefix, &fields, now).map_err(|why| (StatusCode::BAD_REQUEST, why))?;
-        channels.send(decoded, Sender::default(), now, &self.feed).await;
+        let decoded =
+            weather::read(&self.profiles, &self.prefix, &fields, now).map_err(|why| (StatusCode::BAD_REQUEST, why))?;
+        self.feed.send_message(decoded, now).await;
         let stops = || (StatusCode::SERVICE_UNAVAILABLE, "the gateway stops".to_owned());
         self.feed.confirm().await.then_some(()).ok_or_else(stops)
     }
 }
 
-/// The fields of a form.
-fn fields(form: &str) -> Vec<(String, String)> {
-    let mut url = Url::parse("http://form/").expect("it is an address");
-    url.set_query(Some(form));
-    url.query_pairs().into_owned().collect()
+/// Stations send the path as it was typed: without its first slash, with spaces, or not at all.
+async fn with_valid_path(stream: Box<dyn Stream>) -> std::io::Result<impl Stream> {
+    let (input, output) = tokio::io::split(stream);
+    let mut input = BufReader::new(input);
+    let mut line = Vec::new();
+    (&mut input).take(UPLOAD_BYTES_MAX as u64).read_until(b'\n', &mut line).await?;
+    if let [method, path @ .., version] = &String::from_utf8_lossy(&line).split_whitespace().collect::<Vec<_>>()[..] {
+        line = format!("{method} /{} {version}\r\n", path.join("%20").trim_start_matches('/')).into_bytes();
+    }
+    Ok(tokio::io::join(std::io::Cursor::new(line).chain(input), output))
 }

@@ -3,6 +3,7 @@
 pub mod by_key;
 pub mod ca_file;
 pub mod certificate;
+pub(crate) mod pinned;
 
 use rustls::crypto::{CryptoProvider, ring};
 use std::sync::Arc;

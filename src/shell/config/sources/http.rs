@@ -4,7 +4,7 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Finding, ReadingDefaults, Source, interval, picked_channels, picks, prefix, timeout};
+use super::{Finding, ProfileFiles, ReadingDefaults, Source, interval, picked_channels, picks, prefix, timeout};
 use crate::config::mqtt::Broker;
 use crate::config::{Span, paths};
 use crate::formats::topics::Pick;
@@ -18,7 +18,7 @@ pub struct HttpSource {
     pub name: String,
     /// Where the device answers.
     pub url: String,
-    /// The authority that has signed its certificate.
+    /// Its certificate, or the authority that has signed that.
     pub ca_file: String,
     /// With which the gateway logs in there.
     pub user: String,
@@ -42,6 +42,9 @@ pub struct HttpSource {
     /// Standard uncertainty of readings that state none, in their unit.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub sigma: Option<f64>,
+    /// Files with device profiles, which go before the built-in ones.
+    #[serde(skip_serializing_if = "ProfileFiles::is_empty")]
+    pub profiles: ProfileFiles,
 }
 
 impl Default for HttpSource {
@@ -62,6 +65,7 @@ impl Default for HttpSource {
             timeout,
             unit,
             sigma,
+            profiles: ProfileFiles::default(),
         }
     }
 }

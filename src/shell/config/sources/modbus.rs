@@ -7,7 +7,9 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::config::Span;
-use crate::config::sources::{Finding, ReadingDefaults, Setting, Source, channel, interval, prefix, timeout};
+use crate::config::sources::{
+    Finding, ProfileFiles, ReadingDefaults, Setting, Source, channel, interval, prefix, timeout,
+};
 use crate::formats::registers::{Order, Table, Type};
 use sensorctl_core::reading::UNIT_BYTES_MAX;
 
@@ -54,6 +56,9 @@ pub struct ModbusSource {
     /// Standard uncertainty of readings that state none, in their unit.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub sigma: Option<f64>,
+    /// Files with device profiles, which go before the built-in ones.
+    #[serde(skip_serializing_if = "ProfileFiles::is_empty")]
+    pub profiles: ProfileFiles,
 }
 
 impl Default for ModbusSource {
@@ -76,6 +81,7 @@ impl Default for ModbusSource {
             interval: Span::secs(10),
             read: Vec::new(),
             sigma: None,
+            profiles: ProfileFiles::default(),
         }
     }
 }

@@ -4,7 +4,8 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Finding, ReadingDefaults, Source, listen, picked_channels, picks};
+use super::{Finding, ProfileFiles, ReadingDefaults, Source, interval, listen, picked_channels, picks};
+use crate::config::Span;
 use crate::config::mqtt::{Broker, BrokerSettings};
 use crate::formats::topics::Pick;
 
@@ -34,6 +35,15 @@ pub struct MqttSource {
     /// Standard uncertainty of readings that state none, in their unit.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub sigma: Option<f64>,
+    /// Files with device profiles, which go before the built-in ones.
+    #[serde(skip_serializing_if = "ProfileFiles::is_empty")]
+    pub profiles: ProfileFiles,
+    /// The longest time between two reports of its devices; as their profiles say if absent.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub interval: Option<Span>,
+    /// What all gateways know the broker by; its address if empty.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub broker_name: String,
 }
 
 impl Default for MqttSource {
@@ -49,6 +59,9 @@ impl Default for MqttSource {
             broker: None,
             unit: None,
             sigma: None,
+            interval: None,
+            broker_name: String::new(),
+            profiles: ProfileFiles::default(),
         }
     }
 }
@@ -67,7 +80,7 @@ impl Source for MqttSource {
     }
 
     fn findings(&self) -> Vec<Finding> {
-        vec![topics(&self.topics), picks(&self.pick)]
+        vec![topics(&self.topics), picks(&self.pick), self.interval.and_then(interval)]
     }
 
     fn meet(&mut self, usual: Option<&Broker>, folder: &Path, add: &mut dyn FnMut(&'static str, String)) {
@@ -102,12 +115,31 @@ pub struct MqttListenerSource {
     /// Standard uncertainty of readings that state none, in their unit.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub sigma: Option<f64>,
+    /// Files with device profiles, which go before the built-in ones.
+    #[serde(skip_serializing_if = "ProfileFiles::is_empty")]
+    pub profiles: ProfileFiles,
+    /// The longest time between two reports of its devices; as their profiles say if absent.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub interval: Option<Span>,
+    /// Whether devices may write here without a token, even in a closed cluster.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub anyone: bool,
 }
 
 impl Default for MqttListenerSource {
     fn default() -> Self {
         let (name, listen) = ("mqtt-listener".into(), "127.0.0.1:1883".into());
-        Self { name, listen, topics: vec!["#".into()], pick: Vec::new(), unit: None, sigma: None }
+        Self {
+            name,
+            listen,
+            topics: vec!["#".into()],
+            pick: Vec::new(),
+            unit: None,
+            sigma: None,
+            interval: None,
+            anyone: false,
+            profiles: ProfileFiles::default(),
+        }
     }
 }
 
@@ -125,7 +157,7 @@ impl Source for MqttListenerSource {
     }
 
     fn findings(&self) -> Vec<Finding> {
-        vec![listen(&self.listen), topics(&self.topics), picks(&self.pick)]
+        vec![listen(&self.listen), topics(&self.topics), picks(&self.pick), self.interval.and_then(interval)]
     }
 
     fn channels(&self) -> Vec<(String, String)> {

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Finding, ReadingDefaults, Setting, Source, interval};
+use super::{Finding, ProfileFiles, ReadingDefaults, Setting, Source, interval};
 use crate::config::duration::Span;
 
 /// Makes the settings of a bus, which lists its devices in `$folder` once `$advice` is followed.
@@ -26,6 +26,9 @@ macro_rules! bus {
             /// Standard uncertainty of readings that state none, in their unit.
             #[serde(skip_serializing_if = "Option::is_none")]
             pub sigma: Option<f64>,
+            /// Files with device profiles, which go before the built-in ones.
+            #[serde(skip_serializing_if = "ProfileFiles::is_empty")]
+            pub profiles: ProfileFiles,
         }
 
         impl $settings {
@@ -42,7 +45,14 @@ macro_rules! bus {
 
         impl Default for $settings {
             fn default() -> Self {
-                Self { name: $name.into(), root: "/sys".into(), interval: Span::secs(10), unit: None, sigma: None }
+                Self {
+                    name: $name.into(),
+                    root: "/sys".into(),
+                    interval: Span::secs(10),
+                    unit: None,
+                    sigma: None,
+                    profiles: ProfileFiles::default(),
+                }
             }
         }
 

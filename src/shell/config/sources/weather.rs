@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Finding, ReadingDefaults, Source, listen, prefix};
+use super::{Finding, ProfileFiles, ReadingDefaults, Source, listen, prefix};
 
 /// A port for their uploads.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -20,11 +20,25 @@ pub struct WeatherSource {
     /// Standard uncertainty of readings that state none, in their unit.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub sigma: Option<f64>,
+    /// Files with device profiles, which go before the built-in ones.
+    #[serde(skip_serializing_if = "ProfileFiles::is_empty")]
+    pub profiles: ProfileFiles,
+    /// Whether devices may write here without a token, even in a closed cluster.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub anyone: bool,
 }
 
 impl Default for WeatherSource {
     fn default() -> Self {
-        Self { name: "weather".into(), listen: "127.0.0.1:7580".into(), prefix: String::new(), unit: None, sigma: None }
+        Self {
+            name: "weather".into(),
+            listen: "127.0.0.1:7580".into(),
+            prefix: String::new(),
+            unit: None,
+            sigma: None,
+            anyone: false,
+            profiles: ProfileFiles::default(),
+        }
     }
 }
 

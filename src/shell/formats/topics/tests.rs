@@ -80,8 +80,12 @@ fn filters_leave_parts_of_topics_open() {
 }
 
 fn decoded(topic: &str, payload: &str) -> Decoded {
-    let Topic::Data(origin) = classify(topic, payload, &BTreeSet::new()) else { panic!("{topic} has no data") };
-    decode(&origin, topic, payload, NOW)
+    let profiles = Profiles::default();
+    let message = payload::parse(payload).unwrap();
+    let (_, Content::Data(origin)) = profiles.classify(&Envelope::new(Transport::Mqtt, topic), &message) else {
+        panic!("{topic} has no data")
+    };
+    payload::all(&origin, &message, NOW)
 }
 
 const NOW: Wall = Wall::from_millis(1_800_000_000_000);

@@ -4,7 +4,7 @@ use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
 
-use crate::api::fleet::{Reloaded, RunningConfig};
+use crate::api::fleet::{ConfigFile, Reloaded, RunningConfig};
 use crate::http::error::Failure;
 use crate::http::state::Api;
 use crate::reload::ReloadError;
@@ -12,7 +12,9 @@ use sensorctl_runtime::runner::AskError;
 use sensorctl_runtime::task;
 
 pub(super) async fn show(State(api): State<Api>) -> Result<Json<RunningConfig>, Failure> {
-    Ok(Json(RunningConfig { toml: api.tasks().ok_or(ReloadError::NoFile)?.settings() }))
+    let tasks = api.tasks().ok_or(ReloadError::NoFile)?;
+    let file = tasks.origin().and_then(|origin| ConfigFile::here(&origin.path));
+    Ok(Json(RunningConfig { toml: tasks.settings(), file }))
 }
 
 pub(super) async fn reload(State(api): State<Api>) -> Result<Json<Reloaded>, Failure> {

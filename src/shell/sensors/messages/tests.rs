@@ -18,7 +18,7 @@ struct Reader {
 impl Reader {
     fn new() -> Self {
         let (out, sensed) = mpsc::channel(16);
-        let messages = Messages::new(&["#".to_owned()], Vec::new(), Channels::default());
+        let messages = Messages::new(&["#".to_owned()], Vec::new(), Profiles::default(), Identity::worldwide("broker"));
         let feed = Feed::new("mqtt", "mqtt", Clock::default(), out);
         Self { messages, feed, sensed, delivery: Delivery::default(), is_retained: false }
     }
@@ -26,7 +26,7 @@ impl Reader {
     async fn readings(&mut self, topic: &str, payload: &str) -> Readings {
         let message = IncomingMessage { topic: topic.into(), payload: payload.into(), is_retained: self.is_retained };
         self.messages.take(&message, self.delivery, &self.feed).await;
-        self.sensed.try_recv().map(|sensed| sensed.readings).unwrap_or_default()
+        std::iter::from_fn(|| self.sensed.try_recv().ok()).flat_map(|sensed| sensed.readings).collect()
     }
 
     /// Checks what comes of each message in turn.
@@ -143,14 +143,12 @@ async fn devices_on_one_topic_or_with_one_name_stay_apart() {
 #[tokio::test]
 async fn values_that_state_the_same_time_do_not_replace_each_other() {
     let Reader { feed, mut sensed, .. } = Reader::new();
-    let (mut channels, second) = (Channels::default(), 1_800_000_000);
+    let second = 1_800_000_000;
     // The value, when it arrives, and the time that it gets, in milliseconds after the stated one.
     for (value, arrival, expected) in [(1, 100, 0), (1, 200, 0), (2, 300, 1), (3, 60_000, 60_000)] {
         let now = Wall::from_millis(second * 1000 + arrival);
         let message = serde_json::json!({"a": value, "ts": second});
-        channels
-            .send(payload::all(&Origin::named("m", Family::Unknown), &message, now), Sender::default(), now, &feed)
-            .await;
+        feed.send_message(payload::all(&Origin::named("m"), &message, now), now).await;
         assert_eq!(sensed.recv().await.unwrap().readings[0].1.time.as_millis(), second * 1000 + expected);
     }
 }
@@ -168,11 +166,94 @@ async fn messages_that_come_at_once_get_times_of_their_own() {
 #[tokio::test]
 async fn a_full_source_says_so_until_a_channel_has_been_silent_for_an_hour() {
     let Reader { feed, sensed: _sensed, .. } = Reader::new();
-    let mut channels = Channels::default();
     for (name, count, minute, is_ok) in [("cars", CHANNELS_MAX, 1, true), ("own", 1, 2, false), ("own", 1, 62, true)] {
         let now = Wall::from_millis(minute * 60_000);
-        let decoded = payload::all(&Origin::named(name, Family::Unknown), &vec![1; count].into(), now);
-        channels.send(decoded, Sender::default(), now, &feed).await;
+        let decoded = payload::all(&Origin::named(name), &vec![1; count].into(), now);
+        feed.send_message(decoded, now).await;
         assert_eq!((feed.status().ok, feed.status().channels.len()), (is_ok, CHANNELS_MAX), "minute {minute}");
     }
+}
+
+#[tokio::test]
+async fn a_name_holds_at_its_broker_and_a_bluetooth_address_everywhere() {
+    let mut here = Reader::new();
+    let mut there = Reader::new();
+    there.messages.broker = Identity::worldwide("another");
+    there.delivery.client = Some("receiver");
+    for (topic, is_same) in [("zigbee2mqtt/fridge", false), ("hall/BTtoMQTT/A4C1", true)] {
+        let one = here.readings(topic, r#"{"t":4}"#).await.remove(0).1;
+        let other = there.readings(topic, r#"{"t":4}"#).await.remove(0).1;
+        assert_eq!(one.device == other.device, is_same, "{topic}");
+        assert_eq!(one.interval_s, (!is_same).then_some(3600));
+    }
+}
+
+#[tokio::test]
+async fn the_last_probe_and_a_dead_plug_are_missed_and_a_sleeping_sensor_is_not() {
+    let steps = [
+        ("tele/h/SENSOR", r#"{"DS":{"Id":"A","T":5},"E":{"P":1}}"#, "h/ds-a/t 5, h/e/p 1"),
+        ("tele/h/SENSOR", r#"{"E":{"P":2}}"#, "h/e/p 2, h/ds-a/t bad"),
+        ("plug/status/switch:0", r#"{"apower":1200}"#, "plug/status/switch_0/apower 1200W"),
+        ("plug/online", "false", "plug/status/switch_0/apower bad, plug/online 0"),
+        ("shellyhtg3-1/status/humidity:0", r#"{"rh":40}"#, "shellyhtg3-1/status/humidity_0/rh 40%"),
+        ("shellyhtg3-1/online", "false", "shellyhtg3-1/online 0"),
+    ];
+    Reader::new().expect(&steps).await;
+}
+
+#[tokio::test]
+async fn a_list_of_another_length_gives_no_values_under_old_names_even_after_a_restart() {
+    let mut before = Reader::new();
+    before.expect(&[("m", "[1,2]", "m/0 1, m/1 2")]).await;
+    let stored = before.feed.tracker().take_changed().unwrap();
+    let mut reader = Reader::new();
+    reader.feed.tracker().restore(serde_json::from_slice(&stored).unwrap(), reader.feed.now());
+    let moved = crate::formats::names::beside(&"m/0".parse().unwrap(), "m/0[1]");
+    reader
+        .expect(&[
+            ("m", "[2]", &format!("{moved} 2, m/0 bad, m/1 bad")),
+            ("m", "[1,2]", &format!("m/0 1, m/1 2, {moved} bad")),
+        ])
+        .await;
+}
+
+#[tokio::test]
+async fn a_pick_by_a_field_follows_its_entry_and_one_by_position_fails() {
+    let mut reader = Reader::new();
+    let pick = |(path, channel): (&str, &str)| Pick { path: path.into(), channel: channel.into(), unit: String::new() };
+    reader.messages.picks = [("k=b.v", "b"), ("0.v", "first"), ("1.v", "second")].map(pick).into();
+    let steps = [
+        ("m", r#"[{"k":"a","v":1},{"k":"b","v":2}]"#, "b 2, first 1, second 2"),
+        ("m", r#"[{"k":"b","v":3}]"#, "b 3, first bad, second bad"),
+    ];
+    reader.expect(&steps).await;
+}
+
+#[tokio::test]
+async fn a_channel_of_a_released_version_stays_with_the_first_device_on_its_topic() {
+    let stored = r#"{"m/t":{"device":"m","bridge":null,"named":"m/t","sensor":"m/t","vote":"m/t","unit":null,"is_listed":false}}"#;
+    let mut reader = Reader::new();
+    reader.feed.tracker().restore(serde_json::from_str(stored).unwrap(), reader.feed.now());
+    reader.expect(&[("m", r#"{"id":"fridge","t":4}"#, "m/t 4")]).await;
+    assert_ne!(reader.readings("m", r#"{"id":"oven","t":180}"#).await[0].0.as_str(), "m/t");
+}
+
+#[tokio::test]
+async fn announcements_give_units_and_say_what_is_offline() {
+    let device = r#"{"~":"homeassistant/x","stat_t":"~/s","avty":[{"t":"link","pl_not_avail":"down"}],
+        "cmps":{"p":{"p":"sensor","unit_of_meas":"W","val_tpl":"{{ value_json.p }}"}}}"#;
+    let steps = [
+        ("homeassistant/device/x/config", device, ""),
+        ("homeassistant/x/s", r#"{"p":5}"#, "homeassistant/x/s/p 5W"),
+        ("link", "down", "homeassistant/x/s/p bad"),
+        ("homeassistant/x/s", r#"{"p":5}"#, "homeassistant/x/s/p bad"),
+        ("link", "up", ""),
+        ("homeassistant/x/s", r#"{"p":6}"#, "homeassistant/x/s/p 6W"),
+        ("homie/a/n/t/$unit", "°C", ""),
+        ("homie/a/n/t", "4", "homie/a/n/t 4°C"),
+        ("homie/a/$state", "lost", "homie/a/n/t bad"),
+        ("homie/5/b/$description", r#"{"nodes":{"n":{"properties":{"t":{"unit":"°F"}}}}}"#, ""),
+        ("homie/5/b/n/t", "40", "homie/5/b/n/t 40°F"),
+    ];
+    Reader::new().expect(&steps).await;
 }

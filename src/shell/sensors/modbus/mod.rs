@@ -9,11 +9,10 @@ use tokio::time::{MissedTickBehavior, sleep};
 
 use crate::config::sources::modbus::{self, ModbusSource, Register};
 use crate::connect::modbus::{Device, Endpoint, ReadError, Timing};
-use crate::formats::names::sensor_id;
+use crate::formats::description::{Description, Identity, bad};
 use crate::formats::registers::Table;
 use crate::formats::{Readings, registers};
-use crate::sensors::address;
-use crate::sensors::feed::{Feed, bad};
+use crate::sensors::feed::Feed;
 use sensorctl_core::id::Channel;
 use sensorctl_core::reading::Reading;
 use sensorctl_core::time::Wall;
@@ -29,7 +28,7 @@ pub async fn run(config: ModbusSource, feed: &Feed) {
     // The configuration was checked: it has an address, and each register a place and a channel.
     let Some((device, identity)) = device(&config) else { return };
     let prefix = if config.prefix.is_empty() { &config.name } else { &config.prefix };
-    let mut models = config.sunspec.then(|| Models::new(prefix, &identity));
+    let mut models = config.sunspec.then(|| Models::new(prefix, &identity, &config.profiles.loaded));
     let mut named = Named::new(&config.read, &identity);
     let every = config.interval.0;
     let mut ticks = tokio::time::interval(every);
@@ -46,7 +45,7 @@ pub async fn run(config: ModbusSource, feed: &Feed) {
             Err(why) if readings.is_empty() => {
                 let why = format!("{}{}: {why}", config.server, config.serial);
                 feed.lose(&why);
-                feed.send_failures(named.failed(&why, feed.now()), &why).await;
+                feed.all_offline(named.failed(&why, feed.now()), &why).await;
                 sleep(backoff.next_delay()).await;
                 ticks.reset_immediately();
             }
@@ -61,18 +60,18 @@ pub async fn run(config: ModbusSource, feed: &Feed) {
 }
 
 /// The device of a source, and what all gateways know it by.
-fn device(config: &ModbusSource) -> Option<(Device, String)> {
+fn device(config: &ModbusSource) -> Option<(Device, Identity)> {
     let ModbusSource { framing, baud, parity, stop_bits, unit, .. } = *config;
     let (endpoint, address) = if config.serial.is_empty() {
         let (host, port) = modbus::server(&config.server).ok()?;
-        let address = format!("{}:{port}", address::of_host(&host));
+        let address = Identity::of_server(&host, port);
         (Endpoint::Network { host, port, framing }, address)
     } else {
-        let address = format!("{}{}", address::this_machine(), config.serial);
+        let address = Identity::on_this_machine(&config.serial);
         (Endpoint::Serial { path: config.serial.clone(), baud, parity, stop_bits }, address)
     };
     let timing = Timing { timeout: config.timeout.0, pause: config.pause.0, connect_pause: config.connect_pause.0 };
-    let identity = if config.device.is_empty() { format!("{address}/{unit}") } else { config.device.clone() };
+    let identity = address.below(&unit.to_string()).unless_named(&config.device);
     Some((Device::new(endpoint, unit, timing), identity))
 }
 
@@ -80,12 +79,12 @@ fn device(config: &ModbusSource) -> Option<(Device, String)> {
 struct Named<'a> {
     /// The plan wants their ranges in this order, and then those of their scale registers.
     entries: Vec<(ReadRange, &'a Register, Channel)>,
-    identity: &'a str,
+    identity: &'a Identity,
     plan: Plan,
 }
 
 impl<'a> Named<'a> {
-    fn new(registers: &'a [Register], identity: &'a str) -> Self {
+    fn new(registers: &'a [Register], identity: &'a Identity) -> Self {
         let entries: Vec<_> = registers.iter().filter_map(want).collect();
         let factors = entries.iter().filter_map(|(want, register, _)| factor_of(*want, register));
         let wants: Vec<ReadRange> = entries.iter().map(|(want, ..)| *want).chain(factors).collect();
@@ -125,8 +124,8 @@ impl<'a> Named<'a> {
     /// Adds the unit and the sensor.
     fn labelled(&self, want: ReadRange, register: &Register, reading: Reading) -> Reading {
         let bit = register.bit.map(|bit| format!(".{bit}")).unwrap_or_default();
-        let device = Some(sensor_id(&format!("{}/{}/{}{bit}", self.identity, want.table.as_str(), want.first)));
-        Reading { unit: (!register.unit.is_empty()).then(|| register.unit.clone()), device, ..reading }
+        let identity = self.identity.below(&format!("{}/{}{bit}", want.table.as_str(), want.first));
+        Description::new(identity, &register.unit).label(reading)
     }
 }
 

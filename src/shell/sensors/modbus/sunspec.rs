@@ -5,11 +5,12 @@
 
 use crate::connect::modbus::{Device, ReadError, Refusal};
 use crate::formats::Readings;
-use crate::formats::names::{channel_of, sensor_id};
+use crate::formats::description::Identity;
+use crate::formats::names::channel_of;
+use crate::formats::profile::{Profiles, Transport};
 use crate::formats::registers::Table;
 use crate::formats::sunspec;
 use crate::sensors::feed::Feed;
-use sensorctl_core::reading::Reading;
 
 /// Where the marker may stand.
 const BASES: [u16; 3] = [40_000, 0, 50_000];
@@ -22,7 +23,8 @@ const MODELS_MAX: usize = 100;
 pub struct Models<'a> {
     prefix: &'a str,
     /// What gateways know the device by if it has no serial number.
-    address: &'a str,
+    address: &'a Identity,
+    profiles: &'a Profiles,
     /// Empty until they are found, and again after a failure: another device may answer then.
     found: Vec<Model>,
 }
@@ -33,12 +35,13 @@ struct Model {
     length: u16,
     /// With what its channels begin, and the identities of its sensors.
     name: String,
-    identity: String,
+    identity: Identity,
+    maker: String,
 }
 
 impl<'a> Models<'a> {
-    pub fn new(prefix: &'a str, address: &'a str) -> Self {
-        Self { prefix, address, found: Vec::new() }
+    pub fn new(prefix: &'a str, address: &'a Identity, profiles: &'a Profiles) -> Self {
+        Self { prefix, address, profiles, found: Vec::new() }
     }
 
     /// Adds a reading for each point with a value, and a complaint for each model that cannot be read.
@@ -59,10 +62,12 @@ impl<'a> Models<'a> {
         for model in &self.found {
             match registers(device, model.first, model.length).await {
                 Ok(words) => readings.extend(sunspec::points(model.id, &words).into_iter().map(|point| {
-                    let unit = (!point.unit.is_empty()).then(|| point.unit.to_owned());
-                    let device = Some(sensor_id(&format!("{}/{}", model.identity, point.name)));
+                    let mut sensor =
+                        self.profiles.describe(Transport::Sunspec, [&model.maker, &point.name], Some(point.value));
+                    sensor.unit = sensor.unit.or_else(|| (!point.unit.is_empty()).then(|| point.unit.to_owned()));
+                    sensor.identity = Some(model.identity.below(&point.name));
                     let channel = channel_of(model.name.split('/').chain(point.name.split('/')));
-                    (channel, Reading { unit, device, ..Reading::new(point.value, feed.now()) })
+                    (channel, sensor.reading(Ok(point.value), feed.now()))
                 })),
                 Err(error) => failures.push(format!("SunSpec model {}: {}", model.id, reason(error))),
             }
@@ -100,14 +105,21 @@ impl<'a> Models<'a> {
                 continue;
             };
             let (name, identity) = match &owner {
-                (_, serial) if serial.is_empty() => {
-                    (format!("{}/{kind}", self.prefix), format!("{}/{kind}", self.address))
+                (_, serial) if serial.is_empty() => (format!("{}/{kind}", self.prefix), self.address.clone()),
+                (maker, serial) => {
+                    (format!("{}/{serial}/{kind}", self.prefix), Identity::worldwide(maker).below(serial))
                 }
-                (maker, serial) => (format!("{}/{serial}/{kind}", self.prefix), format!("{maker}/{serial}/{kind}")),
             };
             // A second one of a kind has nothing of its own but its address.
             let end = if found.iter().any(|model| model.name == name) { format!("-{first}") } else { String::new() };
-            found.push(Model { id, first, length, name: name + &end, identity: identity + &end });
+            found.push(Model {
+                id,
+                first,
+                length,
+                name: name + &end,
+                identity: identity.below(&format!("{kind}{end}")),
+                maker: owner.0.clone(),
+            });
         }
         match found.is_empty() {
             true => {

@@ -42,7 +42,7 @@ async fn after_a_restart_the_session_goes_on_and_known_devices_can_go_offline() 
 async fn a_broker_that_hangs_up_at_the_topics_of_units_is_asked_without_them() {
     let (dir, (listener, addr)) = (tempdir().unwrap(), port().await);
     let _source = Running::start(&dir, &settings(&addr, &["hall/#"]));
-    for expected in ["homeassistant/sensor/+/+/config", "hall/#"] {
+    for expected in ["homeassistant/binary_sensor/+/+/config", "hall/#"] {
         let (mut broker, _) = MqttPeer::accept(&listener, false).await;
         assert!(matches!(broker.next().await, Some(Packet::Subscribe(asked)) if asked.filters[0].path == expected));
     }

@@ -9,8 +9,7 @@ use crate::config::sources::opcua;
 use crate::config::sources::opcua::{OpcuaSource, Variable};
 use crate::connect::opcua::{DataChange, Link, MonitoredItem, PUBLISHED_EVERY};
 use crate::formats::Readings;
-use crate::formats::names::sensor_id;
-use crate::sensors::address;
+use crate::formats::description::{Identity, bad};
 use crate::sensors::feed::Feed;
 use sensorctl_core::id::Channel;
 use sensorctl_core::reading::{Quality, Reading};
@@ -25,7 +24,7 @@ pub async fn run(config: OpcuaSource, feed: &Feed) {
     let channel = |variable: &Variable| Channel::new(&variable.channel).ok();
     // The configuration was checked: each has one.
     let channels: Vec<Channel> = config.read.iter().filter_map(channel).collect();
-    let server = address::of_url(&config.server);
+    let server = Identity::of_url(&config.server);
     let mut backoff = Backoff::new(RETRY_MIN, RETRY_MAX);
     loop {
         let why = match open(&config).await {
@@ -40,7 +39,8 @@ pub async fn run(config: OpcuaSource, feed: &Feed) {
         };
         let why = format!("{}: {why}", config.server);
         feed.lose(&why);
-        feed.silence(channels.iter().cloned(), &why).await;
+        let failed: Readings = channels.iter().map(|channel| (channel.clone(), bad(&why, feed.now()))).collect();
+        feed.all_offline(failed, &why).await;
         sleep(backoff.next_delay()).await;
     }
 }
@@ -65,7 +65,7 @@ async fn open(config: &OpcuaSource) -> Result<(Link, Vec<MonitoredItem>), String
 struct Watched<'a> {
     config: &'a OpcuaSource,
     /// What all gateways know the server by.
-    server: &'a str,
+    server: &'a Identity,
     channels: &'a [Channel],
     places: Vec<MonitoredItem>,
     /// The last reading of each place, and when it was sent.
@@ -75,14 +75,15 @@ struct Watched<'a> {
 impl Watched<'_> {
     /// Sends what the server tells until the connection ends, and says why it did.
     async fn follow(&mut self, mut link: Link, feed: &Feed) -> String {
+        let mut failed = Readings::new();
         let mut refused = Vec::new();
         for (channel, place) in self.channels.iter().zip(&self.places) {
             if let Some(why) = &place.refused {
-                feed.silence([channel.clone()], why).await;
+                failed.push((channel.clone(), bad(why, feed.now())));
                 refused.push(format!("{channel}: {why}"));
             }
         }
-        feed.send_beside(Readings::new(), refused).await;
+        feed.send_beside(failed, refused).await;
         let mut ticks = tokio::time::interval(self.config.interval.0);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
@@ -108,7 +109,7 @@ impl Watched<'_> {
         let value = told.value.map(|value| value * variable.scale + variable.offset);
         let DataChange { quality, note, .. } = told;
         let value = value.filter(|value| value.is_finite() && quality != Quality::Bad);
-        let device = Some(sensor_id(&format!("{} {}", self.server, variable.node)));
+        let device = Some(self.server.item(&variable.node).id());
         let reading = Reading { value, unit, quality, note, device, ..Reading::new(0.0, time) };
         self.last.insert(place, (reading.clone(), Instant::now()));
         (self.channels[place].clone(), reading)

@@ -1,0 +1,114 @@
+//! Home Assistant's MQTT discovery: a message for each sensor, or one for a device. Keys have a long and a short name.
+
+use std::time::Duration;
+
+use serde_json::{Value, json};
+
+use super::{Announcement, AvailabilityTopic, Details};
+
+/// Availability topics of one sensor, and keys in a template.
+const TOPICS_MAX: usize = 4;
+const KEYS_MAX: usize = 8;
+
+/// The sensors in a discovery message.
+pub(super) fn sensors(config: &Value) -> Vec<Announcement> {
+    let whole = Component { own: config, device: config };
+    let Some(components) = whole.get(["components", "cmps"]).and_then(Value::as_object) else {
+        return whole.sensor().into_iter().collect();
+    };
+    components.values().filter_map(|own| Component { own, device: config }.sensor()).collect()
+}
+
+/// The settings of a sensor, and those that it inherits.
+struct Component<'a> {
+    own: &'a Value,
+    device: &'a Value,
+}
+
+impl<'a> Component<'a> {
+    fn get(&self, names: [&str; 2]) -> Option<&'a Value> {
+        [self.own, self.device].into_iter().find_map(|config| names.iter().find_map(|name| config.get(name)))
+    }
+
+    fn text(&self, names: [&str; 2]) -> Option<&'a str> {
+        self.get(names)?.as_str()
+    }
+
+    /// `~` at either end stands for the base topic.
+    fn topic(&self, text: &str) -> String {
+        match (self.text(["~", "~"]), text.strip_prefix('~'), text.strip_suffix('~')) {
+            (Some(base), Some(rest), _) => format!("{base}{rest}"),
+            (Some(base), _, Some(rest)) => format!("{rest}{base}"),
+            _ => text.to_owned(),
+        }
+    }
+
+    fn sensor(&self) -> Option<Announcement> {
+        let topic = self.topic(self.text(["state_topic", "stat_t"])?);
+        let keys = self.text(["value_template", "val_tpl"]).map_or(Some(Vec::new()), selected_keys);
+        let expiry = self.get(["expire_after", "exp_aft"]).and_then(|seconds| word(seconds).parse::<u64>().ok());
+        let details = Details {
+            unit: self.text(["unit_of_measurement", "unit_of_meas"]).map(str::to_owned),
+            quantity: self.text(["device_class", "dev_cla"]).map(str::to_owned),
+            // A reading counts for two intervals.
+            interval: expiry
+                .filter(|seconds| *seconds > 0)
+                .map(|seconds| Duration::from_secs((seconds / 2).min(86_400))),
+            availability: self.availability(),
+            needs_one_online: self.text(["availability_mode", "avty_mode"]) == Some("any"),
+        };
+        let message = keys.map(|keys| keys.into_iter().rev().fold(json!(0), |inner, key| json!({ key: inner })));
+        Some(Announcement { topic, message: message.unwrap_or_default(), details })
+    }
+
+    fn availability(&self) -> Vec<AvailabilityTopic> {
+        const OFFLINE: [&str; 2] = ["payload_not_available", "pl_not_avail"];
+        let read = |config: &Self, topic: [&str; 2], template: [&str; 2]| {
+            Some(AvailabilityTopic {
+                topic: Some(self.topic(config.text(topic)?)).filter(|topic| is_topic(topic))?,
+                path: config.text(template).map_or(Some(Vec::new()), selected_keys)?.join("."),
+                offline: config.get(OFFLINE).or(self.get(OFFLINE)).map_or_else(|| "offline".to_owned(), word),
+            })
+        };
+        let listed = match self.get(["availability", "avty"]) {
+            Some(Value::Array(list)) => list.iter().take(TOPICS_MAX).collect(),
+            one => Vec::from_iter(one),
+        };
+        let listed = listed
+            .into_iter()
+            .filter_map(|own| read(&Self { own, device: own }, ["topic", "t"], ["value_template", "val_tpl"]));
+        listed.chain(read(self, ["availability_topic", "avty_t"], ["availability_template", "avty_tpl"])).collect()
+    }
+}
+
+/// Whether a broker takes a subscription to just this topic.
+fn is_topic(text: &str) -> bool {
+    (1..=512).contains(&text.len()) && !text.contains(['+', '#']) && !text.contains(char::is_control)
+}
+
+/// A value as a payload has it.
+pub(super) fn word(value: &Value) -> String {
+    value.as_str().map_or_else(|| value.to_string(), str::to_owned)
+}
+
+/// The keys at which a template looks. `None` if it computes: then the unit is not that of the number in the message.
+fn selected_keys(template: &str) -> Option<Vec<&str>> {
+    let mut steps = template.trim().strip_prefix("{{")?.strip_suffix("}}")?.split('|').map(str::trim);
+    let path = steps.next()?;
+    let keeps_value = |filter: &str| {
+        let (name, arguments) = filter.split_once('(').unwrap_or((filter, ")"));
+        let ends = arguments.find(')') == Some(arguments.len().saturating_sub(1));
+        ends && ["float", "int", "round", "default", "is_defined"].contains(&name.trim())
+    };
+    if !steps.all(keeps_value) {
+        return None;
+    }
+    if path == "value" {
+        return Some(Vec::new());
+    }
+    let keys = path.strip_prefix("value_json")?.split(['.', '[', ']', '\'', '"']).filter(|key| !key.is_empty());
+    let keys: Vec<&str> = keys.collect();
+    let is_key =
+        |key: &&str| key.chars().all(|c| c.is_alphanumeric() || c == '_' || "-:".contains(c) && path.ends_with(']'));
+    (keys.len() <= KEYS_MAX && keys.iter().all(is_key)).then_some(keys)
+}

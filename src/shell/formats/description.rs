@@ -1,0 +1,149 @@
+//! What is known of a sensor, whatever the transport, and how that turns its numbers into readings.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use reqwest::Url;
+
+use crate::formats::names::{digest, short};
+use sensorctl_core::reading::{DEVICE_BYTES_MAX, NOTE_BYTES_MAX, Quality, Reading};
+use sensorctl_core::time::Wall;
+
+/// Up to this interval the default `ttl` outlasts a missed report, so readings need not state it.
+const FREQUENT: Duration = Duration::from_secs(120);
+
+/// A sensor, as settings, profiles and announcements describe it.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Description<'a> {
+    /// Absent if no other gateway can read the sensor.
+    pub identity: Option<Identity>,
+    pub quantity: Option<&'a str>,
+    pub unit: Option<String>,
+    /// Factor from the device's number to `unit`.
+    pub scale: Option<f64>,
+    /// Numbers that the device sends in place of a measurement.
+    pub errors: &'a [f64],
+    /// The lowest and the highest value that it can measure, in `unit`.
+    pub range: Option<[f64; 2]>,
+    /// The longest time between two reports.
+    pub interval: Option<Duration>,
+}
+
+impl Description<'_> {
+    /// A sensor of which no more is known. An empty unit is none.
+    pub fn new(identity: Identity, unit: &str) -> Self {
+        Self { identity: Some(identity), unit: (!unit.is_empty()).then(|| unit.to_owned()), ..Self::default() }
+    }
+
+    /// The reading for a number of the device, or for the reason why there is none.
+    pub fn reading(&self, number: Result<f64, String>, time: Wall) -> Reading {
+        match number.and_then(|number| self.value(number)) {
+            Ok(value) => self.label(Reading::new(value, time)),
+            Err(why) => self.label(bad(&why, time)),
+        }
+    }
+
+    /// Adds to a reading what says which sensor it is of.
+    pub fn label(&self, reading: Reading) -> Reading {
+        Reading {
+            unit: self.unit.clone(),
+            device: self.identity.as_ref().map(Identity::id),
+            quantity: self.quantity.map(Into::into),
+            interval_s: self.interval.and_then(stated_interval),
+            ..reading
+        }
+    }
+
+    fn value(&self, number: f64) -> Result<f64, String> {
+        let value = match self.scale {
+            // Dividing by a whole number leaves no tail of digits that nobody measured.
+            Some(scale) if scale.recip().fract() == 0.0 => number / scale.recip(),
+            scale => number * scale.unwrap_or(1.0),
+        };
+        if self.errors.contains(&number) || !value.is_finite() {
+            return Err(format!("the device says {number}, which stands for a failed measurement"));
+        }
+        match self.range {
+            Some([min, max]) if value < min || value > max => {
+                Err(format!("the device says {value}, and measures from {min} to {max}"))
+            }
+            _ => Ok(value),
+        }
+    }
+}
+
+/// [`Reading::interval_s`] of a sensor with this interval.
+pub(crate) fn stated_interval(interval: Duration) -> Option<u32> {
+    (interval > FREQUENT).then(|| u32::try_from(interval.as_secs()).unwrap_or(u32::MAX))
+}
+
+/// A reading without a value.
+pub(crate) fn bad(why: &str, time: Wall) -> Reading {
+    Reading { value: None, quality: Quality::Bad, note: Some(clip(why)), ..Reading::new(0.0, time) }
+}
+
+/// A note as long as the state allows.
+pub(crate) fn clip(text: &str) -> String {
+    text[..text.floor_char_boundary(NOTE_BYTES_MAX)].to_owned()
+}
+
+/// What all gateways know a device or a sensor by, so that estimates count it once. It includes the scope of the name.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct Identity(String);
+
+impl Identity {
+    /// A name that means the same everywhere: a serial number, or one that the user has given.
+    pub fn worldwide(name: &str) -> Self {
+        Self(name.to_owned())
+    }
+
+    /// A name that means another device on each machine, such as `/dev/ttyUSB0`.
+    pub fn on_this_machine(name: &str) -> Self {
+        // Machines from one image have the same name, and containers the same boot id, so both count.
+        let boot = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
+        let machine = digest(&format!("{boot}{}", sysinfo::System::host_name().unwrap_or_default()));
+        Self(machine).below(name.trim_start_matches('/'))
+    }
+
+    /// A name that means another device at each broker.
+    pub fn at_broker(broker: &Self, name: &str) -> Self {
+        Self(digest(&broker.0)).below(name)
+    }
+
+    /// A server on the network, or on this machine.
+    pub fn of_server(host: &str, port: u16) -> Self {
+        let host = host.trim_matches(['[', ']']).to_ascii_lowercase();
+        let is_loopback = host == "localhost" || host.parse().is_ok_and(|addr: IpAddr| addr.is_loopback());
+        let address = format!("{host}:{port}");
+        if is_loopback { Self::on_this_machine(&address) } else { Self(address) }
+    }
+
+    /// A page. Its query may hold a key, and becomes a digest.
+    pub fn of_url(url: &str) -> Self {
+        let Ok(url) = url.parse::<Url>() else { return Self(digest(url)) };
+        let server =
+            Self::of_server(url.host_str().unwrap_or_default(), url.port_or_known_default().unwrap_or_default());
+        Self(format!("{}{}{}", server.0, url.path(), url.query().map(digest).unwrap_or_default()))
+    }
+
+    /// The name from the settings in its place, unless that is empty.
+    pub fn unless_named(self, name: &str) -> Self {
+        if name.is_empty() { self } else { Self::worldwide(name) }
+    }
+
+    /// A part of this device.
+    pub fn below(&self, part: &str) -> Self {
+        Self(format!("{}/{part}", self.0))
+    }
+
+    /// A series or a variable of this server.
+    pub fn item(&self, name: &str) -> Self {
+        Self(format!("{} {name}", self.0))
+    }
+
+    /// As [`Reading::device`] has it.
+    pub fn id(&self) -> Arc<str> {
+        short(&self.0, DEVICE_BYTES_MAX).into()
+    }
+}

@@ -1,0 +1,263 @@
+//! Goes through a message by the rules of its profile: to all its fields, or to a picked one.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::{Map, Value};
+
+use super::{Decoded, Measured, Pick, number, own_time};
+use crate::formats::conventions::{is_identifier, name_and_unit};
+use crate::formats::description::{Description, Identity};
+use crate::formats::names::channel_of;
+use crate::formats::path;
+use crate::formats::profile::{InvalidRule, Origin};
+use sensorctl_core::id::Channel;
+use sensorctl_core::time::Wall;
+
+/// Deepest level at which numbers are looked for.
+const DEPTH_MAX: usize = 8;
+/// Numbers that are taken out of one message, and other fields that are named.
+const FIELDS_MAX: usize = 1000;
+/// Keys by which the entries of a list name themselves, if no profile says.
+const ID_KEYS: &[&str] = &["id", "Id", "ID", "serial", "mac", "address", "gatewayId", "name"];
+
+/// A position in a message.
+#[derive(Clone, Default)]
+struct Cursor<'a> {
+    /// The parts of its channel below the device.
+    names: Vec<String>,
+    /// The parts of its identity below the device.
+    keys: Vec<String>,
+    /// What the rules of a profile are matched against.
+    path: String,
+    /// The nearest object around it.
+    parent: Option<&'a Value>,
+    /// The unit in its key.
+    unit: Option<String>,
+    /// See [`Measured::lengths`].
+    lengths: Vec<usize>,
+    /// Flags around it that are set, with the reasons.
+    invalid: Vec<(&'a InvalidRule, String)>,
+    /// Whether it belongs to a probe with a serial number.
+    is_probe: bool,
+}
+
+impl Cursor<'_> {
+    fn below(&self, name: &str, key: &str) -> Self {
+        let mut inner = self.clone();
+        inner.names.push(name.to_owned());
+        inner.keys.push(key.to_owned());
+        inner.path = format!("{}.{key}", self.path);
+        inner
+    }
+}
+
+/// Collects the numbers of a message.
+pub(super) struct Walk<'a> {
+    origin: &'a Origin<'a>,
+    message: &'a Value,
+    time: Wall,
+    pub decoded: Decoded,
+}
+
+impl<'a> Walk<'a> {
+    pub fn new(origin: &'a Origin<'a>, message: &'a Value, now: Wall) -> Self {
+        let time = own_time(origin.profile, message, now);
+        let decoded = Decoded { has_time: time.is_some(), ..Decoded::of(origin) };
+        Self { origin, message, time: time.unwrap_or(now), decoded }
+    }
+
+    pub fn all(mut self) -> Decoded {
+        self.visit(&self.top(), self.message, None);
+        self.decoded
+    }
+
+    /// The number that `steps` lead to, if it is one.
+    pub fn pick(&self, pick: &Pick, steps: &[(&str, &'a Value)], channel: Channel) -> Option<Measured> {
+        let mut at = self.top();
+        let mut found = self.message;
+        for (key, inner) in steps {
+            let mut key = *key;
+            match (found, key.split_once('=')) {
+                (Value::Array(_), Some((_, name))) => key = name,
+                (Value::Array(entries), None) => at.lengths.push(entries.len()),
+                _ => at = self.enter(&at, found),
+            }
+            at = at.below(key, key);
+            found = inner;
+        }
+        self.measure(&at, found, channel, Some(pick)).ok()
+    }
+
+    fn top(&self) -> Cursor<'a> {
+        Cursor { path: self.origin.path.clone(), ..Cursor::default() }
+    }
+
+    /// The same position, inside its object.
+    fn enter(&self, at: &Cursor<'a>, object: &'a Value) -> Cursor<'a> {
+        let mut inside = Cursor { parent: Some(object), ..at.clone() };
+        let rules = self.origin.profile.invalid.iter();
+        inside.invalid.extend(rules.filter_map(|rule| Some((rule, rule.reason(object.as_object()?)?))));
+        inside
+    }
+
+    /// `id_key` is the field that has named an object.
+    fn visit(&mut self, at: &Cursor<'a>, found: &'a Value, id_key: Option<&str>) {
+        match found {
+            Value::Object(_) | Value::Array(_) if at.names.len() >= DEPTH_MAX => {
+                self.refuse(&format!("has fields deeper than {DEPTH_MAX} levels"));
+            }
+            Value::Object(fields) => self.object(&self.enter(at, found), fields, id_key),
+            Value::Array(entries) => self.list(at, entries),
+            _ => self.field(at, found),
+        }
+    }
+
+    fn object(&mut self, at: &Cursor<'a>, fields: &'a Map<String, Value>, id_key: Option<&str>) {
+        let Origin { profile, is_lowercase, keeps_keys, .. } = *self.origin;
+        let spelled = |name: &str| if is_lowercase { name.to_lowercase() } else { name.to_owned() };
+        let named: Vec<_> = fields.keys().map(|key| name_and_unit(key, fields, profile.unit_suffixes)).collect();
+        let mut uses: BTreeMap<&str, usize> = BTreeMap::new();
+        named.iter().for_each(|(name, _)| *uses.entry(name).or_default() += 1);
+        let probe_id = if at.names.is_empty() { profile.probe_id.as_deref() } else { None };
+        for ((key, found), (name, unit)) in fields.iter().zip(&named) {
+            // `temp_C` and `temp_F` keep their ends.
+            let name = spelled(if keeps_keys || uses[name.as_str()] > 1 { key } else { name });
+            let inner = Cursor { unit: unit.clone(), ..at.below(&name, key) };
+            if id_key == Some(key.as_str()) || profile.headers.matches(&inner.path) {
+                continue;
+            }
+            if profile.skip.matches(&inner.path) {
+                self.skip(&inner, "it describes the device or its signal");
+            } else if let Some(serial) = probe_id.and_then(|id| found.get(id)?.as_str()) {
+                // Probes are numbered anew when one drops out.
+                let is_index = |(_, index): &(&str, &str)| index.bytes().all(|byte| byte.is_ascii_digit());
+                let kind = key.rsplit_once(['-', '_']).filter(is_index).map_or(key.as_str(), |(kind, _)| kind);
+                let probe = at.below(&spelled(&format!("{kind}-{serial}")), serial);
+                self.visit(&Cursor { is_probe: true, path: inner.path, ..probe }, found, probe_id);
+            } else {
+                self.visit(&inner, found, None);
+            }
+        }
+    }
+
+    /// Entries are named by a field if each has another name there, and else by their positions from 0.
+    fn list(&mut self, at: &Cursor<'a>, entries: &'a [Value]) {
+        let rule = self.origin.profile.list.iter().find(|rule| rule.path.matches(&at.path));
+        let keys = rule.into_iter().flat_map(|rule| &rule.key).map(String::as_str);
+        let base = rule.and_then(|rule| rule.base.as_deref());
+        let named = keys.chain(ID_KEYS.iter().copied()).find_map(|key| Some((key, entry_names(entries, key, base)?)));
+        if let Some((key, names)) = named {
+            for (name, entry) in names.iter().zip(entries) {
+                self.visit(&at.below(name, name), entry, Some(key));
+            }
+            return;
+        }
+        if self.decoded.lists.len() < FIELDS_MAX {
+            self.decoded.lists.push(self.channel(at));
+        }
+        for (position, entry) in entries.iter().enumerate() {
+            let name = position.to_string();
+            let mut inner = at.below(&name, &name);
+            inner.lengths.push(entries.len());
+            self.visit(&inner, entry, None);
+        }
+    }
+
+    fn field(&mut self, at: &Cursor<'a>, found: &Value) {
+        let only = &self.origin.profile.only;
+        let is_full = self.decoded.values.len() >= FIELDS_MAX;
+        if !only.is_empty() && !only.matches(&at.path) || is_full && !self.decoded.refused.is_empty() {
+            return;
+        }
+        match self.measure(at, found, self.channel(at), None) {
+            Ok(_) if is_full => self.refuse(&format!("sends more than {FIELDS_MAX} numbers at once")),
+            Ok(value) => self.decoded.values.push(value),
+            Err(why) if self.decoded.empty.len() < FIELDS_MAX => {
+                self.decoded.empty.push(self.channel(at));
+                self.skip(at, &why);
+            }
+            Err(_) => {}
+        }
+    }
+
+    /// The reading of a field, or why it is no measurement.
+    fn measure(
+        &self,
+        at: &Cursor<'a>,
+        found: &Value,
+        channel: Channel,
+        pick: Option<&Pick>,
+    ) -> Result<Measured, String> {
+        let Origin { profile, key, identity, interval, is_complete, .. } = self.origin;
+        if pick.is_none() && found.is_string() && at.names.last().is_some_and(|name| is_identifier(name)) {
+            return Err("it is a name".to_owned());
+        }
+        // Some makes send null for every setting that they have not heard of yet.
+        if found.is_null() && pick.is_none() && !profile.null_is_failure {
+            return Err("it has no value".to_owned());
+        }
+        let mut number = number(found, pick.is_some() || at.names.is_empty())?;
+        let rule = profile.field(&at.path, number.value.clone().ok(), self.message);
+        let mut sensor = profile.describe(rule, &[at.parent.unwrap_or(self.message), self.message]);
+        if let Some(pick) = pick {
+            sensor.quantity = None;
+            if !pick.unit.is_empty() {
+                sensor.unit = Some(pick.unit.clone());
+            }
+        }
+        sensor.unit = number.unit.or(sensor.unit).or_else(|| at.unit.clone());
+        if number.is_switch {
+            sensor = Description { interval: sensor.interval, ..Description::default() };
+        }
+        let mut keys = at.keys.clone();
+        if let Some((last, other)) = keys.last_mut().zip(rule.and_then(|rule| rule.same_as.as_ref())) {
+            last.clone_from(other);
+        }
+        sensor.identity = Some(below(identity, &keys));
+        sensor.interval = sensor.interval.or(*interval);
+        let is_flag = profile.invalid.iter().any(|rule| at.keys.last() == Some(&rule.key));
+        let invalid =
+            at.invalid.iter().find(|(rule, _)| !is_flag && (rule.path.is_empty() || rule.path.matches(&at.path)));
+        if let Some((_, why)) = invalid {
+            number.value = Err(why.clone());
+        }
+        Ok(Measured {
+            channel,
+            reading: sensor.reading(number.value, self.time),
+            key: below(key, &at.keys).id(),
+            lengths: at.lengths.clone(),
+            is_listed: at.is_probe || *is_complete,
+        })
+    }
+
+    fn channel(&self, at: &Cursor<'a>) -> Channel {
+        channel_of(self.origin.prefix.split('/').chain(at.names.iter().map(String::as_str)))
+    }
+
+    fn skip(&mut self, at: &Cursor<'a>, why: &str) {
+        self.decoded.skipped.push((self.channel(at).to_string(), why.to_owned()));
+    }
+
+    fn refuse(&mut self, what: &str) {
+        if self.decoded.refused.is_empty() {
+            self.decoded.refused.push(format!("{} {what}; name what you want by `pick`", self.origin.prefix));
+        }
+    }
+}
+
+fn below(device: &Identity, keys: &[String]) -> Identity {
+    keys.iter().fold(device.clone(), |identity, key| identity.below(key))
+}
+
+/// What each entry has at `key`, after the last text at `base`. `None` unless there are entries, and all differ.
+fn entry_names(entries: &[Value], key: &str, base: Option<&str>) -> Option<Vec<String>> {
+    let mut start = "";
+    let mut names = Vec::new();
+    for entry in entries {
+        start = base.and_then(|base| entry.get(base)?.as_str()).unwrap_or(start);
+        let own = entry.get(key).and_then(path::name_in).unwrap_or_default();
+        names.push(format!("{}{own}", &start[..start.floor_char_boundary(200)]));
+    }
+    let distinct: BTreeSet<&String> = names.iter().filter(|name| !name.is_empty()).collect();
+    (!names.is_empty() && distinct.len() == names.len()).then_some(names)
+}

@@ -1,0 +1,135 @@
+//! Device profiles: what is known of each make, as data. The built-in ones are the files in `builtin`.
+//!
+//! Invariant: a unit comes from the message or from a profile, never from a name that may mean something else.
+
+mod classify;
+mod examples;
+mod patterns;
+mod schema;
+
+use std::cmp::Reverse;
+use std::sync::{Arc, LazyLock};
+
+use serde_json::Value;
+use toml::Table;
+
+use crate::formats::description::Description;
+
+pub(crate) use classify::{Availability, Content, Envelope, Origin};
+pub(crate) use schema::{InvalidRule, Profile, Transport};
+
+/// Names and texts.
+const BUILTIN_FILES: &[(&str, &str)] = include!(concat!(env!("OUT_DIR"), "/profiles.rs"));
+
+static BUILTIN: LazyLock<Vec<Profile>> = LazyLock::new(|| {
+    let parse = |(name, text): &(&str, &str)| Profile {
+        is_builtin: true,
+        ..parse(name, text).expect("a test reads each built-in profile")
+    };
+    let mut profiles: Vec<Profile> = BUILTIN_FILES.iter().map(parse).collect();
+    profiles.sort_by_key(|profile| Reverse(profile.priority));
+    profiles
+});
+
+/// The profiles of a source: the user's own with their texts, then the built-in ones.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Profiles(Vec<Arc<(String, Profile)>>);
+
+impl PartialEq for Profiles {
+    fn eq(&self, other: &Self) -> bool {
+        self.0.iter().map(|own| &own.0).eq(other.0.iter().map(|own| &own.0))
+    }
+}
+
+impl Profiles {
+    /// Adds a profile of the user, and runs its examples.
+    ///
+    /// # Errors
+    /// What is wrong with it.
+    pub fn add(&mut self, name: &str, text: &str) -> Result<(), String> {
+        let own = Arc::new((text.to_owned(), parse(name, text)?));
+        self.0.push(own.clone());
+        examples::check(&own.1, self)
+    }
+
+    /// What the first profile that knows it says of an input of a chip, or of a point of a maker.
+    pub fn describe(&self, transport: Transport, keys: [&str; 2], number: Option<f64>) -> Description<'_> {
+        let path = format!(".{}", keys.join("."));
+        let mut applying = self.iter().filter(|profile| profile.message.iter().any(|rule| rule.source == transport));
+        let found = applying.find_map(|profile| Some((profile, profile.field(&path, number, &Value::Null)?)));
+        found.map(|(profile, rule)| profile.describe(Some(rule), &[])).unwrap_or_default()
+    }
+
+    fn iter(&self) -> impl Iterator<Item = &Profile> {
+        self.0.iter().map(|own| &own.1).chain(BUILTIN.iter())
+    }
+}
+
+fn parse(name: &str, text: &str) -> Result<Profile, String> {
+    let explain = |error: toml::de::Error| match error.span().and_then(|span| text.get(..span.start)) {
+        Some(before) => format!("line {}: {}", before.matches('\n').count() + 1, error.message()),
+        None => error.message().to_owned(),
+    };
+    let mut profile: Profile = toml::from_str(text).map_err(explain)?;
+    if let Some(base) = &profile.extends {
+        let Some((_, base)) = BUILTIN_FILES.iter().find(|(name, _)| name == base) else {
+            let names: Vec<&str> = BUILTIN_FILES.iter().map(|(name, _)| *name).collect();
+            return Err(format!("`extends` is {base:?}; the built-in profiles are {}", names.join(", ")));
+        };
+        profile = extend(text.parse().map_err(explain)?, base.parse().map_err(explain)?).try_into().map_err(explain)?;
+    }
+    profile.check()?;
+    Ok(Profile { name: name.to_owned(), ..profile })
+}
+
+/// Own rules for fields stand before those of the base. Other keys replace those of the base.
+fn extend(mut own: Table, base: Table) -> Table {
+    for (key, inherited) in base.into_iter().filter(|(key, _)| key != "example") {
+        let is_rules = ["field", "list", "invalid"].contains(&key.as_str());
+        match (own.get_mut(&key), inherited) {
+            (Some(toml::Value::Array(rules)), toml::Value::Array(more)) if is_rules => rules.extend(more),
+            (Some(_), _) => {}
+            (None, inherited) => _ = own.insert(key, inherited),
+        }
+    }
+    own
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_builtin_profile_reads_its_examples() {
+        let mut wrong = Vec::new();
+        let parse = |(name, text): &(&str, &str)| parse(name, text).unwrap_or_else(|why| panic!("{name}: {why}"));
+        for profile in BUILTIN_FILES.iter().map(parse).collect::<Vec<_>>() {
+            assert!(!profile.example.is_empty(), "{} has no example", profile.name);
+            wrong.extend(examples::check(&profile, &Profiles::default()).err().map(|why| (profile.name, why)));
+        }
+        assert!(wrong.is_empty(), "{wrong:#?}");
+    }
+
+    #[test]
+    fn the_profiles_of_the_manual_read_their_examples() {
+        for block in include_str!("../../../docs/profiles.md").split("```toml\n# ").skip(1) {
+            let (name, text) = block.split("```").next().unwrap().split_once('\n').unwrap();
+            assert_eq!(Profiles::default().add(name, text), Ok(()), "{name}");
+        }
+    }
+
+    #[test]
+    fn a_mistake_in_a_profile_is_named() {
+        for (text, part) in [
+            ("", "applies to nothing"),
+            ("[[message]]\ntopik = 1", "line 2: unknown field `topik`"),
+            ("extends = 'tasmotta'", "tasmota"),
+            ("[[message]]\ntopic = ['a/{b}']\nchannel = '{c}'", "{c} is no part"),
+            ("[[message]]\n[[field]]\npath = ['t']\nscale = 0", "[[field]] 1: `scale`"),
+            ("[[message]]\n[[example]]\ntopic = 'a'\npayload = '1'\nexpect = ['a 2']", "gives [\"a 1\"]"),
+        ] {
+            let why = Profiles::default().add("own", text).unwrap_err();
+            assert!(why.contains(part), "{why}");
+        }
+    }
+}

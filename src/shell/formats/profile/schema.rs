@@ -1,0 +1,244 @@
+//! What a profile's file may say. The manual's page on profiles describes each key.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use serde::Deserialize;
+use serde_json::{Map, Value};
+
+use super::patterns::{Paths, Template, TopicPattern};
+use crate::formats::columns;
+use crate::formats::description::Description;
+use sensorctl_core::reading::UNIT_BYTES_MAX;
+
+/// What is known of one make.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(crate) struct Profile {
+    /// The name of its file.
+    #[serde(skip)]
+    pub name: String,
+    #[serde(skip)]
+    pub is_builtin: bool,
+    pub(super) extends: Option<String>,
+    pub(super) priority: i8,
+    pub(super) interval: Option<Interval>,
+    pub time: Option<Vec<String>>,
+    pub headers: Paths,
+    pub skip: Paths,
+    pub only: Paths,
+    pub null_is_failure: bool,
+    pub unit_suffixes: bool,
+    pub probe_id: Option<String>,
+    pub errors: Vec<f64>,
+    pub(super) unit_names: BTreeMap<String, String>,
+    pub(super) message: Vec<MessageRule>,
+    pub list: Vec<ListRule>,
+    pub invalid: Vec<InvalidRule>,
+    pub(super) field: Vec<FieldRule>,
+    pub(super) example: Vec<Example>,
+}
+
+/// The kinds of sources that profiles apply to.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Transport {
+    #[default]
+    Mqtt,
+    Http,
+    Weather,
+    Iio,
+    Hwmon,
+    W1,
+    Sunspec,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum Scope {
+    #[default]
+    Broker,
+    Worldwide,
+}
+
+#[derive(Clone, Copy, Debug, Deserialize)]
+#[serde(try_from = "String")]
+pub(super) struct Interval(pub Duration);
+
+impl TryFrom<String> for Interval {
+    type Error = String;
+
+    fn try_from(text: String) -> Result<Self, String> {
+        match text.parse::<jiff::SignedDuration>() {
+            Ok(span) if (1..=86_400).contains(&span.as_secs()) => Ok(Self(span.unsigned_abs())),
+            _ => Err(format!("interval is {text:?}; write a time from \"1s\" to \"24h\"")),
+        }
+    }
+}
+
+/// Which messages are of the make, and what they are.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(super) struct MessageRule {
+    pub source: Transport,
+    pub topic: Vec<TopicPattern>,
+    pub has: Paths,
+    pub also_has: Paths,
+    pub ignore: Option<String>,
+    pub online: Vec<String>,
+    pub offline: Vec<String>,
+    pub is_reading: bool,
+    pub device: Option<Template>,
+    pub bridge: Option<Template>,
+    pub channel: Option<Template>,
+    pub identity: Option<Template>,
+    pub path: Option<Template>,
+    pub scope: Scope,
+    pub devices_by: Vec<String>,
+    pub devices_by_name: Vec<String>,
+    pub lowercase: bool,
+    pub complete: bool,
+    pub sleeps: bool,
+    pub secret: bool,
+    pub interval: Option<Interval>,
+}
+
+/// What names the entries of a list.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct ListRule {
+    pub path: Paths,
+    pub key: Vec<String>,
+    /// A field whose text stands before the names of its own and all later entries.
+    pub base: Option<String>,
+}
+
+/// A flag that invalidates the fields beside it and below those.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct InvalidRule {
+    pub key: String,
+    is: Option<Value>,
+    above: Option<f64>,
+    #[serde(default)]
+    pub path: Paths,
+}
+
+impl InvalidRule {
+    /// Why the values of an object are invalid, if they are.
+    pub fn reason(&self, fields: &Map<String, Value>) -> Option<String> {
+        let flag = fields.get(&self.key)?;
+        let is_above = self.above.is_some_and(|limit| flag.as_f64().is_some_and(|number| number > limit));
+        (is_above || self.is.as_ref() == Some(flag)).then(|| format!("the device says that {} is {flag}", self.key))
+    }
+}
+
+/// What some fields measure.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(crate) struct FieldRule {
+    path: Paths,
+    has: Paths,
+    above: Option<f64>,
+    unit: Option<String>,
+    unit_from: Vec<String>,
+    quantity: Option<String>,
+    scale: Option<f64>,
+    errors: Option<Vec<f64>>,
+    range: Option<[f64; 2]>,
+    interval: Option<Interval>,
+    pub same_as: Option<String>,
+}
+
+/// A message, and all that must come of it.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Example {
+    #[serde(default)]
+    pub source: Transport,
+    #[serde(default)]
+    pub topic: String,
+    pub payload: String,
+    pub expect: Vec<String>,
+}
+
+impl Profile {
+    /// The first rule for a field.
+    pub fn field(&self, path: &str, number: Option<f64>, message: &Value) -> Option<&FieldRule> {
+        self.field.iter().find(|rule| {
+            rule.path.matches(path) && rule.has.occur_in(message) && (rule.above.is_none() || number > rule.above)
+        })
+    }
+
+    /// What a rule says of a field. `around` are the objects that may state its unit, the nearest first.
+    pub fn describe<'a>(&'a self, rule: Option<&'a FieldRule>, around: &[&Value]) -> Description<'a> {
+        let Some(rule) = rule else { return Description { errors: &self.errors, ..Description::default() } };
+        let stated = around.iter().find_map(|object| rule.unit_from.iter().find_map(|key| object.get(key)?.as_str()));
+        let unit = match stated {
+            Some(text) => self.unit_names.get(text).cloned().or_else(|| columns::unit(text)),
+            None => rule.unit.clone(),
+        };
+        Description {
+            identity: None,
+            quantity: rule.quantity.as_deref(),
+            unit: unit.filter(|unit| !unit.is_empty()),
+            scale: rule.scale,
+            errors: rule.errors.as_ref().unwrap_or(&self.errors),
+            range: rule.range,
+            interval: rule.interval.map(|interval| interval.0),
+        }
+    }
+
+    /// Checks what the types cannot say.
+    pub(super) fn check(&self) -> Result<(), String> {
+        if self.message.is_empty() {
+            return Err("it applies to nothing; write a [[message]], or `extends`".to_owned());
+        }
+        if self.invalid.iter().any(|rule| rule.is.is_none() && rule.above.is_none()) {
+            return Err("an [[invalid]] needs `is` or `above`".to_owned());
+        }
+        let words = self.field.iter().flat_map(|rule| [&rule.unit, &rule.quantity]).flatten();
+        if let Some(long) = words.chain(self.unit_names.values()).find(|word| word.len() > UNIT_BYTES_MAX) {
+            return Err(format!("{long:?} is too long; a unit or a quantity has at most {UNIT_BYTES_MAX} bytes"));
+        }
+        for (number, rule) in (1..).zip(&self.message) {
+            rule.check().map_err(|why| format!("[[message]] {number}: {why}"))?;
+        }
+        for (number, rule) in (1..).zip(&self.field) {
+            rule.check().map_err(|why| format!("[[field]] {number}: {why}"))?;
+        }
+        Ok(())
+    }
+}
+
+impl MessageRule {
+    fn check(&self) -> Result<(), String> {
+        if !self.offline.is_empty() && self.device.is_none() && self.bridge.is_none() {
+            return Err("`offline` needs the `device` or the `bridge` that it is about".to_owned());
+        }
+        let is_captured = |name: &str| self.topic.iter().any(|pattern| pattern.has_name(name));
+        let templates = [&self.device, &self.bridge, &self.channel, &self.identity, &self.path];
+        match templates.into_iter().flatten().find_map(|template| template.unknown_part(is_captured)) {
+            Some(part) => Err(format!("{part} is no part of `topic`; a field of the payload is written {{.key}}")),
+            None => Ok(()),
+        }
+    }
+}
+
+impl FieldRule {
+    fn check(&self) -> Result<(), &'static str> {
+        let is_word =
+            |text: &str| !text.is_empty() && text.chars().all(|c| c.is_ascii_alphanumeric() || "_-.".contains(c));
+        if self.path.is_empty() {
+            Err("`path` is missing; write [\"temp\"], for instance")
+        } else if self.scale.is_some_and(|scale| !scale.is_normal()) {
+            Err("`scale` must be a number other than 0")
+        } else if !self.range.is_none_or(|[min, max]| min < max) {
+            Err("`range` is the lowest value, then the highest")
+        } else if !self.quantity.as_deref().is_none_or(is_word) {
+            Err("`quantity` must be one word of ASCII letters and digits")
+        } else {
+            Ok(())
+        }
+    }
+}

@@ -1,0 +1,277 @@
+//! The sensors of one source, whatever its kind: which channel each has, and which of them have gone.
+//!
+//! Invariant: two sensors never get the same channel, unless the user has named it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::formats::Readings;
+use crate::formats::description::bad;
+use crate::formats::names::beside;
+use crate::formats::payload::{Decoded, Measured};
+use sensorctl_core::id::Channel;
+use sensorctl_core::reading::Reading;
+use sensorctl_core::time::Wall;
+
+/// Channels that a source feeds at most if its devices name them: a broker may carry everything that there is.
+pub const CHANNELS_MAX: usize = 1000;
+/// A channel that has been silent for so long, and for two of its intervals, makes room for a new one.
+const SILENCE_MS: i64 = 3_600_000;
+/// How far readings that arrive together may be moved ahead before the source waits.
+pub const AHEAD_MAX_MS: i64 = 20;
+
+/// What is known of a channel. Sources whose devices name their channels store it.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Known {
+    /// The name under which its device is called offline.
+    pub device: String,
+    pub bridge: Option<String>,
+    /// Whether its device disconnects between its reports.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub sleeps: bool,
+    /// The channel that it would have if no other sensor had that.
+    named: Option<Channel>,
+    /// See [`Measured::key`].
+    sensor: Option<Arc<str>>,
+    /// The profile that has made that key. Absent in the files of released versions.
+    profile: Option<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    lengths: Vec<usize>,
+    /// The `device` of its readings.
+    vote: Option<Arc<str>>,
+    unit: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub quantity: Option<Arc<str>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    interval_s: Option<u32>,
+    is_listed: bool,
+    /// A hash of the unlisted channels that a listed one came with. A message with just those is of the same kind.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    came_with: Option<u64>,
+    /// The MQTT client that has sent its last reading, if that is known.
+    #[serde(skip)]
+    pub client: Option<String>,
+    /// Whether it has had a reading since the source started.
+    #[serde(skip)]
+    pub is_fed: bool,
+    #[serde(skip)]
+    pub is_bad: bool,
+    #[serde(skip)]
+    machine: bool,
+    /// When its last reading arrived, or a little later if several came at once.
+    #[serde(skip)]
+    heard: Wall,
+    #[serde(skip)]
+    stated: Option<Stated>,
+}
+
+/// The last time that a device has stated for a channel.
+struct Stated {
+    time: Wall,
+    /// When it came first.
+    since: Wall,
+    /// The last value that came with it, and the time that this got.
+    last: (Option<f64>, Wall),
+}
+
+impl Known {
+    /// A reading without a value. It keeps all by which groups know the sensor.
+    fn fail(&mut self, why: &str, now: Wall) -> Reading {
+        self.is_bad = true;
+        Reading {
+            unit: self.unit.clone(),
+            device: self.vote.clone(),
+            quantity: self.quantity.clone(),
+            interval_s: self.interval_s,
+            machine: self.machine,
+            ..bad(why, self.next_time(now))
+        }
+    }
+
+    fn is_below(&self, channels: &[Channel]) -> bool {
+        self.named.as_ref().is_some_and(|named| channels.iter().any(|above| is_within(named.as_str(), above.as_str())))
+    }
+
+    /// The time for a reading that states one. The same time with the same value is a repetition. With another value it is a
+    /// clock that counts whole seconds, or, if that goes on, no time of measurement at all.
+    fn stated_time(&mut self, reading: &Reading, now: Wall) -> Wall {
+        self.heard = self.heard.max(now);
+        let Some(stated) = self.stated.as_mut().filter(|stated| stated.time == reading.time) else {
+            self.stated = Some(Stated { time: reading.time, since: now, last: (reading.value, reading.time) });
+            return reading.time;
+        };
+        let (value, time) = stated.last;
+        if value != reading.value {
+            let next = time + Duration::from_millis(1);
+            stated.last = (reading.value, if now.millis_after(stated.since) < 2000 { next } else { now.max(next) });
+        }
+        stated.last.1
+    }
+
+    /// A time of its own for a reading that arrives `now`: the history keeps one for each millisecond.
+    fn next_time(&mut self, now: Wall) -> Wall {
+        let is_taken = (0..=2 * AHEAD_MAX_MS).contains(&self.heard.millis_after(now));
+        self.heard = if is_taken { self.heard + Duration::from_millis(1) } else { now };
+        self.heard
+    }
+}
+
+/// The channels of one source.
+#[derive(Default)]
+pub struct Tracker {
+    known: BTreeMap<Channel, Known>,
+    /// Whether what is stored of them is out of date.
+    is_changed: bool,
+}
+
+impl Tracker {
+    pub fn restore(&mut self, mut known: BTreeMap<Channel, Known>, now: Wall) {
+        known.values_mut().for_each(|known| known.heard = Wall::from_millis(now.as_millis().saturating_sub(1)));
+        self.known = known;
+    }
+
+    pub fn is_changed(&self) -> bool {
+        self.is_changed
+    }
+
+    /// What is to be stored, if it has changed since the last call.
+    pub fn take_changed(&mut self) -> Option<Vec<u8>> {
+        std::mem::take(&mut self.is_changed).then(|| serde_json::to_vec(&self.known).expect("our own types are JSON"))
+    }
+
+    /// The channels that have had a reading since the source started.
+    pub fn fed(&self) -> impl Iterator<Item = (&Channel, &Known)> {
+        self.known.iter().filter(|(_, known)| known.is_fed)
+    }
+
+    /// Takes note of a reading that the source sends.
+    pub fn record(&mut self, channel: &Channel, reading: &Reading) {
+        let known = self.known.entry(channel.clone()).or_default();
+        if (reading.value.is_some() || reading.unit.is_some()) && known.unit != reading.unit {
+            known.unit.clone_from(&reading.unit);
+            self.is_changed = true;
+        }
+        known.vote.clone_from(&reading.device);
+        known.quantity.clone_from(&reading.quantity);
+        known.interval_s = reading.interval_s;
+        known.machine = reading.machine;
+        known.is_bad = reading.value.is_none();
+        known.is_fed = true;
+    }
+
+    /// The readings that say that some sensors have gone.
+    pub fn fail(&mut self, has_gone: impl Fn(&Channel, &Known) -> bool, why: &str, now: Wall) -> Readings {
+        let gone = self.known.iter_mut().filter(|(channel, known)| has_gone(channel, known));
+        gone.map(|(channel, known)| (channel.clone(), known.fail(why, now))).collect()
+    }
+
+    /// The readings of a message that has arrived `now`, and bad ones for what it lacks.
+    pub fn take(&mut self, message: &mut Decoded, now: Wall) -> Readings {
+        let values = std::mem::take(&mut message.values);
+        let has_listed = values.iter().any(|value| value.is_listed);
+        let unlisted = values.iter().filter(|value| !value.is_listed);
+        let unlisted = unlisted.fold(0, |hash, value| hash ^ xxh3_64(value.channel.as_str().as_bytes()));
+        let count = values.len();
+        let mut readings: Readings =
+            values.into_iter().filter_map(|value| self.admit(value, message, unlisted, now)).collect();
+        if readings.len() < count {
+            let why = format!("feeds {CHANNELS_MAX} channels, and has no room for those of {}", message.device);
+            message.refused.push(format!("{why}; name less, or use several sources"));
+        }
+        let given: BTreeSet<Channel> = readings.iter().map(|(channel, _)| channel.clone()).collect();
+        for (channel, known) in &mut self.known {
+            if known.device != message.device || known.is_bad || given.contains(channel) {
+                continue;
+            }
+            let is_same_kind = known.came_with == Some(unlisted) && message.refused.is_empty();
+            let why = if known.is_below(&message.empty) {
+                "the device sends no number for it"
+            } else if known.is_below(&message.lists) {
+                "its list has changed, so its position no longer tells which sensor it is"
+            } else if known.is_listed && (has_listed || is_same_kind) {
+                // Or each restart would bring back a channel that the user has removed.
+                known.is_listed = false;
+                self.is_changed = true;
+                "the device no longer lists it"
+            } else {
+                continue;
+            };
+            readings.push((channel.clone(), known.fail(why, now)));
+        }
+        readings
+    }
+
+    /// Gives a value its channel and its time. `None` if there is no room for another channel.
+    fn admit(&mut self, value: Measured, message: &Decoded, unlisted: u64, now: Wall) -> Option<(Channel, Reading)> {
+        let channel = if message.is_picked { value.channel.clone() } else { self.channel_for(&value, message) };
+        if !self.known.contains_key(&channel) {
+            self.make_room(now)?;
+        }
+        let known = self.known.entry(channel.clone()).or_default();
+        if has_moved(known, &value) {
+            let why = "its list has another length, so this may be another sensor; pick it by FIELD=VALUE, or as a new channel";
+            return Some((channel, known.fail(why, now)));
+        }
+        let Measured { channel: named, mut reading, key, lengths, is_listed } = value;
+        self.is_changed |= known.profile.as_ref() != Some(&message.profile) || known.is_listed != is_listed;
+        known.profile = Some(message.profile.clone());
+        known.named = Some(named);
+        known.sensor = Some(key);
+        known.lengths = lengths;
+        known.is_listed = is_listed;
+        known.came_with = is_listed.then_some(unlisted);
+        known.device.clone_from(&message.device);
+        known.bridge.clone_from(&message.bridge);
+        known.client.clone_from(&message.client);
+        known.sleeps = message.sleeps;
+        if reading.value.is_none() && reading.unit.is_none() {
+            reading.unit.clone_from(&known.unit);
+        }
+        reading.time = if message.has_time { known.stated_time(&reading, now) } else { known.next_time(now) };
+        Some((channel, reading))
+    }
+
+    /// The channel that a value is named for, or one with a digest if that belongs to another sensor.
+    fn channel_for(&self, value: &Measured, message: &Decoded) -> Channel {
+        let mut channel = value.channel.clone();
+        if let Some(owner) = self.known.get(&channel).filter(|owner| owner.sensor.as_ref() != Some(&value.key)) {
+            let other = beside(&channel, &value.key);
+            // A new profile may know the same sensor by another key.
+            let is_renamed = owner.profile.as_ref() != Some(&message.profile) && owner.device == message.topic;
+            if !is_renamed || self.known.contains_key(&other) {
+                channel = other;
+            }
+        }
+        if self.known.get(&channel).is_some_and(|known| has_moved(known, value)) {
+            channel = beside(&value.channel, &format!("{}{:?}", value.key, value.lengths));
+        }
+        channel
+    }
+
+    /// Makes room for one more channel. Passing cars, whose tyres a radio receiver hears once, would take all.
+    fn make_room(&mut self, now: Wall) -> Option<()> {
+        if self.known.len() >= CHANNELS_MAX {
+            let limit_ms = |known: &Known| SILENCE_MS.max(2000 * i64::from(known.interval_s.unwrap_or(0)));
+            let silent = self.known.iter().filter(|(_, known)| now.millis_after(known.heard) >= limit_ms(known));
+            let oldest = silent.min_by_key(|(_, known)| known.heard)?.0.clone();
+            self.known.remove(&oldest);
+        }
+        Some(())
+    }
+}
+
+/// Whether a value has the position of a known one, in a list of another length.
+fn has_moved(known: &Known, value: &Measured) -> bool {
+    let are_positions = !known.lengths.is_empty() && !value.lengths.is_empty();
+    are_positions && known.lengths != value.lengths && known.sensor.as_ref() == Some(&value.key)
+}
+
+/// Whether a name is `above`, or lies below it.
+pub fn is_within(name: &str, above: &str) -> bool {
+    name.strip_prefix(above).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+}
