@@ -47,6 +47,24 @@ fn sources_and_receivers_change_at_once_and_other_settings_are_named() {
     c.until("the source is gone", || (c.json(&["sensors"])["sources"].as_array()?.len() == 1).then_some(()));
 }
 
+#[test]
+fn sources_are_added_to_the_file_and_to_a_room_only_if_they_deliver() {
+    let (c, text) = start();
+    let file = || fs::read_to_string(c.dir("gw-1").join("node.toml")).unwrap();
+    assert!(c.fails(3, &["source", "add", "exec", "false"]).contains("not added"));
+    assert_eq!(file(), text);
+    for channel in ["a/temp", "b/tC", "a/temp"] {
+        let command =
+            format!("source add exec --room attic --set command=['echo','12'] --set unit=°C --set channel={channel}");
+        c.ok(&command.split(' ').collect::<Vec<_>>());
+    }
+    assert_eq!(file().strip_prefix(&text).unwrap().matches("[[sources]]").count(), 2);
+    c.until("both are fused", || {
+        let fused = c.json(&["fuse"]);
+        fused["estimates"].as_array()?.iter().any(|it| it["group"] == "attic" && it["used"] == 2).then_some(())
+    });
+}
+
 /// One gateway, and the text of its file.
 fn start() -> (Cluster, String) {
     let c = Cluster::of(1);

@@ -97,7 +97,7 @@ pub enum Verb {
     Sensors(sensors::SensorsArgs),
     /// List the outputs with their lag and errors, test one, or send a time span again
     Outputs(outputs::OutputsArgs),
-    /// Try sources without starting a gateway
+    /// Add a source to a gateway, or try the sources of a file
     Source(source::SourceArgs),
     /// Look at the ledger of checkpoints
     Checkpoint(checkpoint::CheckpointArgs),

@@ -16,7 +16,7 @@ use crate::error::{CliError, Kind};
 use crate::print::output::{Column, number, say, text};
 use crate::print::{output, time};
 use sensorctl_core::event::RefusedCommand;
-use sensorctl_core::ledger::rules::{SENSOR, Table};
+use sensorctl_core::ledger::rules::{GROUP, SENSOR, Table};
 use sensorctl_shell::api::rules::{
     AgreedRules, EditRule, ReplaceMode, ReplaceRules, RuleChange, RuleDifference, RulesApplied,
 };
@@ -89,6 +89,27 @@ pub async fn set_sensor_keys(
     agreed(client).await?;
     let edit = EditRule { table: SENSOR.to_owned(), keys, more: tables.collect(), create: false };
     let applied = change(client, Method::PATCH, &edit).await?;
+    wait_until_in_use(client, &applied).await
+}
+
+/// Adds channels to a group, which is made if neither the agreed rules nor those `in_file` have it.
+pub(super) async fn add_to_group(
+    client: &Client,
+    name: &str,
+    channels: &[String],
+    in_file: Option<&[String]>,
+) -> Result<(), CliError> {
+    let tables = parse(&agreed(client).await?)?;
+    let table = tables.iter().find(|table| table.kind == GROUP && table.name() == name && table.regions.is_empty());
+    let known = table.and_then(|table| serde_json::from_value(table.keys.get("channels")?.clone()).ok());
+    let known: Option<Vec<String>> = known.or_else(|| in_file.map(<[String]>::to_vec));
+    let create = known.is_none();
+    let mut all = known.unwrap_or_default();
+    let new: Vec<String> = channels.iter().filter(|channel| !all.contains(channel)).cloned().collect();
+    all.extend(new);
+    let keys = Map::from_iter([("name".to_owned(), name.into()), ("channels".to_owned(), all.into())]);
+    let applied =
+        change(client, Method::PATCH, &EditRule { table: GROUP.to_owned(), keys, more: Vec::new(), create }).await?;
     wait_until_in_use(client, &applied).await
 }
 

@@ -1,0 +1,266 @@
+//! `sensorctl source add`: from the address of a device to a running source, and a room.
+//!
+//! Invariant: the gateway's file is only appended to, and is as before if the gateway refuses the result.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::os::unix::fs::{MetadataExt as _, chown};
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use reqwest::Method;
+use toml::Table;
+
+use super::settings::{SettingsArgs, render};
+use super::trial::{API_TIMEOUT, Trial, WaitArgs, api_in, port_of};
+use super::{Row, Tried, config_error, show};
+use crate::client::Client;
+use crate::context::Context;
+use crate::error::{CliError, Kind};
+use crate::print::output::say;
+use crate::values;
+use crate::verbs::{reload, rules};
+use sensorctl_core::fusion::groups::is_meant;
+use sensorctl_core::pattern::Pattern;
+use sensorctl_runtime::file;
+use sensorctl_shell::api::fleet::{ConfigFile, Reloaded, RunningConfig};
+use sensorctl_shell::config::units::UnitRules;
+use sensorctl_shell::config::{RawNode, SourceConfig, sources};
+
+/// What the sensors of a room have in common, unlike batteries and loads.
+const ROOM_QUANTITIES: [&str; 3] = ["temperature", "humidity", "co2"];
+
+#[derive(Args)]
+pub struct AddArgs {
+    #[command(flatten)]
+    settings: SettingsArgs,
+    /// Add the device's temperature, humidity and CO2 to this group
+    #[arg(long, value_name = "NAME")]
+    room: Option<String>,
+    /// The channels for the room, if the source has several devices: 'attic/**'; can be repeated
+    #[arg(long, value_name = "PATTERN", requires = "room", value_parser = Pattern::parse)]
+    channels: Vec<Pattern>,
+    /// The gateway's file [default: that of the running gateway]
+    #[arg(long, value_name = "FILE", value_parser = values::path())]
+    config: Option<PathBuf>,
+    /// Add the source even if it delivers nothing now
+    #[arg(long)]
+    force: bool,
+    #[command(flatten)]
+    wait: WaitArgs,
+}
+
+pub async fn run(cx: &Context, args: &AddArgs) -> Result<(), CliError> {
+    let timeout = args.wait.timeout()?;
+    let table = args.settings.table()?;
+    let (path, client) = find_gateway(cx, args.config.as_deref()).await?;
+    if args.room.is_some() && client.is_none() {
+        return Err(CliError::failed("--room needs a running gateway").hint("start it, and run this again"));
+    }
+    let edit = Edit::new(path, table)?;
+    let trial = Trial { config: &edit.source, timeout, wanted: &args.channels };
+    let port = port_of(&edit.source);
+    let tried = match &client {
+        // Devices can be pointed only at a port that is open, and the gateway's access rules must let them in.
+        Some(client) if port.is_some() || !edit.is_new() => {
+            if let Some(port) = port
+                && edit.is_new()
+                && !args.force
+            {
+                check_free(port)?;
+            }
+            edit.apply(Some(client)).await?;
+            if let Some(port) = port {
+                say(&format!("waiting for devices on {port}; Ctrl-C ends the wait, and keeps the source"));
+            }
+            let tried = Tried::new(vec![trial.watch(client).await?]);
+            show(cx, &tried)?;
+            tried
+        }
+        _ => {
+            let tried = Tried::new(vec![trial.run(&UnitRules::load(&edit.path).map_err(config_error)?).await]);
+            show(cx, &tried)?;
+            if !delivers(&tried) && !args.force {
+                let error = CliError::new(Kind::Unhealthy, "the source delivers no value, so it was not added");
+                return Err(error.hint("correct its settings, or add it as it is with --force"));
+            }
+            edit.apply(client.as_ref()).await?;
+            tried
+        }
+    };
+    if let Some((room, client)) = args.room.as_ref().zip(client) {
+        let channels = room_channels(&trial, &tried.sources[0].readings)?;
+        let in_file = edit.raw.fusion.group.iter().find(|group| group.name == *room);
+        rules::add_to_group(&client, room, &channels, in_file.map(|group| &group.channels[..])).await?;
+        say(&format!("{room} has {}; `sensorctl fuse` shows it", channels.join(", ")));
+    }
+    if delivers(&tried) || args.force {
+        Ok(())
+    } else {
+        Err(CliError::new(Kind::Unhealthy, "the source runs, and has no value yet"))
+    }
+}
+
+fn delivers(tried: &Tried) -> bool {
+    tried.sources.iter().flat_map(|source| &source.readings).any(|row| row.value.is_some())
+}
+
+fn check_free(port: &str) -> Result<(), CliError> {
+    std::net::TcpListener::bind(port).map(drop).map_err(|error| {
+        CliError::failed(format!("cannot listen on {port}: {error}"))
+            .hint("choose another port; a broker is read by `sensorctl source add mqtt ADDRESS`")
+    })
+}
+
+/// The file to write, and the gateway that runs with it.
+async fn find_gateway(cx: &Context, named: Option<&Path>) -> Result<(PathBuf, Option<Client>), CliError> {
+    let usual = cx.client()?;
+    let addrs: Vec<String> = named.and_then(api_in).into_iter().chain(usual.target.addrs.clone()).collect();
+    let clients = if cx.node.is_some() { vec![usual] } else { addrs.iter().map(|addr| usual.at(addr)).collect() };
+    let mut failure = CliError::failed("the gateway's file is not on this machine")
+        .hint("run this on the gateway's machine, or name the file with --config");
+    for client in clients {
+        match client.get::<RunningConfig>("/v1/config", API_TIMEOUT).await {
+            Ok(RunningConfig { file: Some(file), .. }) => {
+                let path = PathBuf::from(&file.path);
+                let is_named = named.is_none_or(|named| named.canonicalize().ok() == path.canonicalize().ok());
+                if is_named && ConfigFile::here(&path) == Some(file) {
+                    return Ok((path, Some(client)));
+                }
+            }
+            Ok(_) => {}
+            Err(error) => failure = error,
+        }
+    }
+    named.map(|path| (path.to_owned(), None)).ok_or(failure)
+}
+
+/// A gateway's file, without and with a source.
+struct Edit {
+    path: PathBuf,
+    raw: RawNode,
+    before: String,
+    after: String,
+    source: SourceConfig,
+}
+
+impl Edit {
+    /// Changes nothing if a source of the file has all these settings.
+    fn new(path: PathBuf, mut table: Table) -> Result<Self, CliError> {
+        let before = fs::read_to_string(&path).map_err(|error| file_error(&path, "read", &error))?;
+        let raw: RawNode = toml::from_str(&before).map_err(|error| {
+            let error = CliError::new(Kind::Config, format!("{}: {}", path.display(), error.message()));
+            error.hint(format!("`sensorctl config check {}` says more", path.display()))
+        })?;
+        let wanted =
+            table.clone().try_into::<SourceConfig>().map_err(|error| CliError::usage(error.message().to_owned()))?;
+        let settings = |source: &SourceConfig| Table::try_from(source).unwrap_or_default();
+        let is_same =
+            |source: &SourceConfig| table.keys().all(|key| settings(source).get(key) == settings(&wanted).get(key));
+        let existing = raw.sources.iter().position(is_same);
+        let mut after = before.clone();
+        if existing.is_none() {
+            if let Some(other) =
+                raw.sources.iter().find(|source| port_of(source).is_some() && port_of(source) == port_of(&wanted))
+            {
+                let error = CliError::failed(format!("the source {} has this port, with other settings", other.name()));
+                return Err(error.hint(format!("change it in {}, and run `sensorctl reload`", path.display())));
+            }
+            let is_free = |name: &String| raw.sources.iter().all(|source| source.name() != name);
+            let numbered = (2..raw.sources.len() + 2).map(|number| format!("{}-{number}", wanted.kind()));
+            let name = [wanted.kind().to_owned()].into_iter().chain(numbered).find(is_free);
+            table.entry("name").or_insert(name.unwrap_or_default().into());
+            after += &render(&table);
+        }
+        let (mut all, _) =
+            sources::parse(&after, &path).map_err(|error| config_error(error).hint("the file was not changed"))?;
+        let source = all.swap_remove(existing.unwrap_or(raw.sources.len()));
+        Ok(Self { path, raw, before, after, source })
+    }
+
+    fn is_new(&self) -> bool {
+        self.before != self.after
+    }
+
+    async fn apply(&self, client: Option<&Client>) -> Result<(), CliError> {
+        let name = self.source.name();
+        let file = self.path.display();
+        self.replace(&self.before, &self.after)?;
+        let Some(client) = client else {
+            say(&format!("{name} is in {file}; it runs once the gateway is started or reloaded"));
+            return Ok(());
+        };
+        match client.try_command::<Reloaded>(Method::POST, "/v1/reload", None::<&()>, API_TIMEOUT).await {
+            Ok(Reloaded { node, warnings, .. }) => {
+                warnings.iter().for_each(|warning| say(warning));
+                say(&format!("{node} runs the source {name}, which is in {file}"));
+                Ok(())
+            }
+            Err(error) if error.is("config") => {
+                self.replace(&self.after, &self.before)?;
+                Err(reload::with_exit_code(error).hint("the source was not added"))
+            }
+            Err(error) => Err(CliError::from(error).hint(format!("{name} is in {file}; run `sensorctl reload`"))),
+        }
+    }
+
+    /// Keeps the owner and the permissions of the file, and a link to it.
+    fn replace(&self, old: &str, new: &str) -> Result<(), CliError> {
+        let write = || {
+            let path = self.path.canonicalize()?;
+            // Another `source add` waits, and then finds the file changed.
+            let lock = fs::File::open(&path)?;
+            lock.lock()?;
+            if fs::read_to_string(&path)? != old {
+                return Err(std::io::Error::other("it has changed meanwhile; run this again"));
+            }
+            let metadata = lock.metadata()?;
+            let prepare = |new: &Path| {
+                chown(new, Some(metadata.uid()), Some(metadata.gid()))?;
+                fs::set_permissions(new, metadata.permissions())
+            };
+            file::replace_with(
+                &path,
+                new.as_bytes(),
+                &file::Options { mode: 0o600, prepare: Some(&prepare), ..file::Options::default() },
+            )
+        };
+        if old == new { Ok(()) } else { write().map_err(|error| file_error(&self.path, "written", &error)) }
+    }
+}
+
+fn file_error(path: &Path, action: &str, error: &std::io::Error) -> CliError {
+    let failure = CliError::failed(format!("{} cannot be {action}: {error}", path.display()));
+    if error.kind() == std::io::ErrorKind::PermissionDenied { failure.hint("run this with sudo") } else { failure }
+}
+
+/// The channels of a room: those of its quantities, or else all that `--channels` names.
+fn room_channels(trial: &Trial<'_>, rows: &[Row]) -> Result<Vec<String>, CliError> {
+    let refuse = |why: &str| {
+        Err(CliError::failed(format!("the source runs, but {why}")).hint("run this again with --channels PATTERN"))
+    };
+    let is_of_room = |row: &&Row| {
+        let quantity = row.quantity.as_deref().or(row.channel.rsplit('/').next()).unwrap_or_default();
+        ROOM_QUANTITIES.iter().any(|wanted| is_meant(wanted, quantity))
+    };
+    let wanted = rows.iter().filter(|row| trial.wants(&row.channel));
+    let mut chosen: Vec<&Row> = wanted.clone().filter(is_of_room).collect();
+    if chosen.is_empty() && !trial.wanted.is_empty() {
+        chosen = wanted.collect();
+    }
+    let devices: BTreeSet<_> =
+        chosen.iter().map(|row| row.channel.rsplit_once('/').map(|(device, _)| device)).collect();
+    if chosen.is_empty() {
+        return refuse("has no channel for the room");
+    }
+    if devices.len() > 1 && trial.wanted.is_empty() && trial.config.listens() {
+        return refuse("has several sensors, which may be in different rooms");
+    }
+    for row in chosen.iter().filter(|row| row.unit.is_none()) {
+        say(&format!(
+            "{} has no unit, so it is not fused with sensors that have one; [[units]] gives it one",
+            row.channel
+        ));
+    }
+    Ok(chosen.iter().map(|row| row.channel.clone()).collect())
+}

@@ -1,0 +1,125 @@
+//! Turns the arguments of `source add` into a table of a gateway's file.
+
+use clap::Args;
+use clap::builder::PossibleValuesParser;
+use toml::{Table, Value};
+
+use crate::error::CliError;
+use sensorctl_shell::config::SourceConfig;
+
+#[derive(Args)]
+pub(super) struct SettingsArgs {
+    /// Kind of the source
+    #[arg(value_name = "KIND", value_parser = PossibleValuesParser::new(SourceConfig::KINDS))]
+    kind: String,
+    /// URL of a page, HOST:PORT of a server or to listen on, or the path of a serial port, file or program
+    #[arg(value_name = "ADDRESS")]
+    address: Option<String>,
+    /// Name of the source, with which the channels of a polled device begin [default: its kind]
+    #[arg(long, value_name = "NAME")]
+    pub name: Option<String>,
+    /// MQTT topics to read; can be repeated [default: all]
+    #[arg(long, value_name = "FILTER")]
+    topic: Vec<String>,
+    /// Let devices write to this port without a token, even in a closed cluster
+    #[arg(long)]
+    anyone: bool,
+    /// Another setting of the source, such as interval=1m; can be repeated
+    #[arg(long, value_name = "KEY=VALUE")]
+    set: Vec<String>,
+}
+
+impl SettingsArgs {
+    /// The settings. They have a name only if the user has given one.
+    pub fn table(&self) -> Result<Table, CliError> {
+        let mut table = Table::from_iter([("kind".to_owned(), self.kind.as_str().into())]);
+        table.extend(self.address()?.map(|(key, value)| (key.to_owned(), value)));
+        table.extend(self.name.as_deref().map(|name| ("name".to_owned(), name.into())));
+        if !self.topic.is_empty() {
+            table.insert("topics".to_owned(), self.topic.clone().into());
+        }
+        if self.anyone {
+            table.insert("anyone".to_owned(), true.into());
+        }
+        for setting in &self.set {
+            let (key, text) = setting
+                .split_once('=')
+                .ok_or_else(|| CliError::usage(format!("--set {setting} has no value; write KEY=VALUE")))?;
+            table.insert(key.trim().to_owned(), self.value(key.trim(), text));
+        }
+        match self.kind.as_str() {
+            "mqtt" => _ = table.entry("topics").or_insert(vec!["#"].into()),
+            "modbus" if !table.contains_key("read") => _ = table.entry("sunspec").or_insert(true.into()),
+            _ => {}
+        }
+        for (key, value) in &mut table {
+            if key.ends_with("_file") || ["path", "root", "serial", "profiles"].contains(&key.as_str()) {
+                make_absolute(value);
+            }
+        }
+        Ok(table)
+    }
+
+    /// A value as the setting takes it: as TOML, as a text, or as a list of one.
+    fn value(&self, key: &str, text: &str) -> Value {
+        let fits = |value: &Value| {
+            let source = [("kind".to_owned(), self.kind.as_str().into()), (key.to_owned(), value.clone())];
+            Table::from_iter(source).try_into::<SourceConfig>().is_ok()
+        };
+        let plain: Value = text.parse().unwrap_or_else(|_| text.into());
+        [plain.clone(), text.into(), vec![plain.clone()].into()].into_iter().find(fits).unwrap_or(plain)
+    }
+
+    /// The setting that the address stands for.
+    fn address(&self) -> Result<Option<(&'static str, Value)>, CliError> {
+        let Some(address) = self.address.as_deref() else {
+            return match self.kind.as_str() {
+                "mqtt-listener" => {
+                    Err(CliError::usage("the ADDRESS is missing; write 0.0.0.0:1883 for devices on the network"))
+                }
+                "weather" => {
+                    Err(CliError::usage("the ADDRESS is missing; write 0.0.0.0:7580 for stations on the network"))
+                }
+                _ => Ok(None),
+            };
+        };
+        Ok(Some(match self.kind.as_str() {
+            "http" | "scrape" if !address.contains("://") => ("url", format!("http://{address}").into()),
+            "http" | "scrape" => ("url", address.into()),
+            "modbus" if address.starts_with(['/', '.']) => ("serial", address.into()),
+            "mqtt" | "modbus" | "opcua" => ("server", address.into()),
+            "mqtt-listener" | "weather" => ("listen", address.into()),
+            "file" | "replay" => ("path", address.into()),
+            "w1" | "iio" | "hwmon" => ("root", address.into()),
+            "exec" => {
+                let mut command = Value::from(vec![address]);
+                if address.contains('/') {
+                    make_absolute(&mut command);
+                }
+                ("command", command)
+            }
+            kind => return Err(CliError::usage(format!("a source of kind {kind} has no address; leave it out"))),
+        }))
+    }
+}
+
+/// Names files of the working directory by their whole paths: the gateway has another one.
+fn make_absolute(value: &mut Value) {
+    match value {
+        Value::Array(paths) => paths.iter_mut().for_each(make_absolute),
+        Value::String(text) => {
+            if let Some(path) = std::path::absolute(&*text).ok().filter(|path| path.exists()) {
+                *text = path.display().to_string();
+            }
+        }
+        _ => {}
+    }
+}
+
+/// A source as it is appended to a file.
+pub(super) fn render(table: &Table) -> String {
+    let mut settings: Vec<_> = table.iter().collect();
+    settings.sort_by_key(|(key, _)| (*key != "kind", *key != "name"));
+    let lines: Vec<String> = settings.iter().map(|(key, value)| format!("{key} = {value}\n")).collect();
+    format!("\n[[sources]]\n{}", lines.concat())
+}

@@ -1,0 +1,271 @@
+//! Collects the first readings of a source: by running it here, or from the gateway that runs it.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::time::Duration;
+
+use clap::Args;
+use tokio::sync::mpsc;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::{Row, Source, registers};
+use crate::client::Client;
+use crate::context::Context;
+use crate::error::CliError;
+use crate::print::output::say;
+use crate::values;
+use sensorctl_core::id::NodeId;
+use sensorctl_core::pattern::Pattern;
+use sensorctl_runtime::clock::Clock;
+use sensorctl_shell::api::model::{Readings, SourceStatus, Sources};
+use sensorctl_shell::config::units::UnitRules;
+use sensorctl_shell::config::{NodeConfig, Overrides, SourceConfig};
+use sensorctl_shell::intake::{Sensed, SourceQuery};
+use sensorctl_shell::sensors;
+
+const POLL: Duration = Duration::from_millis(200);
+/// Readings that may wait.
+const INBOX: usize = 100;
+/// How long sources are heard at least whose sensors report by themselves.
+const LISTEN_MIN: Duration = Duration::from_secs(10);
+/// Longest wait for such a device, a little above Tasmota's period, and for a polled one.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(330);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long the other messages of a device may take after its first measurement.
+const BURST: Duration = Duration::from_secs(2);
+pub(super) const API_TIMEOUT: Duration = Duration::from_secs(60);
+
+#[derive(Args)]
+pub(super) struct WaitArgs {
+    /// Seconds to wait for readings [default: until the first come; up to 330 for MQTT and weather stations]
+    #[arg(long, value_parser = values::seconds, value_name = "SECONDS")]
+    timeout: Option<f64>,
+}
+
+impl WaitArgs {
+    pub fn timeout(&self) -> Result<Option<Duration>, CliError> {
+        match self.timeout {
+            Some(seconds) if !(0.0..=3600.0).contains(&seconds) => {
+                Err(CliError::usage(format!("--timeout {seconds} is not between 0 and 3600")))
+            }
+            seconds => Ok(seconds.map(Duration::from_secs_f64)),
+        }
+    }
+}
+
+/// The address on which a source takes connections.
+pub(super) fn port_of(config: &SourceConfig) -> Option<&str> {
+    match config {
+        SourceConfig::MqttListener(source) => Some(&source.listen),
+        SourceConfig::Weather(source) => Some(&source.listen),
+        _ => None,
+    }
+}
+
+/// Where this machine reaches the API of the gateway that has this file.
+pub(super) fn api_in(file: &Path) -> Option<String> {
+    let api = NodeConfig::load(file, &Overrides::default()).ok()?.api_listen?;
+    Some(api.replace("0.0.0.0", "127.0.0.1"))
+}
+
+/// A source, and what is waited for.
+pub(super) struct Trial<'a> {
+    pub config: &'a SourceConfig,
+    pub timeout: Option<Duration>,
+    /// Channels of which one must report; any if there are none.
+    pub wanted: &'a [Pattern],
+}
+
+impl Trial<'_> {
+    /// Runs the source in this process.
+    pub async fn run(&self, units: &UnitRules) -> Source {
+        let node = NodeId::new("try").expect("it is a name");
+        let (out, mut sensed) = mpsc::channel(INBOX);
+        let running = sensors::start(std::slice::from_ref(self.config), &node, Clock::default(), &out);
+        let mut last = BTreeMap::new();
+        let mut wait = Wait::new(self);
+        let status = loop {
+            let receive = async {
+                while let Some(Sensed { mut readings, question, .. }) = sensed.recv().await {
+                    units.apply(&mut readings);
+                    last.extend(readings);
+                    // Devices wait for their acknowledgements until then.
+                    if let Some(SourceQuery::Past(taken)) = question {
+                        let _ = taken.send(());
+                    }
+                }
+            };
+            // Taken first, so that the readings which it counts have arrived.
+            let is_over = wait.is_over(&running.status()[0]);
+            let _ = timeout(POLL / 4, receive).await;
+            if is_over {
+                break running.status().remove(0);
+            }
+        };
+        drop(running);
+        let rows = last.into_iter().map(|(channel, reading)| Row {
+            source: status.name.clone(),
+            channel: channel.to_string(),
+            value: reading.value,
+            unit: reading.unit,
+            sigma: reading.sigma,
+            quantity: reading.quantity.as_deref().map(str::to_owned),
+            quality: reading.quality.as_str().to_owned(),
+            note: reading.note,
+        });
+        let mut source = self.outcome(rows.collect(), status);
+        if let SourceConfig::Modbus(config) = self.config {
+            source.registers = registers::look(config).await;
+        }
+        source
+    }
+
+    /// The gateway that runs this source, if its port is taken: that of the file, or the one that commands ask.
+    pub async fn gateway_on_its_port(&self, cx: &Context, file: &Path) -> Option<Client> {
+        let error = std::net::TcpListener::bind(port_of(self.config)?).err()?;
+        if error.kind() != std::io::ErrorKind::AddrInUse {
+            return None;
+        }
+        let usual = cx.client().ok()?;
+        for client in api_in(file).iter().chain(&usual.target.addrs).map(|addr| usual.at(addr)) {
+            if let Ok((node, _)) = self.status_at(&client).await {
+                say(&format!(
+                    "{node} runs {}, so these are its readings, by the settings that it has loaded",
+                    self.config.name()
+                ));
+                return Some(client);
+            }
+        }
+        None
+    }
+
+    /// Waits for the readings of the source in a gateway.
+    pub async fn watch(&self, client: &Client) -> Result<Source, CliError> {
+        let mut wait = Wait { least: BURST, ..Wait::new(self) };
+        let (node, status) = loop {
+            let (node, status) = self.status_at(client).await?;
+            let is_over = wait.is_over(&status);
+            sleep(POLL).await;
+            if is_over {
+                break (node, status);
+            }
+        };
+        let all: Readings = client.get(&format!("/v1/readings?pattern={node}:**"), API_TIMEOUT).await?;
+        let rows = all.readings.into_iter().filter(|row| status.channels.contains(&row.channel)).map(|row| Row {
+            source: status.name.clone(),
+            quantity: status.quantities.get(&row.channel).cloned(),
+            channel: row.channel,
+            value: row.value,
+            unit: row.unit,
+            sigma: row.sigma,
+            quality: row.quality,
+            note: row.note,
+        });
+        Ok(self.outcome(rows.collect(), status))
+    }
+
+    /// The name of a gateway, and how the source is doing there.
+    async fn status_at(&self, client: &Client) -> Result<(String, SourceStatus), CliError> {
+        let Sources { node, sources, .. } = client.get("/v1/sensors", API_TIMEOUT).await?;
+        let name = self.config.name();
+        match sources.into_iter().find(|source| source.name == name && source.kind == self.config.kind()) {
+            Some(status) => Ok((node, status)),
+            None => Err(CliError::failed(format!("{node} does not run the source {name}"))),
+        }
+    }
+
+    pub fn wants(&self, channel: &str) -> bool {
+        self.wanted.is_empty() || self.wanted.iter().any(|pattern| pattern.matches("", "", channel))
+    }
+
+    fn outcome(&self, readings: Vec<Row>, status: SourceStatus) -> Source {
+        let silent = if !status.skipped.is_empty() {
+            "all that was heard was skipped"
+        } else if self.config.listens() {
+            "nothing was heard; wait longer with --timeout, or look whether its devices speak at all"
+        } else {
+            "there was no answer; wait longer with --timeout"
+        };
+        let error = status.error.or_else(|| readings.is_empty().then(|| silent.to_owned()));
+        Source {
+            name: status.name,
+            kind: self.config.kind(),
+            ok: error.is_none(),
+            error,
+            readings,
+            skipped: status.skipped,
+            registers: Vec::new(),
+        }
+    }
+}
+
+/// Decides when a source has been heard for long enough.
+struct Wait<'a> {
+    trial: &'a Trial<'a>,
+    start: Instant,
+    least: Duration,
+    /// When the source first had a reading or a failure.
+    heard: Option<Instant>,
+    is_announced: bool,
+}
+
+impl<'a> Wait<'a> {
+    fn new(trial: &'a Trial<'a>) -> Self {
+        Self {
+            trial,
+            start: Instant::now(),
+            least: trial.timeout.unwrap_or(LISTEN_MIN),
+            heard: None,
+            is_announced: false,
+        }
+    }
+
+    fn is_over(&mut self, status: &SourceStatus) -> bool {
+        let config = self.trial.config;
+        let limit = self.trial.timeout.unwrap_or(match config {
+            SourceConfig::Mqtt(_) | SourceConfig::MqttListener(_) | SourceConfig::Weather(_) => REPORT_TIMEOUT,
+            _ if config.listens() => LISTEN_MIN,
+            _ => ANSWER_TIMEOUT,
+        });
+        // Devices say that they are online long before they measure.
+        let is_measurement =
+            |channel: &String| !(config.listens() && channel.ends_with("online")) && self.trial.wants(channel);
+        if !status.ok || status.channels.iter().any(is_measurement) {
+            self.heard.get_or_insert_with(Instant::now);
+        }
+        let waited = self.start.elapsed();
+        if self.heard.is_none() && !self.is_announced && (LISTEN_MIN..limit).contains(&waited) {
+            self.is_announced = true;
+            crate::print::skipped::lines(&status.name, &status.skipped).iter().for_each(|line| say(line));
+            say(&format!("{}: no reading yet; waiting up to {} s", status.name, limit.as_secs()));
+        }
+        waited >= limit
+            || self.heard.is_some_and(|heard| !config.listens() || waited >= self.least && heard.elapsed() >= BURST)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    async fn tried(settings: &str, timeout: Option<Duration>) -> Source {
+        let (configs, _) =
+            sensorctl_shell::config::sources::parse(&format!("[[sources]]\n{settings}"), Path::new("try.toml"))
+                .unwrap();
+        Trial { config: &configs[0], timeout, wanted: &[] }.run(&UnitRules::default()).await
+    }
+
+    #[tokio::test]
+    async fn a_source_shows_what_it_delivers_or_what_is_wrong() {
+        let good = tried("kind = 'exec'\ncommand = ['echo', '21.5']\nunit = '°C'", None).await;
+        assert_eq!((good.ok, good.readings[0].value, good.readings[0].unit.as_deref()), (true, Some(21.5), Some("°C")));
+        let bad = tried("kind = 'exec'\ncommand = ['false']", None).await;
+        assert!(!bad.ok && bad.error.as_ref().unwrap().contains("false ended with"), "{:?}", bad.error);
+    }
+
+    #[tokio::test]
+    async fn whoever_says_nothing_is_named() {
+        let silent = tried("kind = 'weather'\nlisten = '127.0.0.1:0'", Some(Duration::ZERO)).await;
+        assert!(!silent.ok && silent.error.unwrap().contains("nothing was heard"));
+    }
+}
