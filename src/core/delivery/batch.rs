@@ -64,7 +64,9 @@ impl Batch {
                 return batch;
             }
             let place = position(piece.place);
-            let is_missing = |sample: &Sample| task.progress.position_at(sample.time) < place;
+            let is_missing = |sample: &Sample| {
+                task.progress.position_at(sample.time) < place && !task.has_original(piece, sample.time)
+            };
             match decode(&piece.samples, selection, is_missing, &mut batch.readings) {
                 Ok(added) => count += added,
                 Err(_) => batch.lost += 1,
@@ -146,9 +148,11 @@ fn sent_as_pieces(task: &ChainTask, seal: &Seal, selection: &Selection<'_>) -> S
     let mut sent = Series::new();
     for piece in &task.sealed {
         let place = position(piece.place);
-        if place > seal.after && progress.has_position_in(place..seal.covers) {
+        let is_copy = piece.is_copy() && place <= seal.covers;
+        if place > seal.after && (is_copy || progress.has_position_in(place..seal.covers)) {
+            let is_sent = |it: &Sample| progress.position_at(it.time) >= place || task.has_original(piece, it.time);
             // The readings of a piece that cannot be decoded are sent again.
-            let _ = decode(&piece.samples, selection, |sample| progress.position_at(sample.time) >= place, &mut sent);
+            let _ = decode(&piece.samples, selection, is_sent, &mut sent);
         }
     }
     sent.values_mut().for_each(series::arrange);

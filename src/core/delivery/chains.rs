@@ -13,7 +13,7 @@ use crate::node::Node;
 use crate::pattern::Pattern;
 use crate::state::entry::KeyRef;
 use crate::system::{ChainProgress, SenderState};
-use crate::time::Mono;
+use crate::time::{Mono, Wall};
 use crate::view::Liveness;
 
 /// A gateway that may be restarting keeps its chains for this long: its disk has the most exact progress.
@@ -41,16 +41,35 @@ pub struct ChainTask {
     pub(super) pieces: Vec<Arc<Piece>>,
     /// Pieces that were sealed while the target had only some of them. Blocks do not record which piece a reading was in.
     pub(super) sealed: Vec<Arc<Piece>>,
+    /// What the target has of the chains from which pieces were adopted or returned.
+    pub(super) originals: Vec<ChainProgress>,
 }
 
 impl ChainTask {
+    /// True if the piece is a copy, and the target got its readings of this time from the original.
+    pub(super) fn has_original(&self, piece: &Piece, time: Wall) -> bool {
+        self.originals.iter().any(|progress| {
+            let (store, original) = piece.id(self.progress.store);
+            let (life, number) = progress.position_at(time);
+            // Progress in a later life says nothing of the pieces that were lost at the end of an earlier one.
+            piece.is_copy() && store == progress.store && life == original.life && number >= original.number
+        })
+    }
+
+    fn with_originals(mut self, table: &Table) -> Self {
+        let copies = self.pieces.iter().chain(&self.sealed).filter(|piece| piece.is_copy());
+        let stores: BTreeSet<_> = copies.map(|piece| piece.id(self.progress.store).0).collect();
+        self.originals = table.readings.values().filter(|it| stores.contains(&it.store)).cloned().collect();
+        self
+    }
+
     /// The task of sending all that follows `progress`.
     fn after(history: &History, progress: ChainProgress) -> Self {
         let chain = progress.chain();
         let (head, covers) = history.heads().get(&chain).map(|head| (head.number, head.covers)).unwrap_or_default();
         let sent = TailPosition { life: progress.life, number: progress.piece };
         let pieces = history.pieces_following(&chain, covers.max(sent));
-        Self { progress, sensors: None, head, pieces, sealed: Vec::new() }
+        Self { progress, sensors: None, head, pieces, sealed: Vec::new(), originals: Vec::new() }
     }
 
     /// The task of sending a chain again, from its beginning or from `progress` on. A gap in a copy holds nothing up.
@@ -109,11 +128,12 @@ impl Chains {
                 && state.claimed.is_some_and(|since| now.since(since) < CLAIM_TIMEOUT);
             if has_waited && !is_contested {
                 let settings = table.entries.get(owner).and_then(|entry| entry.settings.as_ref());
-                tasks.push(ChainTask {
+                let task = ChainTask {
                     sensors: if owner == me { None } else { settings.map(|settings| settings.sensors.clone()) },
                     sealed: state.seals.iter().flat_map(|(_, pieces)| pieces).cloned().collect(),
                     ..ChainTask::after(history, progress)
-                });
+                };
+                tasks.push(task.with_originals(table));
             }
         }
         tasks

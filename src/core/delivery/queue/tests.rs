@@ -52,6 +52,26 @@ fn readings_that_the_history_has_deleted_are_counted() {
     assert_eq!((sender.queue.take_lost(), sender.received), (2, vec![300]));
 }
 
+#[test]
+fn of_adopted_pieces_only_those_are_sent_that_the_target_may_lack() {
+    let lost = Voter { node: "gw-2".parse().unwrap(), store: StoreId(2) };
+    for is_sealed in [false, true] {
+        let mut sender = Sender::new();
+        sender.originals = vec![ChainProgress::at(&lost, (Hlc::from_bits(7), 2))];
+        for (life, number) in [(6, 1), (7, 1), (7, 2), (7, 3)] {
+            let place = TailPosition { life: Hlc::from_bits(life), number };
+            let piece = Piece { place, samples: sender.pack([life * 10 + number]) };
+            sender.last = sender.last.next();
+            sender.tail.push(Arc::new(piece.copied_to(sender.last, lost.store)));
+        }
+        if is_sealed {
+            sender.seal();
+        }
+        sender.finish();
+        assert_eq!(sender.received, [61, 73]);
+    }
+}
+
 proptest! {
     #[test]
     fn each_reading_arrives_once_whenever_pieces_are_sealed_and_senders_change(
@@ -81,6 +101,7 @@ struct Sender {
     store: MemoryHistory,
     tail: Vec<Arc<Piece>>,
     sealed: Vec<Arc<Piece>>,
+    originals: Vec<ChainProgress>,
     last: TailPosition,
     covers: TailPosition,
     progress: ChainProgress,
@@ -95,6 +116,7 @@ impl Sender {
             store: MemoryHistory::default(),
             tail: Vec::new(),
             sealed: Vec::new(),
+            originals: Vec::new(),
             last: TailPosition { life: Hlc::from_bits(1), number: 0 },
             covers: TailPosition::default(),
             progress: ChainProgress::at(&chain, Position::default()),
@@ -149,6 +171,7 @@ impl Sender {
             head: self.store.blocks.len() as u64,
             pieces: self.tail.clone(),
             sealed: self.sealed.clone(),
+            originals: self.originals.clone(),
         };
         let selection = Selection { sensors: &|_, _| true, times: ChainProgress::ALL_TIMES };
         let samples = |series: Series| series.into_values().flatten().collect();
