@@ -49,9 +49,12 @@ struct Rule {
 
 const HOUR: u64 = 3_600_000;
 const DAY: u64 = 24 * HOUR;
+const MONTH: u64 = 30 * DAY;
+/// Samples of several days that are summed up together, at most.
+const SPARSE_COUNT: u64 = 16_000;
 const RULES: [Rule; 2] = [
     Rule { kind: Kind::Minute, of: Kind::Raw, slot: HOUR, group: DAY, count_max: 500_000 },
-    Rule { kind: Kind::Hour, of: Kind::Minute, slot: DAY, group: 30 * DAY, count_max: 3_000_000 },
+    Rule { kind: Kind::Hour, of: Kind::Minute, slot: DAY, group: MONTH, count_max: 3_000_000 },
 ];
 
 /// The newest blocks that say something of a slot.
@@ -103,7 +106,19 @@ impl Rule {
         let is_over = |slot: u64| group(slot) < now.as_millis() / self.group;
         let first = *slots.range(from..).find(|(number, slot)| slot.is_outdated() && is_over(**number))?.0;
         let (mut last, mut count) = (first, 0);
-        for (number, slot) in slots.range(first..).take_while(|(number, _)| group(**number) == group(first)) {
+        let month = |slot: u64| slot * self.slot / MONTH;
+        // Whole days with few readings share a block, since each block costs two syncs of the disk.
+        let is_sparse = |from: u64, before: u64| {
+            let next = slots.range(from..).take_while(|(number, _)| group(**number) == group(from));
+            next.clone().any(|(_, slot)| slot.is_outdated())
+                && before + next.map(|(_, slot)| slot.count).sum::<u64>() <= SPARSE_COUNT
+        };
+        let mut current = group(first);
+        for (number, slot) in slots.range(first..).take_while(|(it, _)| month(**it) == month(first) && is_over(**it)) {
+            if group(*number) != current && (group(*number) > current + 1 || !is_sparse(*number, count)) {
+                break;
+            }
+            current = group(*number);
             count += slot.count;
             if count > self.count_max && *number > first {
                 break;
@@ -176,6 +191,12 @@ mod tests {
         let mut blocks: Vec<_> = (0..30).map(|day| raw(day + 1, day * 24, 10)).collect();
         assert!(settle(&mut blocks, at(29 * 24)).iter().all(|(kind, ..)| *kind == Kind::Minute));
         assert_eq!(settle(&mut blocks, at(30 * 24)), [(Kind::Minute, 696, 698), (Kind::Hour, 0, 720)]);
+    }
+
+    #[test]
+    fn days_with_few_readings_are_summed_up_together() {
+        let mut blocks: Vec<_> = (0..5).map(|day| raw(day + 1, day * 24, 5000)).collect();
+        assert_eq!(settle(&mut blocks, at(120)), [(Kind::Minute, 0, 50), (Kind::Minute, 72, 98)]);
     }
 
     #[test]

@@ -81,14 +81,45 @@ pub fn coarser(rows: &[Row], span: Span) -> Vec<Row> {
 #[doc(hidden)]
 pub fn rows_by(samples: &[Sample], span: Span, profile: Profile) -> Vec<Row> {
     let minute = |sample: &Sample| Span::Minute.start(sample.time);
-    let minutes = samples.chunk_by(|a, b| minute(a) == minute(b)).filter_map(|samples| {
-        let mut summarizer = Summarizer::new(profile, minute(&samples[0]));
+    let chunks = || samples.chunk_by(|a, b| minute(a) == minute(b));
+    let mut minutes: Vec<Row> = Vec::with_capacity(chunks().count());
+    // The sample of the last row, if the next row may be a copy with another time and value.
+    let mut model: Option<&Sample> = None;
+    for samples in chunks() {
+        let first = &samples[0];
+        let is_plain = samples.len() == 1 && first.value.is_some() && first.quality.is_good() && first.note.is_none();
+        if is_plain && model.is_some_and(|model| model.unit == first.unit) {
+            repeat_last(&mut minutes, first);
+            continue;
+        }
+        let mut summarizer = Summarizer::new(profile, minute(first));
         samples.iter().for_each(|sample| summarizer.add_sample(sample));
-        (!summarizer.is_empty()).then(|| rounded(summarizer.row(None), Span::Minute, profile))
-    });
+        if !summarizer.is_empty() {
+            minutes.push(rounded(summarizer.row(None), Span::Minute, profile));
+        }
+        let is_model = is_plain && profile.kind != Kind::Counter && profile.turn(first.unit.as_deref()).is_none();
+        model = is_model.then_some(first);
+    }
     match span {
-        Span::Minute => minutes.collect(),
-        Span::Hour => coarser_by(&minutes.collect::<Vec<_>>(), Span::Hour, profile),
+        Span::Minute => minutes,
+        Span::Hour => coarser_by(&minutes, Span::Hour, profile),
+    }
+}
+
+/// Appends the row of a minute with one sample, after another such row. Loggers record little else.
+fn repeat_last(minutes: &mut Vec<Row>, sample: &Sample) {
+    minutes.extend_from_within(minutes.len() - 1..);
+    if let Some(Row { from, values: Some(values), detail: Some(detail), .. }) = minutes.last_mut()
+        && let Some(value) = sample.value
+    {
+        *from = Span::Minute.start(sample.time);
+        detail.first_ms = sample.time.as_millis() - from.as_millis();
+        detail.last_ms = detail.first_ms;
+        values.min = value;
+        values.max = value;
+        values.mean = value;
+        values.last = value;
+        values.sigma = sample.sigma;
     }
 }
 

@@ -131,8 +131,8 @@ impl History {
                     _ => rows = self.of_samples(stretch.time, length, chain, question, &|_| true),
                 }
             }
-            for (source, mut rows) in rows {
-                all.entry(source).or_default().append(&mut rows);
+            for (source, rows) in rows {
+                append(&mut all, source, rows);
             }
         }
         all
@@ -192,18 +192,14 @@ impl History {
             }
             for (source, samples) in samples {
                 let profile = self.profile(&source, samples.iter().rev().find_map(|sample| sample.unit.as_deref()));
-                minutes.entry(source).or_default().extend(series::rows_by(part.part(&samples), Span::Minute, profile));
+                append(&mut minutes, source, series::rows_by(part.part(&samples), Span::Minute, profile));
             }
             let whole = if to < end && length == Kind::Hour { Span::Hour.start(to) } else { to };
             for (source, rows) in &mut minutes {
-                let whole: Vec<Row> = rows.drain(..rows.partition_point(|row| row.from < whole)).collect();
+                let rest = rows.split_off(rows.partition_point(|row| row.from < whole));
+                let whole = std::mem::replace(rows, rest);
                 if !whole.is_empty() {
-                    table.entry(source.clone()).or_default().extend(self.lengthened(
-                        source,
-                        whole,
-                        Kind::Minute,
-                        length,
-                    ));
+                    append(&mut table, source.clone(), self.lengthened(source, whole, Kind::Minute, length));
                 }
             }
             from = to;
@@ -250,6 +246,12 @@ impl History {
             into.insert(source, rows);
         }
     }
+}
+
+/// Rows are large, so the first of a channel are not copied.
+fn append(table: &mut Table, source: Source, mut rows: Vec<Row>) {
+    let stored = table.entry(source).or_default();
+    if stored.is_empty() { *stored = rows } else { stored.append(&mut rows) }
 }
 
 fn recent(question: &SummaryQuery<'_>, time: Due) -> Series {
