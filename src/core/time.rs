@@ -9,6 +9,10 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+/// A sensor's clock may be this much ahead of its gateway's.
+#[doc(hidden)]
+pub const FAST_MAX: Duration = Duration::from_secs(10);
+
 /// A monotonic instant: microseconds since an origin that each driver chooses for itself.
 ///
 /// Two nodes' instants are not comparable.

@@ -9,7 +9,7 @@ use crate::message::access::Roster;
 use crate::node::Node;
 use crate::reading::Reading;
 use crate::session::Peer;
-use crate::time::Wall;
+use crate::time::{FAST_MAX, Wall};
 
 impl Node {
     pub(super) fn is_site(&self, region: &RegionId) -> bool {
@@ -66,9 +66,9 @@ impl Node {
         if cx.now.wall == cx.raw_wall || !self.sharing.hub_clock().is_known() {
             return;
         }
-        let age_max = self.params.clock_skew_max.as_millis() as u64 / 2;
+        let just_now = cx.raw_wall - self.params.clock_skew_max / 2..=cx.raw_wall + FAST_MAX;
         // Readings of a recording may have such a time by chance.
-        if readings.iter().all(|(_, reading)| reading.time.millis_after(cx.raw_wall).unsigned_abs() <= age_max) {
+        if readings.iter().all(|(_, reading)| just_now.contains(&reading.time)) {
             let correction = cx.now.wall.millis_after(cx.raw_wall);
             for (_, reading) in readings {
                 reading.time = Wall::from_millis(reading.time.as_millis().saturating_add_signed(correction));

@@ -3,7 +3,6 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fmt;
-use std::time::Duration;
 
 use schemars::JsonSchema;
 use serde::de::value::MapAccessDeserializer;
@@ -17,7 +16,7 @@ use crate::formats::value::ParsedValue;
 use crate::formats::{Readings, arrival, value};
 use sensorctl_core::id::Channel;
 use sensorctl_core::reading::{NOTE_BYTES_MAX, Quality, Reading};
-use sensorctl_core::time::Wall;
+use sensorctl_core::time::{FAST_MAX, Wall};
 
 /// Readings in one request.
 pub const BATCH_MAX: usize = 10_000;
@@ -168,22 +167,19 @@ fn quality(word: Option<&str>) -> Result<Quality, String> {
     }
 }
 
-/// When a reading was taken: now, if its sensor's clock is ahead or was never set. A note says so, unless the clock is
-/// only a little fast.
+/// When a reading was taken: now, with a note, if its sensor's clock is far ahead or was never set. A clock that is a little
+/// fast counts, so that a reading which is sent again has the same time.
 fn time(text: &str, now: Wall, recorded: bool) -> Result<(Wall, Option<String>), String> {
     let time: jiff::Timestamp = text.parse().map_err(|error| format!("time {text:?}: {error}"))?;
     let read = Wall::from_millis(u64::try_from(time.as_millisecond()).unwrap_or(0));
-    if (read >= CLOCKS_SET || recorded) && read <= now {
+    if (read >= CLOCKS_SET || recorded) && read <= now + FAST_MAX {
         return Ok((read, None));
     }
-    let is_wrong = read < CLOCKS_SET || read > now + FAST_MAX;
-    Ok((now, is_wrong.then(|| format!("time of arrival: the sensor's clock says {time:.0}"))))
+    Ok((now, Some(format!("time of arrival: the sensor's clock says {time:.0}"))))
 }
 
 /// A clock that shows an earlier time, 2020 in UTC, was never set: devices begin in 1970, 2000 or when they were made.
 pub const CLOCKS_SET: Wall = Wall::from_millis(1_577_836_800_000);
-/// Clocks that are set by the network may be this much ahead of the gateway's.
-const FAST_MAX: Duration = Duration::from_secs(10);
 
 /// A note with one more, if there is room for both.
 fn with(note: Option<String>, more: Option<String>) -> Option<String> {
@@ -368,6 +364,8 @@ impl<'de> Visitor<'de> for BatchVisitor {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
 
     const NOW: Wall = Wall::from_millis(1_700_000_000_000);
@@ -395,7 +393,7 @@ mod tests {
             assert!(reading.note.unwrap().starts_with("roof; time of arrival: the sensor's clock says "), "{wrong}");
         }
         let little = read("2023-11-14T22:13:29Z", "roof");
-        assert_eq!((little.time, little.note.as_deref()), (NOW, Some("roof")));
+        assert_eq!((little.time, little.note.as_deref()), (NOW + Duration::from_secs(9), Some("roof")));
         let full = "n".repeat(NOTE_BYTES_MAX);
         assert_eq!(read("2036-02-07T06:28:16Z", &full).note.unwrap(), full);
         assert_eq!(read("2023-11-11T22:13:20Z", "").time, Wall::from_millis(NOW.as_millis() - 3 * 86_400_000));

@@ -19,7 +19,7 @@ use crate::signature::is_batch;
 use crate::state::entry::{Entry, Key, KeyedEntry, Scope, Value};
 use crate::system;
 use crate::system::{Forget, ForgetChannel, Metering, NodeInfo};
-use crate::time::{Mono, Wall};
+use crate::time::{FAST_MAX, Mono, Wall};
 
 /// Own channels and the stamps under which they were written.
 pub type Stamped = Vec<(Channel, Hlc)>;
@@ -381,7 +381,8 @@ impl Sharing {
     /// Publishes readings of the local sensors. Those are left out that are invalid, or older than the newest.
     pub fn on_sensed(&mut self, cx: &mut Cx<'_>, readings: Vec<(Channel, Reading)>) {
         let mut batch = Batch::with_capacity(readings.len());
-        for (channel, reading) in readings {
+        for (channel, mut reading) in readings {
+            reading.time = published_time(cx, reading.time);
             if channel.is_system() || reading.check().is_err() || self.newer(cx, &batch, &channel, &reading).is_some() {
                 continue;
             }
@@ -405,7 +406,8 @@ impl Sharing {
         let mut batch = Batch::with_capacity(readings.len());
         let mut stamps = Vec::with_capacity(readings.len());
         let mut late = Vec::new();
-        for (channel, reading) in readings {
+        for (channel, mut reading) in readings {
+            reading.time = published_time(cx, reading.time);
             if let Some(stamp) = self.newer(cx, &batch, &channel, &reading) {
                 late.push((Key::new(self.me.node.clone(), channel.clone()), self.params.scope));
                 stamps.push((channel, stamp));
@@ -515,6 +517,12 @@ impl Batch {
         self.newest.insert(channel.clone(), (reading.time, stamp));
         self.entries.push((channel, Entry { value: Value::from(reading), stamp, scope }));
     }
+}
+
+/// A reading of a clock that is a little fast has its own time in the history alone: no entry is from after its stamp.
+fn published_time(cx: &Cx<'_>, time: Wall) -> Wall {
+    let now = cx.now.wall.max(cx.raw_wall);
+    if now < time && time <= now + FAST_MAX { now } else { time }
 }
 
 /// Whether a reading of `time` is older than the `newest` (S6). If our clock has not reached the time of that one, it was set

@@ -25,7 +25,7 @@ use crate::http::routes::readings::parse_pattern;
 use crate::http::signature::JsonOrCsv;
 use crate::http::state::Api;
 use crate::spans::Spans;
-use sensorctl_core::time::Wall;
+use sensorctl_core::time::{FAST_MAX, Wall};
 
 /// Time before now that is shown unless told otherwise.
 const SINCE: Duration = Duration::from_secs(3600);
@@ -94,7 +94,10 @@ fn csv(api: Api, asked: HistoryRequest, here: bool, first: HistoryPage) -> Resul
 
 fn understand(query: HistoryQuery, now: Wall) -> Result<HistoryRequest, Failure> {
     let pattern = parse_pattern(query.pattern.as_deref())?;
+    let is_open_ended = query.until.is_none() && query.every.is_none();
     let (since, until) = times(query.since, query.until, now)?;
+    // A sensor whose clock is a little fast has readings after the present.
+    let until = if is_open_ended { until + FAST_MAX } else { until };
     let every = every(query.every.as_deref(), query.tz.as_deref())?;
     let limit = query.limit.unwrap_or(LIMIT).clamp(1, LIMIT_MAX);
     Ok(HistoryRequest { pattern, since, until, every, limit })
