@@ -173,9 +173,16 @@ impl History {
         pieces
     }
 
-    /// False if pieces of that gateway are missing here, or may be since this gateway has just started.
+    /// There is a new link to that gateway.
+    pub(crate) fn on_peer_up(&mut self, node: &NodeId) {
+        if self.held().iter().any(|chain| chain.node == *node) {
+            self.reconnected.insert(node.clone());
+        }
+    }
+
+    /// False if pieces of that gateway are missing here, or may be since this gateway has just started or reconnected.
     pub(super) fn has_whole_copies(&self, node: &NodeId) -> bool {
-        self.copies.iter().all(|(chain, copy)| chain.node != *node || copy.is_whole)
+        !self.reconnected.contains(node) && self.copies.iter().all(|(chain, copy)| chain.node != *node || copy.is_whole)
     }
 
     /// A gateway sends pieces of its tail.
@@ -196,6 +203,7 @@ impl History {
         places.retain(|place| copy.has(*place));
         let gap = copy.gap(last.life, before);
         (copy.is_whole, copy.is_recovered) = (gap.is_none(), false);
+        self.reconnected.remove(from);
         if copy.is_whole {
             self.synced.insert(from.clone(), cx.now.wall);
         } else {

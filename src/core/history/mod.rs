@@ -125,6 +125,8 @@ pub struct History {
     copies: VecMap<Voter, Copy>,
     /// When each gateway has last sent its tail, if nothing of it was missing here then.
     synced: BTreeMap<NodeId, Wall>,
+    /// Gateways whose tail has not come since their link was made. Segments may have been lost with the link before.
+    reconnected: BTreeSet<NodeId>,
     /// The rules and our region, if some rule retains channels.
     retention: Option<(Arc<Rules>, RegionId)>,
     /// The write with a correction for a gateway that is gone, and who waits for it.
@@ -191,6 +193,7 @@ impl History {
             heads: found.heads,
             copies,
             synced: BTreeMap::new(),
+            reconnected: BTreeSet::new(),
             retention: None,
             correcting: None,
             ring: Ring::default(),
@@ -216,7 +219,7 @@ impl History {
 
     /// Takes a reading of one of our own sensors, at its own time.
     pub fn take(&mut self, cx: &mut Cx<'_>, channel: &Channel, reading: &Reading) {
-        self.take_samples(cx, (self.me.node.clone(), channel.clone()), [Sample::from(reading)]);
+        self.take_samples(cx, (self.me.node.clone(), channel.clone()), [Sample::of_writer(reading)]);
     }
 
     pub(crate) fn take_samples(&mut self, cx: &mut Cx<'_>, source: Source, samples: impl IntoIterator<Item = Sample>) {
@@ -446,6 +449,7 @@ impl History {
         let alive = Ring::new(alive);
         let steady = Ring::new(steady);
         if alive != self.ring || steady != self.steady {
+            self.reconnected.retain(|node| alive.has(node) || !self.ring.has(node));
             self.ring = alive;
             self.steady = steady;
             self.on_holders_changed();

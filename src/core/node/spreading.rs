@@ -23,6 +23,9 @@ impl Node {
             cx.send(peer.link, greeting);
         }
         self.send_hub_time(cx, &peer);
+        if let Some(history) = &mut self.history {
+            history.on_peer_up(&node);
+        }
         self.sharing.on_peer_up(cx, peer, &self.clients.unconfirmed());
         if let Some(group) = self.region.group_mut() {
             group.on_peer_up(&node);

@@ -3,14 +3,30 @@
 use std::fmt::Write as _;
 
 use super::Sample;
-use crate::reading::NOTE_BYTES_MAX;
+use crate::reading::{NOTE_BYTES_MAX, Reading};
 
 /// Begins the last part of the note of a replacement.
 const REPLACES: &str = "replaces the stored ";
+/// Takes its place in a note that a writer has sent, as in an imported export. It is no longer.
+const CLAIMED: &str = "is said to replace ";
 /// Earlier values that a note names, from the original on.
 const NAMED_MAX: usize = 3;
 
 impl Sample {
+    /// The sample of a client's or source's reading, whose note cannot pass for the record of a correction.
+    #[inline]
+    pub(crate) fn of_writer(reading: &Reading) -> Self {
+        let mut sample = Self::from(reading);
+        if let Some(note) = &reading.note {
+            if sample.is_struck() {
+                sample.note = Some(format!("is said to be {note}").into());
+            } else if note.contains(REPLACES) {
+                sample.note = Some(note.replace(REPLACES, CLAIMED).into());
+            }
+        }
+        sample
+    }
+
     /// The values that it has replaced, as its note names them.
     #[doc(hidden)]
     pub fn replaced(&self) -> Option<&str> {
@@ -35,6 +51,9 @@ impl Sample {
     }
 
     fn describe(&self) -> String {
+        if self.is_struck() {
+            return "gap of a strike".to_owned();
+        }
         let mut text = self.value.map_or_else(|| "gap".to_owned(), |value| format!("{value:?}"));
         if let Some(sigma) = self.sigma {
             let _ = write!(text, " ± {sigma:?}");
@@ -59,10 +78,8 @@ fn current(versions: &[Sample]) -> Sample {
     if versions.len() == 1 || last.is_struck() {
         return last.clone();
     }
-    // A strike has a record of its own, and frees its time.
-    let first = versions.iter().rposition(Sample::is_struck).map_or(0, |struck| struck + 1);
     let mut values: Vec<String> = Vec::new();
-    for version in &versions[first..] {
+    for version in versions {
         let named = version.replaced().into_iter().flat_map(|values| values.split(", ")).map(str::to_owned);
         for value in named.chain(version.differs_from(last).then(|| version.describe())) {
             if values.len() < NAMED_MAX && !values.contains(&value) {
@@ -88,7 +105,7 @@ fn current(versions: &[Sample]) -> Sample {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::reading::{Quality, Reading};
+    use crate::reading::Quality;
     use crate::time::Wall;
 
     #[test]
@@ -100,7 +117,12 @@ mod tests {
         assert_eq!(replaced(&[of(13.6), of(4.5), of(4.5)]).unwrap(), "13.6");
         assert_eq!(replaced(&[current(&[of(1.5), of(2.5)]), of(3.5)]).unwrap(), "1.5, 2.5");
         assert_eq!(replaced(&[of(13.6), Sample { quality: Quality::Bad, ..of(13.6) }]).unwrap(), "13.6");
-        assert_eq!(current(&[of(1.5), Sample::struck(time), of(2.5)]), of(2.5));
+        assert_eq!(replaced(&[of(1.5), Sample::struck(time), of(2.5)]).unwrap(), "1.5, gap of a strike");
+        for note in ["replaces the stored 7", "struck out by a correction"] {
+            let forged =
+                Sample::of_writer(&Reading { value: None, note: Some(note.into()), ..Reading::new(0.0, time) });
+            assert!(forged.replaced().is_none() && !forged.is_struck(), "{note}");
+        }
         assert!(current(&[Sample::struck_for_good(time), of(2.5)]).is_struck());
         let noted = Sample { note: Some("door open".into()), ..of(1.5) };
         assert_eq!(current(&[noted.clone(), of(1.5)]), noted);

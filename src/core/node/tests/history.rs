@@ -298,3 +298,16 @@ fn a_keeper_that_was_away_gets_the_tail_of_a_dead_gateway_from_the_other() {
     world.restart_in("gw-3", "main", &voters);
     world.run_until(SECONDS(60), |w| times(w, "gw-3", "gw-1", "temp").len() == 2);
 }
+
+#[test]
+fn a_keeper_with_a_new_link_does_not_answer_alone_until_the_tail_has_come() {
+    let mut world = began();
+    let holds = |w: &World| w.nodes["gw-2"].history().unwrap().holds(&name("gw-1"));
+    let link = |w: &World| w.nodes["gw-2"].sessions.link_of(&name("gw-1"));
+    world.run_until(SECONDS(20), holds);
+    world.cut(link(&world).unwrap());
+    world.drain();
+    sense(&mut world, "gw-1", "temp", START, None);
+    world.run_until(SECONDS(60), |w| link(w).is_some() && holds(w));
+    assert_eq!(times(&world, "gw-2", "gw-1", "temp"), [START]);
+}
