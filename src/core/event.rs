@@ -72,6 +72,9 @@ pub enum Event {
 pub enum Command {
     /// Write readings, and answer when they are as safe as `ack` says.
     Put { readings: Vec<(Channel, Reading)>, ack: Ack },
+    /// Write readings, publish only the newest of each channel, and answer when they are [mirrored](Ack::Mirrored).
+    #[doc(hidden)]
+    Import { readings: Vec<(Channel, Reading)> },
     /// Write samples of this node's channels into the history alone, and answer when they are [mirrored](Ack::Mirrored).
     Correct { samples: Vec<(Channel, Vec<Sample>)> },
     /// The same for the channels of a gateway that is gone. Answered when they are on this node's disk.

@@ -130,3 +130,25 @@ fn a_rule_makes_a_channel_a_sum() {
     c.ok(&["put", "level", "0.3", "--ack", "checkpoint"]);
     c.ok(&["checkpoint", "verify"]);
 }
+
+#[test]
+fn undoing_an_import_leaves_what_an_overlapping_one_had_stored() {
+    let c = Cluster::start();
+    import(&c, "gw-1", &[4.0, 4.1], &[]);
+    for flags in [&[][..], &[], &["--undo"]] {
+        import(&c, "gw-1", &[4.0, 4.1, 4.2, 4.3], flags);
+    }
+    assert_eq!(values(&c, "gw-1", "level", &[]), [4.0, 4.1]);
+}
+
+#[test]
+fn a_reading_of_a_fast_clock_is_stored_once_however_often_it_is_sent() {
+    let c = Cluster::start();
+    let time = jiff::Timestamp::now() + std::time::Duration::from_secs(9);
+    let body = json!({"channel": "level", "value": 4.0, "time": time.to_string()}).to_string();
+    for _ in 0..3 {
+        let answer = crate::alone::ask(&c.apis[0], "POST", "/v1/readings?ack=disk", &[("Host", "localhost")], &body);
+        assert_eq!(answer.unwrap().0, 200);
+    }
+    assert_eq!(values(&c, "gw-1", "level", &[]), [4.0]);
+}

@@ -103,6 +103,11 @@ impl Home {
         self.0.join("clusters").join(name)
     }
 
+    /// The folder with the records of imports.
+    pub(crate) fn imports_dir(&self) -> PathBuf {
+        self.0.join("imports")
+    }
+
     /// Names of all local clusters.
     pub fn clusters(&self) -> Vec<String> {
         let Ok(entries) = fs::read_dir(self.0.join("clusters")) else { return Vec::new() };

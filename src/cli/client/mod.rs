@@ -369,8 +369,19 @@ impl Client {
     /// # Errors
     /// See [`Client::send`].
     pub async fn post(&self, path: &str, body: Vec<u8>, timeout: Duration) -> Result<Response, CliError> {
+        Ok(self.try_post(path, body, timeout).await?)
+    }
+
+    /// The same for a caller that decides by the kind of a refusal.
+    pub(crate) async fn try_post(
+        &self,
+        path: &str,
+        body: Vec<u8>,
+        timeout: Duration,
+    ) -> Result<Response, RequestError> {
         let body = Bytes::from(body);
-        self.send(|addr| self.request(addr, Method::POST, path).timeout(timeout).body(body.clone())).await
+        checked(self.reach(|addr| self.request(addr, Method::POST, path).timeout(timeout).body(body.clone())).await?)
+            .await
     }
 }
 

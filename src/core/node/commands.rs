@@ -8,6 +8,7 @@ use crate::cx::Cx;
 use crate::event::{Ack, Command, RefusedCommand, Reply};
 use crate::history::History;
 use crate::id::{Channel, Index, LinkId, NodeId, RegionId, RequestId, Voter};
+use crate::lookup::Lookup;
 use crate::node::Node;
 use crate::node::clients::{RegionChange, put, refuse, reply};
 use crate::reading::Reading;
@@ -15,13 +16,16 @@ use crate::roster::NotAdmitted;
 use crate::state::entry::Key;
 use crate::view::Liveness as Life;
 
+type Readings = Vec<(Channel, Reading)>;
+
 impl Node {
     pub(super) fn on_asked(&mut self, cx: &mut Cx<'_>, request: RequestId, command: Command) {
         match command {
             Command::Put { mut readings, ack } => {
                 self.correct_times(cx, &mut readings);
-                self.on_put(cx, request, readings, ack);
+                self.on_put(cx, request, readings, ack, |all| all);
             }
+            Command::Import { readings } => self.on_put(cx, request, readings, Ack::Mirrored, newest_of_each),
             Command::Latest { linearizable, top: false } => self.on_latest(cx, request, linearizable),
             Command::Latest { linearizable, top: true } => self.on_latest_global(cx, request, linearizable),
             Command::CorrectGone { node, samples } => self.on_correct_gone(cx, request, node, samples),
@@ -53,15 +57,22 @@ impl Node {
         }
     }
 
-    /// Not inlined, so that it does not lie among the rare commands.
+    /// Stores all readings, and publishes those that `published` selects. Not inlined, so that it does not lie among the rare commands.
     #[inline(never)]
-    fn on_put(&mut self, cx: &mut Cx<'_>, request: RequestId, readings: Vec<(Channel, Reading)>, ack: Ack) {
+    fn on_put(
+        &mut self,
+        cx: &mut Cx<'_>,
+        request: RequestId,
+        readings: Readings,
+        ack: Ack,
+        published: fn(Readings) -> Readings,
+    ) {
         if let Some(why) = self.objection(&readings, ack) {
             return refuse(cx, request, why);
         }
         let before = self.history.as_ref().map(History::last).unwrap_or_default();
         self.keep_readings(cx, &readings);
-        let Some(stamps) = self.sharing.put(cx, readings, matches!(ack, Ack::Peers(_))) else {
+        let Some(stamps) = self.sharing.put(cx, published(readings), matches!(ack, Ack::Peers(_))) else {
             return refuse(cx, request, RefusedCommand::DiskBehind);
         };
         self.secure_readings(cx, request, before, ack);
@@ -340,4 +351,15 @@ fn redirect(cx: &mut Cx<'_>, request: RequestId, leader: Option<NodeId>) {
         Some(leader) => reply(cx, request, Reply::Redirect { leader }),
         None => refuse(cx, request, RefusedCommand::NoLeader),
     }
+}
+
+/// The newest reading of each channel.
+fn newest_of_each(readings: Readings) -> Readings {
+    let mut newest = Lookup::<&Channel, &Reading>::default();
+    for (channel, reading) in readings.iter().rev() {
+        if newest.get(&channel).is_none_or(|known| known.time < reading.time) {
+            newest.insert(channel, reading);
+        }
+    }
+    newest.items().iter().map(|(channel, reading)| ((*channel).clone(), (*reading).clone())).collect()
 }

@@ -7,6 +7,7 @@ use crate::event::{Ack, RefusedCommand, Reply};
 use crate::history::{Fact, History, REPLACED_AFTER, Safety};
 use crate::id::{Channel, LinkId, NodeId, RequestId};
 use crate::keeping::TailPosition;
+use crate::lookup::Lookup;
 use crate::message::HistoryMessage;
 use crate::message::history::Medium;
 use crate::node::Node;
@@ -17,13 +18,29 @@ use crate::state::entry::Value;
 use crate::system;
 use crate::view::Liveness;
 
+/// So many readings are grouped by channel first, which saves a search for each.
+const GROUPED_MIN: usize = 4096;
+
 impl Node {
     /// Keeps valid readings of our own sensors, also those that are older than the newest.
     pub(super) fn keep_readings(&mut self, cx: &mut Cx<'_>, readings: &[(Channel, Reading)]) {
         self.alerting.on_own_readings(cx.now, readings);
         let Some(history) = &mut self.history else { return };
         let valid = readings.iter().filter(|(channel, reading)| !channel.is_system() && reading.check().is_ok());
-        valid.for_each(|(channel, reading)| history.take(cx, channel, reading));
+        if readings.len() < GROUPED_MIN {
+            return valid.for_each(|(channel, reading)| history.take(cx, channel, reading));
+        }
+        let mut by_channel = Lookup::<&Channel, Vec<&Reading>>::default();
+        for (channel, reading) in valid {
+            match by_channel.get_mut(&channel) {
+                Some(readings) => readings.push(reading),
+                None => by_channel.insert(channel, vec![reading]),
+            }
+        }
+        for (channel, readings) in by_channel.items() {
+            let source = (self.me.node.clone(), (*channel).clone());
+            history.take_samples(cx, source, readings.iter().copied().map(Sample::of_writer));
+        }
     }
 
     /// Keeps readings of sources, which cannot be refused.

@@ -12,6 +12,8 @@ pub mod events;
 pub mod fleet;
 #[doc(hidden)]
 pub mod history_csv;
+#[doc(hidden)]
+pub mod import;
 pub mod model;
 #[doc(hidden)]
 pub mod outputs;

@@ -50,6 +50,11 @@ impl Cells<'_> {
         text(self.record.get(column).unwrap_or_default())
     }
 
+    /// A cell as the file has it.
+    pub(crate) fn bytes(&self, column: usize) -> &[u8] {
+        self.record.get(column).unwrap_or_default()
+    }
+
     /// The text of a cell with the blanks around it.
     pub(crate) fn verbatim(&self, column: usize) -> Cow<'_, str> {
         decoded(self.record.get(column).unwrap_or_default())
@@ -97,8 +102,11 @@ impl Cells<'_> {
 
     /// Fails if the row has a field too many, which may be a remark, or the decimals of this cell.
     pub(crate) fn check_decimals(&self, column: usize) -> Result<(), String> {
+        if self.record.len() <= self.layout.width {
+            return Ok(());
+        }
         let next = self.record.get(column + 1).unwrap_or_default().trim_ascii();
-        if self.record.len() > self.layout.width && !next.is_empty() && next.iter().all(u8::is_ascii_digit) {
+        if !next.is_empty() && next.iter().all(u8::is_ascii_digit) {
             let (said, next) = (self.text(column), text(next));
             return Err(format!("value {said} may be {said}.{next}: write decimals with a point, or quote the value"));
         }
@@ -164,7 +172,7 @@ impl LineEnd {
 
     /// The line on which the last record began. The reader says only where it has stopped: behind a `\n` or a `\r`.
     fn line<R: Read>(self, csv: &csv::Reader<R>, record: &ByteRecord, rows: usize) -> u64 {
-        let inside = record.iter().flatten().filter(|byte| **byte == b'\n').count() as u64;
+        let inside = record.as_slice().iter().filter(|byte| **byte == b'\n').count() as u64;
         match self {
             Self::Lf => csv.position().line() - inside - 1,
             Self::CrLf => csv.position().line() - inside,

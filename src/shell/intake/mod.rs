@@ -76,7 +76,20 @@ impl Intake {
     ///
     /// # Errors
     /// [`AskError::Stopped`] if the node has stopped, or is about to.
-    pub async fn put(&self, mut readings: Readings, ack: Ack) -> Result<oneshot::Receiver<Reply>, AskError> {
+    pub async fn put(&self, readings: Readings, ack: Ack) -> Result<oneshot::Receiver<Reply>, AskError> {
+        self.write(readings, |readings| Command::Put { readings, ack }).await
+    }
+
+    /// The same for readings of the past: see [`Command::Import`].
+    pub(crate) async fn import(&self, readings: Readings) -> Result<oneshot::Receiver<Reply>, AskError> {
+        self.write(readings, |readings| Command::Import { readings }).await
+    }
+
+    async fn write(
+        &self,
+        mut readings: Readings,
+        command: impl FnOnce(Readings) -> Command,
+    ) -> Result<oneshot::Receiver<Reply>, AskError> {
         if readings.len() >= BULK_READINGS {
             for _ in 0..THROTTLE_PAUSES {
                 if !is_congested(&self.node).await? {
@@ -87,7 +100,7 @@ impl Intake {
         }
         self.units.apply(&mut readings);
         self.diagnoser.mark(&mut readings);
-        let answered = self.node.order(Command::Put { readings, ack }).await?;
+        let answered = self.node.order(command(readings)).await?;
         // Checked last: a put that was queued before the node left is written to disk.
         if self.node.is_leaving() { Err(AskError::Stopped) } else { Ok(answered) }
     }

@@ -3,12 +3,13 @@
 //! A channel whose rows are sorted by time needs no memory. The others are read again and sorted, a share of their times
 //! at once, so that memory stays bounded whatever the size of the table.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 use crate::verbs::import::source::{Row, Source};
 use crate::verbs::import::wall;
 use sensorctl_core::id::Channel;
+use sensorctl_core::lookup::Lookup;
 use sensorctl_shell::api::rfc3339;
 
 /// Readings that are sorted at once, of 16 bytes each.
@@ -21,7 +22,7 @@ const NAMED_MAX: usize = 3;
 /// What the rows of a table have shown so far.
 #[derive(Default)]
 pub struct Conflicts {
-    channels: BTreeMap<Channel, Sequence>,
+    channels: Lookup<Channel, Sequence>,
     /// The first conflicts between neighbouring rows of a channel.
     found: BTreeSet<(i64, Channel)>,
 }
@@ -30,23 +31,33 @@ pub struct Conflicts {
 #[derive(Default)]
 struct Sequence {
     rows: u64,
-    /// Time and fingerprint of the last one.
-    last: Option<(i64, u32)>,
+    last: Option<Row>,
     rises: bool,
     falls: bool,
 }
 
 impl Conflicts {
-    /// Looks at the next row.
-    pub fn add(&mut self, row: &Row) {
-        let (sequence, print) = (self.channels.entry(row.channel.clone()).or_default(), fingerprint(row));
+    /// Looks at the next row. Returns the number of its channel, in the order in which channels first appear.
+    pub fn add(&mut self, row: &Row) -> usize {
+        let index = self.channels.position(&row.channel).unwrap_or_else(|| {
+            self.channels.insert(row.channel.clone(), Sequence::default());
+            self.channels.items().len() - 1
+        });
+        let sequence = self.channels.value_at(index);
         sequence.rows += 1;
-        let Some((time_ms, last)) = sequence.last.replace((row.time_ms, print)) else { return };
-        sequence.rises |= row.time_ms > time_ms;
-        sequence.falls |= row.time_ms < time_ms;
-        if row.time_ms == time_ms && print != last && self.found.len() < SKIPPED_MAX {
-            self.found.insert((time_ms, row.channel.clone()));
+        let last = sequence.last.get_or_insert_with(|| row.clone());
+        sequence.rises |= row.time_ms > last.time_ms;
+        sequence.falls |= row.time_ms < last.time_ms;
+        if row.time_ms == last.time_ms && row.reading != last.reading && self.found.len() < SKIPPED_MAX {
+            self.found.insert((row.time_ms, row.channel.clone()));
         }
+        last.time_ms = row.time_ms;
+        // Most readings differ from the one before only in their value, and need no copy.
+        last.reading.value = row.reading.value;
+        if last.reading != row.reading {
+            last.reading = row.reading.clone();
+        }
+        index
     }
 
     /// Ends the search, after all rows were added. Returns the conflicts, if the source may skip them.
@@ -67,8 +78,9 @@ impl Conflicts {
 
     pub(super) fn among_unsorted(&self, source: &mut Source, at_once: u64) -> Result<BTreeSet<(i64, Channel)>, String> {
         let mut found = BTreeSet::new();
-        let unsorted = || self.channels.iter().filter(|(_, sequence)| sequence.rises && sequence.falls);
-        let channels: Vec<&Channel> = unsorted().map(|(channel, _)| channel).collect();
+        let unsorted = || self.channels.items().iter().filter(|(_, sequence)| sequence.rises && sequence.falls);
+        let mut channels: Vec<&Channel> = unsorted().map(|(channel, _)| channel).collect();
+        channels.sort();
         let shares = unsorted().map(|(_, sequence)| sequence.rows).sum::<u64>().div_ceil(at_once);
         for share in 0..shares {
             let mut seen: Vec<(u32, i64, u32)> = Vec::new();

@@ -4,6 +4,8 @@ mod source;
 mod plan;
 mod conflicts;
 mod stored;
+mod overlap;
+mod upload;
 mod undo;
 
 use std::collections::BTreeSet;
@@ -18,6 +20,7 @@ use reqwest::Method;
 use serde::Serialize;
 use tokio::sync::mpsc;
 
+use crate::client::Client;
 use crate::context::Context;
 use crate::error::{CliError, Kind};
 use crate::print::output::say;
@@ -25,12 +28,14 @@ use crate::verbs::put::lines;
 use sensorctl_core::reading::Quality;
 use sensorctl_core::time::Wall;
 use sensorctl_runtime::task;
+use sensorctl_shell::api::import::ImportBatch;
 use sensorctl_shell::api::model::StreamReply;
 use sensorctl_shell::api::rfc3339;
 use sensorctl_shell::formats::json::CLOCKS_SET;
 use sensorctl_shell::formats::logger::{Options, Settings};
 use sensorctl_shell::formats::times::{Order, zone_named};
 
+use overlap::Overlap;
 use plan::Plan;
 use source::{Row, Source};
 
@@ -57,7 +62,7 @@ pub struct ImportArgs {
     /// Only show which columns become which channels, and from when to when
     #[arg(long)]
     dry_run: bool,
-    /// Strike out the readings that are as this file says, also if another import wrote them too
+    /// Strike out the readings that an import of this file has added
     #[arg(long)]
     undo: bool,
     /// Replace stored readings that have other values without asking
@@ -101,14 +106,9 @@ pub async fn run(cx: &Context, args: ImportArgs) -> Result<(), CliError> {
     }
     let (path, options) = (args.file.clone(), args.options());
     let named = |why: String| CliError::usage(format!("{}: {why}", args.file.display()));
-    if args.undo {
-        let read = task::spawn_blocking(move || undo::Imported::of(&mut Source::open(&path, options)?, |_| true));
-        let imported = read.await.map_err(|error| CliError::because("reading the file", &error))?.map_err(named)?;
-        return undo::run(cx, &imported, &args.file, args.dry_run).await;
-    }
     let checked = task::spawn_blocking(move || {
         let (mut source, mut refused) = (Source::open(&path, options)?, Refused::default());
-        if args.skip_unreadable {
+        if args.skip_unreadable || args.undo {
             source.skips_conflicts = true;
             Plan::of(&mut source, drop)?;
         }
@@ -116,7 +116,12 @@ pub async fn run(cx: &Context, args: ImportArgs) -> Result<(), CliError> {
         Ok((source, plan, refused))
     });
     let checked = checked.await.map_err(|error| CliError::because("reading the file", &error))?;
-    let (source, plan, refused) = checked.map_err(named)?;
+    let (mut source, plan, refused) = checked.map_err(named)?;
+    if args.undo {
+        let read = task::spawn_blocking(move || undo::Imported::of(&mut source, |_| true));
+        let imported = read.await.map_err(|error| CliError::because("reading the file", &error))?.map_err(named)?;
+        return undo::run(cx, &imported, &plan, &args.file, args.dry_run).await;
+    }
     refused.sum_up();
     if args.dry_run {
         plan.print(cx)?;
@@ -131,12 +136,17 @@ pub async fn run(cx: &Context, args: ImportArgs) -> Result<(), CliError> {
     if plan.is_empty() && refused.0 == 0 {
         return Err(named("no column has readings; nothing was written".to_owned()));
     }
-    let ack = safest_ack(cx).await?;
-    let mut source = check_stored(cx, source, &plan, args.replace).await?;
+    let client = cx.client()?.settled().await?.0;
+    let mut source = check_stored(cx, &client, source, &plan, args.replace).await?;
+    let is_compact = upload::is_supported(&client).await;
+    let read = if is_compact { read_batches } else { read_lines };
     let (batches, waiting) = mpsc::channel::<Vec<u8>>(AHEAD);
     let reader = task::spawn_blocking(move || read(&mut source, &batches));
-    let rows = stream::unfold(waiting, |mut waiting| async { waiting.recv().await.map(|batch| (Ok(batch), waiting)) });
-    let sent = lines::send(cx, &format!("ack={ack}&timeout_ms={}", DISK_TIMEOUT.as_millis()), DISK_TIMEOUT, rows).await;
+    let sent = if is_compact {
+        upload::send(&client, waiting).await.and_then(|reply| lines::report(cx, &reply))
+    } else {
+        send_lines(cx, waiting).await
+    };
     let skipped = reader.await.map_err(|error| CliError::because("reading the file", &error))?;
     let skipped = skipped.map_err(named)?;
     sent?;
@@ -148,22 +158,37 @@ pub async fn run(cx: &Context, args: ImportArgs) -> Result<(), CliError> {
 }
 
 /// Compares the table with what the gateway has stored for the same channels and times.
-async fn check_stored(cx: &Context, mut source: Source, plan: &Plan, replace: bool) -> Result<Source, CliError> {
+async fn check_stored(
+    cx: &Context,
+    client: &Client,
+    mut source: Source,
+    plan: &Plan,
+    replace: bool,
+) -> Result<Source, CliError> {
     let Some(period) = plan.period() else { return Ok(source) };
-    let client = cx.client()?.settled().await?.0;
     let writer: StreamReply = client.command(Method::POST, "/v1/readings/stream", None::<&()>, DISK_TIMEOUT).await?;
     // A token may be allowed to write and not to read.
-    let stored = stored::channels(&client, &writer.node, &period).await.unwrap_or_else(|error| {
+    let stored = stored::channels(client, &writer.node, &period).await.unwrap_or_else(|error| {
         say(&format!("not checked whether stored readings are replaced: {}", error.message));
         BTreeSet::new()
     });
+    let record = Overlap::path(cx, &writer.node, plan);
     if !plan.channels().any(|channel| stored.contains(channel)) {
+        Overlap::default().save(&record);
         return Ok(source);
     }
     let read = task::spawn_blocking(move || (undo::Imported::of(&mut source, |name| stored.contains(name)), source));
     let (imported, source) = read.await.map_err(|error| CliError::because("reading the file", &error))?;
-    stored::confirm(&client, &writer.node, &imported.map_err(CliError::usage)?, replace).await?;
+    let imported = imported.map_err(CliError::usage)?;
+    stored::confirm(client, &writer.node, &imported, Overlap::load(&record), replace).await?.save(&record);
     Ok(source)
+}
+
+/// Sends to a gateway of a released version.
+async fn send_lines(cx: &Context, batches: mpsc::Receiver<Vec<u8>>) -> Result<(), CliError> {
+    let ack = safest_ack(cx).await?;
+    let rows = stream::unfold(batches, |mut batches| async { batches.recv().await.map(|batch| (Ok(batch), batches)) });
+    lines::send(cx, &format!("ack={ack}&timeout_ms={}", DISK_TIMEOUT.as_millis()), DISK_TIMEOUT, rows).await
 }
 
 /// The level at which rows survive the loss of any one disk, if the gateway knows it.
@@ -201,8 +226,23 @@ impl Refused {
     }
 }
 
-/// Reads the file into batches of lines. Returns how many rows cannot be read.
-fn read(source: &mut Source, batches: &mpsc::Sender<Vec<u8>>) -> Result<u64, String> {
+/// Reads the file into the bodies of requests. Returns how many rows cannot be read.
+fn read_batches(source: &mut Source, batches: &mpsc::Sender<Vec<u8>>) -> Result<u64, String> {
+    let mut batch = ImportBatch::default();
+    let mut skipped = 0;
+    let outcome = source.read(|row| {
+        match &row {
+            Ok(row) => batch.add(&row.channel, wall(row.time_ms), &row.reading),
+            Err(_) => skipped += 1,
+        }
+        !batch.is_full() || batches.blocking_send(batch.take_json()).is_ok()
+    });
+    let _ = batches.blocking_send(batch.take_json());
+    outcome.map(|()| skipped)
+}
+
+/// The same as lines.
+fn read_lines(source: &mut Source, batches: &mpsc::Sender<Vec<u8>>) -> Result<u64, String> {
     let (mut batch, mut rows, mut skipped) = (Vec::new(), 0, 0);
     // The readings of one row have the same time.
     let mut time = (i64::MIN, String::new());

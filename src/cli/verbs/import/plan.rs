@@ -1,6 +1,5 @@
 //! The check of a whole table before anything is written, and what `import --dry-run` shows of it.
 
-use std::collections::BTreeMap;
 use std::ops::Range;
 
 use jiff::{SignedDuration, Timestamp};
@@ -13,7 +12,7 @@ use crate::print::{output, time};
 use crate::verbs::import::conflicts::Conflicts;
 use crate::verbs::import::source::Source;
 use crate::verbs::import::wall;
-use sensorctl_core::id::Channel;
+use sensorctl_core::id::{Channel, Hash};
 use sensorctl_shell::api::rfc3339;
 
 /// What an import would write.
@@ -35,6 +34,9 @@ pub struct Plan {
     rounded: Vec<String>,
     #[serde(skip)]
     remarks: Vec<String>,
+    /// Of all times and values.
+    #[serde(skip)]
+    checksum: u64,
 }
 
 /// A channel that an import would write.
@@ -72,24 +74,32 @@ impl Plan {
     /// # Errors
     /// If the file cannot be read, or has two values for one channel and time.
     pub fn of(source: &mut Source, mut refuse: impl FnMut(String)) -> Result<Self, String> {
-        let mut channels: BTreeMap<Channel, Planned> = BTreeMap::new();
+        let mut channels: Vec<(Channel, Planned)> = Vec::new();
+        let mut checksum = 0u64;
         let mut span: Option<(i64, i64)> = None;
         let mut conflicts = Conflicts::default();
         source.read(|row| {
-            match row {
+            match &row {
                 Ok(row) => {
-                    conflicts.add(&row);
+                    let index = conflicts.add(row);
+                    if index == channels.len() {
+                        channels.push((row.channel.clone(), Planned::default()));
+                    }
+                    let bits = row.reading.value.map_or(0, f64::to_bits) ^ row.time_ms.cast_unsigned();
+                    checksum = checksum.rotate_left(7).wrapping_add(bits);
                     let (first, last) = span.unwrap_or((row.time_ms, row.time_ms));
                     span = Some((first.min(row.time_ms), last.max(row.time_ms)));
-                    let planned = channels.entry(row.channel).or_default();
-                    planned.unit = planned.unit.take().or(row.reading.unit);
+                    let planned = &mut channels[index].1;
+                    if planned.unit.is_none() {
+                        planned.unit.clone_from(&row.reading.unit);
+                    }
                     planned.readings += 1;
                     if let Some(value) = row.reading.value {
                         planned.min = Some(planned.min.map_or(value, |min| min.min(value)));
                         planned.max = Some(planned.max.map_or(value, |max| max.max(value)));
                     }
                 }
-                Err(why) => refuse(why),
+                Err(why) => refuse(why.clone()),
             }
             true
         })?;
@@ -99,6 +109,7 @@ impl Plan {
             let column = source.origin(&channel);
             Planned { column, channel: channel.to_string(), ..planned }
         };
+        channels.sort_by(|a, b| a.0.cmp(&b.0));
         let channels: Vec<Planned> = channels.into_iter().map(named).collect();
         let left_out = source.left_out().into_iter().map(|left| Left { column: left.name, why: left.why });
         Ok(Self {
@@ -111,6 +122,7 @@ impl Plan {
             left_out: left_out.collect(),
             rounded: source.roundings(),
             remarks: source.remarks(),
+            checksum,
         })
     }
 
@@ -122,6 +134,12 @@ impl Plan {
 
     pub fn channels(&self) -> impl Iterator<Item = &String> {
         self.channels.iter().map(|planned| &planned.channel)
+    }
+
+    /// Identifies an import of these readings into a gateway.
+    pub fn digest(&self, node: &str) -> Hash {
+        let channels: Vec<&str> = self.channels().map(String::as_str).collect();
+        Hash::of(format!("{node} {} {} {}", self.readings, self.checksum, channels.join(" ")).as_bytes())
     }
 
     /// Whether the table has no readings.

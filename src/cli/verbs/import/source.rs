@@ -40,20 +40,22 @@ impl Source {
     /// If the file cannot be read.
     pub fn read(&mut self, mut take: impl FnMut(Result<Row, String>) -> bool) -> Result<(), String> {
         let latest_ms = latest_ms();
+        let check = |row: &Row| {
+            if row.time_ms > latest_ms {
+                return Err("its time has not come yet: see --timezone and --date-order".to_owned());
+            }
+            if !self.conflicts.is_empty() && self.conflicts.contains(&(row.time_ms, row.channel.clone())) {
+                return Err(format!("{} has another value for this time too", row.channel));
+            }
+            row.reading.check().map_err(|error| error.to_string())
+        };
         self.logger.read_rows(|row| {
-            take(row.and_then(|row| {
-                if row.time_ms > latest_ms {
-                    return Err(format!(
-                        "line {}: its time has not come yet: see --timezone and --date-order",
-                        row.line
-                    ));
-                }
-                if !self.conflicts.is_empty() && self.conflicts.contains(&(row.time_ms, row.channel.clone())) {
-                    return Err(format!("line {}: {} has another value for this time too", row.line, row.channel));
-                }
-                row.reading.check().map_err(|error| format!("line {}: {error}", row.line))?;
-                Ok(row)
-            }))
+            if let Ok(row) = &row
+                && let Err(why) = check(row)
+            {
+                return take(Err(format!("line {}: {why}", row.line)));
+            }
+            take(row)
         })
     }
 

@@ -10,6 +10,7 @@ use crate::client::Client;
 use crate::error::CliError;
 use crate::print::output::say;
 use crate::verbs::get::history::{Pages, PastArgs};
+use crate::verbs::import::overlap::Overlap;
 use crate::verbs::import::undo::Imported;
 
 /// Channels that are read and named one by one.
@@ -30,12 +31,20 @@ pub async fn channels(client: &Client, node: &str, period: &Range<Timestamp>) ->
     Ok(channels)
 }
 
-/// Says how many readings get another value, and asks on a terminal unless that `is_wanted`.
+/// Says how many readings get another value, and asks on a terminal unless that `is_wanted`. Returns those that are stored
+/// already, and were so at an `earlier` import of this table too.
 ///
 /// # Errors
 /// If the gateway does not answer, or the user says no.
-pub async fn confirm(client: &Client, node: &str, imported: &Imported, is_wanted: bool) -> Result<(), CliError> {
-    let Some((since, until)) = imported.span() else { return Ok(()) };
+pub async fn confirm(
+    client: &Client,
+    node: &str,
+    imported: &Imported,
+    earlier: Option<Overlap>,
+    is_wanted: bool,
+) -> Result<Overlap, CliError> {
+    let mut overlap = Overlap::default();
+    let Some((since, until)) = imported.span() else { return Ok(overlap) };
     let mut patterns: Vec<&str> = imported.channels().collect();
     if patterns.len() > CHANNELS_MAX || patterns.iter().any(|name| name.contains(['[', '*', '?'])) {
         patterns = vec!["**"];
@@ -45,13 +54,19 @@ pub async fn confirm(client: &Client, node: &str, imported: &Imported, is_wanted
     for pattern in patterns {
         let mut pages = Pages::new(client, &format!("{node}:{pattern}"), &past, since);
         while let Some(page) = pages.next().await? {
-            for row in page.rows.into_iter().filter(|row| imported.replaces(row)) {
-                *counts.entry(row.channel).or_default() += 1;
+            for row in page.rows {
+                if imported.replaces(&row) {
+                    *counts.entry(row.channel).or_default() += 1;
+                } else if let Some(index) = imported.index_of(&row)
+                    && earlier.as_ref().is_none_or(|earlier| earlier.contains(&row.channel, index))
+                {
+                    overlap.add(row.channel, index);
+                }
             }
         }
     }
     if counts.is_empty() {
-        return Ok(());
+        return Ok(overlap);
     }
     let named: Vec<String> =
         counts.iter().take(CHANNELS_MAX).map(|(name, count)| format!("{count} of {name}")).collect();
@@ -59,13 +74,13 @@ pub async fn confirm(client: &Client, node: &str, imported: &Imported, is_wanted
     say(&format!("the table replaces stored readings with other values: {} ({total} in all)", named.join(", ")));
     say("the originals stay on record; the table of another sensor needs --prefix");
     if is_wanted || !io::stdin().is_terminal() || !io::stderr().is_terminal() {
-        return Ok(());
+        return Ok(overlap);
     }
     eprint!("Replace them? [y/N] ");
     let mut answer = String::new();
     io::stdin().read_line(&mut answer)?;
     if matches!(answer.trim().to_lowercase().as_str(), "y" | "yes") {
-        Ok(())
+        Ok(overlap)
     } else {
         Err(CliError::failed("nothing was written"))
     }

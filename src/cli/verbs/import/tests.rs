@@ -42,7 +42,9 @@ fn a_conflict_among_unsorted_rows_is_found_in_whichever_share_it_falls() {
     for second in 0..=20 {
         let (_file, source) = opened(&format!("time,a\n{rows}{},-1\n", 1_700_000_000 + second), &[]);
         let (mut source, mut conflicts) = (source.unwrap(), Conflicts::default());
-        all(&mut source).iter().for_each(|row| conflicts.add(row));
+        for row in all(&mut source) {
+            conflicts.add(&row);
+        }
         let found = conflicts.among_unsorted(&mut source, 5).unwrap().first().map(|(time_ms, _)| time_ms / 1000);
         assert_eq!(found, (second < 20).then_some(1_700_000_000 + second));
     }
@@ -67,6 +69,9 @@ fn what_get_writes_as_csv_reaches_the_gateway_unchanged() {
 
     let now = Wall::from_millis(1_700_000_000_000);
     let taken: Vec<_> = all(&mut source).iter().map(|row| read_line(&line(row), now).unwrap()).collect();
+    let mut batch = ImportBatch::default();
+    all(&mut source).iter().for_each(|row| batch.add(&row.channel, wall(row.time_ms), &row.reading));
+    assert_eq!(ImportBatch::read(&batch.take_json(), now).unwrap(), taken);
     assert_eq!(taken, readings.map(|(channel, reading)| (channel.parse().unwrap(), reading)));
     assert_eq!(source.remarks(), [""; 0]);
 }

@@ -1,4 +1,4 @@
-//! `sensorctl import --undo`: strikes out the readings that are as a table says.
+//! `sensorctl import --undo`: strikes out the readings that a table has added.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -8,8 +8,11 @@ use reqwest::Method;
 
 use crate::context::Context;
 use crate::error::CliError;
+use crate::print::output::say;
 use crate::verbs::history::correct::{self, CorrectionArgs, Selection};
 use crate::verbs::import::DISK_TIMEOUT;
+use crate::verbs::import::overlap::Overlap;
+use crate::verbs::import::plan::Plan;
 use crate::verbs::import::source::Source;
 use sensorctl_shell::api::model::{HistoryRow, StreamReply};
 
@@ -31,7 +34,10 @@ impl Imported {
             }
             true
         })?;
-        channels.values_mut().for_each(|rows| rows.sort_unstable());
+        for rows in channels.values_mut() {
+            rows.sort_unstable();
+            rows.dedup();
+        }
         Ok(Self(channels))
     }
 
@@ -46,9 +52,13 @@ impl Imported {
     }
 
     fn has(&self, row: &HistoryRow) -> bool {
-        let (Some(rows), Some(time_ms)) = (self.0.get(&row.channel), correct::millis(row)) else { return false };
         // A mean stands for readings that cannot be compared any more, and makes the correction stop.
-        row.count.is_some() || rows.binary_search(&(time_ms, bits(row.value))).is_ok()
+        (row.count.is_some() && self.0.contains_key(&row.channel)) || self.index_of(row).is_some()
+    }
+
+    /// The position of this reading among the table's rows of its channel.
+    pub fn index_of(&self, row: &HistoryRow) -> Option<usize> {
+        self.0.get(&row.channel)?.binary_search(&(correct::millis(row)?, bits(row.value))).ok()
     }
 
     /// The first time, and the one after the last.
@@ -65,14 +75,24 @@ fn bits(value: Option<f64>) -> Option<u64> {
 }
 
 /// Strikes the readings out on the gateway that an import would write to.
-pub async fn run(cx: &Context, imported: &Imported, file: &Path, dry_run: bool) -> Result<(), CliError> {
+pub async fn run(cx: &Context, imported: &Imported, plan: &Plan, file: &Path, dry_run: bool) -> Result<(), CliError> {
     let Some((since, until)) = imported.span() else {
         return Err(CliError::usage(format!("{}: no column has readings; nothing was changed", file.display())));
     };
     let client = cx.client()?.settled().await?.0;
     let writer: StreamReply = client.command(Method::POST, "/v1/readings/stream", None::<&()>, DISK_TIMEOUT).await?;
     let pattern = format!("{}:**", writer.node);
-    let selection = Selection { pattern: &pattern, since, until: Some(until), is_meant: &|row| imported.has(row) };
+    let overlap = Overlap::load(&Overlap::path(cx, &writer.node, plan)).unwrap_or_else(|| {
+        say("this import is not on record here: all readings that are as the file says count, whoever wrote them");
+        Overlap::default()
+    });
+    if overlap.count() > 0 {
+        say(&format!("{} readings stay, since they were stored before this file was imported", overlap.count()));
+    }
+    let is_added = |row: &HistoryRow| {
+        imported.has(row) && !imported.index_of(row).is_some_and(|index| overlap.contains(&row.channel, index))
+    };
+    let selection = Selection { pattern: &pattern, since, until: Some(until), is_meant: &is_added };
     let what = format!("undid the import of {}", file.file_name().unwrap_or_default().display());
     correct::strike_out(cx, &selection, &what, &CorrectionArgs::new(dry_run)).await
 }

@@ -261,18 +261,20 @@ impl Total {
         let Some(last) = self.reply else { return Err(CliError::unreachable("the gateway has not answered")) };
         let (taken, refused) = (self.taken, self.refused);
         let reply = StreamReply { taken, refused, ended: self.ended.unwrap_or(last.ended), ..last };
-        if cx.format.is_for_people() {
-            let ended = if reply.ended == ALL_READ { String::new() } else { format!("; ended: {}", reply.ended) };
-            println!(
-                "{taken} taken by {}, {refused} refused{}",
-                output::printable(&reply.node),
-                output::printable(&ended)
-            );
-        } else {
-            output::print(cx.format, &reply, std::slice::from_ref(&reply), &[])?;
-        }
-        if refused > 0 { Err(CliError::silent(Kind::Failed)) } else { Ok(()) }
+        report(cx, &reply)
     }
+}
+
+/// Prints what became of all readings, and fails if some were refused.
+pub(crate) fn report(cx: &Context, reply: &StreamReply) -> Result<(), CliError> {
+    let StreamReply { taken, refused, .. } = *reply;
+    if cx.format.is_for_people() {
+        let ended = if reply.ended == ALL_READ { String::new() } else { format!("; ended: {}", reply.ended) };
+        println!("{taken} taken by {}, {refused} refused{}", output::printable(&reply.node), output::printable(&ended));
+    } else {
+        output::print(cx.format, reply, std::slice::from_ref(reply), &[])?;
+    }
+    if refused > 0 { Err(CliError::silent(Kind::Failed)) } else { Ok(()) }
 }
 
 fn words(refused: &RefusedLines) -> String {

@@ -41,6 +41,11 @@ impl DecimalMarks {
         }
     }
 
+    /// False if a cell has no mark but those that are known.
+    pub fn may_learn_from(self, cell: &[u8]) -> bool {
+        cell.iter().any(|byte| (*byte == b'.' && !self.point) || (*byte == b',' && !self.comma))
+    }
+
     /// These, or the others if no number has told.
     pub fn or(self, others: Self) -> Self {
         if self == Self::default() { others } else { self }
@@ -77,6 +82,28 @@ pub fn read(text: &str, marks: DecimalMarks) -> Content {
         true => as_written(text, text, digits),
         false => as_written(text, &format!("{sign}{number}{rest}"), &number),
     }
+}
+
+/// The value of a cell such as `-21.5`, without decoding it as a text. It is exact, since both operands of the division are.
+pub fn short_decimal(cell: &[u8]) -> Option<f64> {
+    let digits = cell.strip_prefix(b"-").unwrap_or(cell);
+    if digits.len() > 15 || !digits.first()?.is_ascii_digit() {
+        return None;
+    }
+    let mut integer = 0i64;
+    let mut divisor = None;
+    for byte in digits {
+        match byte {
+            b'0'..=b'9' => {
+                integer = integer * 10 + i64::from(byte - b'0');
+                divisor = divisor.map(|divisor| divisor * 10.0);
+            }
+            b'.' if divisor.is_none() => divisor = Some(1.0),
+            _ => return None,
+        }
+    }
+    let value = integer as f64 / divisor.unwrap_or(1.0);
+    Some(if digits.len() < cell.len() { -value } else { value })
 }
 
 /// A point of the compass, in degrees.
@@ -138,6 +165,13 @@ fn plain(digits: &str, decimal: char, group: char) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn short_decimals_are_read_to_the_bit() {
+        for text in ["0", "-0.0", "21.", "0.1", "-273.15", "999999999999999", "0.1234567890123", "", "-", "1.2.3"] {
+            assert_eq!(short_decimal(text.as_bytes()).map(f64::to_bits), text.parse().ok().map(f64::to_bits), "{text}");
+        }
+    }
 
     #[test]
     fn the_other_numbers_of_a_column_tell_what_a_mark_means() {

@@ -180,12 +180,17 @@ impl Logger {
     /// If the file cannot be read.
     #[doc(hidden)]
     pub fn read_rows(&mut self, mut take: impl FnMut(Result<Row, String>) -> bool) -> Result<(), String> {
+        self.each_row(&mut take)
+    }
+
+    /// The same, compiled once and with the optimizations of this crate.
+    fn each_row(&mut self, take: &mut dyn FnMut(Result<Row, String>) -> bool) -> Result<(), String> {
         let is_recording = matches!(self.header.kind, Kind::Recording);
         self.fields(|field| match field {
             Field::Cell { series, .. } if !is_recording && !series.is_read() => true,
             Field::Cell { content: Content::Nothing(_), .. } if !is_recording => true,
             Field::Cell { line, time_ms, series, unit, content, quality } => {
-                take(match reading_of(content, unit, series).map(|it| with_quality(it, quality)) {
+                take(match reading_of(content, unit.map(str::to_owned), series).map(|it| with_quality(it, quality)) {
                     Ok(reading) => Ok(Row { line, time_ms, channel: series.channel.clone(), reading }),
                     Err(why) => Err(format!("line {line}: {}: {why}", series.header)),
                 })
@@ -294,7 +299,12 @@ impl Logger {
                 };
                 columns.values.extend(columns.keys.extract_if(.., |key| is_value(key.column)).map(|key| key.value));
             }
-            columns.values.iter().for_each(|value| marks[value.column].learn(&cells.text(value.column)));
+            for value in &columns.values {
+                let marks = &mut marks[value.column];
+                if marks.may_learn_from(cells.bytes(value.column)) {
+                    marks.learn(&cells.text(value.column));
+                }
+            }
             // The first column often counts the rows.
             let unnamed = (1..cells.width()).filter(|i| names.get(*i).is_none_or(String::is_empty));
             self.unnamed.extend(unnamed.filter(|i| !columns.times.contains(i) && !cells.text(*i).is_empty()));

@@ -27,7 +27,7 @@ pub(super) struct Device {
 /// What a row has.
 pub(super) enum Field<'a> {
     /// A cell of a column of values.
-    Cell { line: u64, time_ms: i64, series: &'a mut Series, unit: Option<String>, content: Content, quality: &'a str },
+    Cell { line: u64, time_ms: i64, series: &'a mut Series, unit: Option<&'a str>, content: Content, quality: &'a str },
     /// A row of an export.
     Whole(Row),
     /// Nothing that can be read, and why.
@@ -107,6 +107,11 @@ impl Logger {
         let content = |column: usize| match cells.check_decimals(column) {
             Err(why) if cell::is_value(&cells.text(column)) => Content::Ambiguous(why),
             _ => {
+                if !self.marks[column].comma
+                    && let Some(value) = cell::short_decimal(cells.bytes(column))
+                {
+                    return Content::Number { value, unit: None, rounded: None };
+                }
                 let text = cells.text(column);
                 // Semicolons stand between columns where commas stand before decimals.
                 let usual = DecimalMarks { point: false, comma: self.table.has_semicolons() && text.contains(',') };
@@ -121,7 +126,7 @@ impl Logger {
         let unit = columns.unit.map(|column| cells.text(column).into_owned()).filter(|unit| !unit.is_empty());
         let quality = &columns.quality.map(|column| cells.text(column)).unwrap_or_default();
         Ok(columns.values.iter().zip(&mut device.series).all(|(value, series)| {
-            let unit = unit.clone().or_else(|| value.unit.clone());
+            let unit = unit.as_deref().or(value.unit.as_deref());
             let point = if series.may_be_direction { cell::compass_point(&cells.text(value.column)) } else { None };
             let content = point.unwrap_or_else(|| content(value.column));
             each(Field::Cell { line, time_ms, series, unit, content, quality })

@@ -15,6 +15,7 @@ mod events;
 mod fuse;
 mod fuse_history;
 mod history;
+mod import;
 pub(super) mod influx;
 mod login;
 mod metrics;
@@ -89,6 +90,7 @@ pub(super) fn all() -> Routes {
         .write("/query", influx::query)
         .write("/write", influx::write)
         .write("/api/v2/write", influx::write)
+        .write("/v1/history/import", import::import)
         .write_stream("/v1/readings/stream", stream::push)
         .admin(Method::PUT, "/v1/access", access_mode::set)
         .admin(Method::PUT, "/v1/access/admin", access_mode::set_admin)
@@ -155,6 +157,7 @@ mod tests {
                     "POST",
                     "/v1/readings"
                     | "/v1/readings/stream"
+                    | "/v1/history/import"
                     | "/write"
                     | "/api/v2/write"
                     | "/query"

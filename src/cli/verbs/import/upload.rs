@@ -1,0 +1,67 @@
+//! Sends the batches of a table to a gateway, which may restart meanwhile. A batch that is sent again changes nothing.
+
+use std::time::Duration;
+
+use futures_util::stream::{FuturesUnordered, StreamExt as _};
+use tokio::sync::mpsc;
+
+use crate::client::Client;
+use crate::client::retry::{Patience, is_away};
+use crate::error::{CliError, chain};
+use sensorctl_shell::api::import::ImportBatch;
+use sensorctl_shell::api::model::StreamReply;
+
+const PATH: &str = "/v1/history/import";
+/// Longer than the gateway waits for its disks.
+const TIMEOUT: Duration = Duration::from_secs(150);
+/// The next batch follows after this time without an answer, so that a slow disk or link is kept busy.
+const NEXT_AFTER: Duration = Duration::from_millis(100);
+const IN_FLIGHT_MAX: usize = 8;
+
+/// False for a released version, which takes only lines.
+pub async fn is_supported(client: &Client) -> bool {
+    attempt(client, &ImportBatch::default().take_json()).await.is_ok()
+}
+
+/// Returns the last answer, with the number of all readings.
+pub async fn send(client: &Client, mut batches: mpsc::Receiver<Vec<u8>>) -> Result<StreamReply, CliError> {
+    let patience = Patience::default();
+    let deliver = async |body: Vec<u8>| match attempt(client, &body).await {
+        Err(error) if is_away(&error) => patience.until_back(&error, async || attempt(client, &body).await).await,
+        done => done,
+    };
+    let mut in_flight = FuturesUnordered::new();
+    let mut total: Option<StreamReply> = None;
+    let mut has_more = true;
+    while has_more || !in_flight.is_empty() {
+        let is_idle = in_flight.is_empty();
+        let has_room = in_flight.len() < IN_FLIGHT_MAX;
+        let next = async {
+            if !is_idle {
+                tokio::time::sleep(NEXT_AFTER).await;
+            }
+            batches.recv().await
+        };
+        tokio::select! {
+            Some(reply) = in_flight.next() => {
+                let reply: StreamReply = reply?;
+                total = Some(StreamReply { taken: reply.taken + total.map_or(0, |total| total.taken), ..reply });
+            }
+            batch = next, if has_more && has_room => match batch {
+                Some(body) => in_flight.push(deliver(body)),
+                None => has_more = false,
+            },
+        }
+    }
+    total.ok_or_else(|| CliError::failed("nothing was written"))
+}
+
+async fn attempt(client: &Client, body: &[u8]) -> Result<StreamReply, CliError> {
+    let answer = match client.try_post(PATH, body.to_vec(), TIMEOUT).await {
+        Err(error) if error.is("busy") => return Err(CliError::unreachable(CliError::from(error).message)),
+        answer => answer?,
+    };
+    let broken = |error| CliError::unreachable(format!("the connection to the gateway broke: {}", chain(&error)));
+    serde_json::from_slice(&answer.bytes().await.map_err(broken)?)
+        .map_err(|error| CliError::because("this version of sensorctl does not understand the answer", &error))
+}

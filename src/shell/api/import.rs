@@ -1,0 +1,95 @@
+//! Many readings of the past in a compact form.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::formats::Readings;
+use crate::formats::json::{BATCH_MAX, PushReading};
+use sensorctl_core::id::Channel;
+use sensorctl_core::lookup::Lookup;
+use sensorctl_core::reading::Reading;
+use sensorctl_core::time::{FAST_MAX, Wall};
+
+/// Readings of a batch: as many as make one segment of the history.
+const READINGS_MAX: usize = 8192;
+/// Templates of a batch. With the longest names and notes they still fit into a request.
+const TEMPLATES_MAX: usize = 2000;
+
+/// Body of `POST /v1/history/import`.
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ImportBatch {
+    /// Readings without a time, from which the others take all but time and value.
+    templates: Vec<PushReading>,
+    /// Each is the index of a template, milliseconds since 1970, and the value.
+    readings: Vec<(u32, u64, Option<f64>)>,
+    /// The last template of each channel.
+    #[serde(skip)]
+    last: Lookup<Channel, u32>,
+}
+
+impl ImportBatch {
+    /// Adds a reading of this time.
+    pub fn add(&mut self, channel: &Channel, time: Wall, reading: &Reading) {
+        let fits = |index: &u32| {
+            let template = &self.templates[*index as usize];
+            template.unit == reading.unit
+                && template.sigma == reading.sigma
+                && template.note == reading.note
+                && template.quality.as_deref() == Some(reading.quality.as_str())
+        };
+        let index = self.last.get(channel).copied().filter(fits).unwrap_or_else(|| self.add_template(channel, reading));
+        self.readings.push((index, time.as_millis(), reading.value));
+    }
+
+    fn add_template(&mut self, channel: &Channel, reading: &Reading) -> u32 {
+        let index = self.templates.len() as u32;
+        self.last.insert(channel.clone(), index);
+        self.templates.push(PushReading {
+            channel: channel.to_string(),
+            value: reading.value.map(Into::into),
+            unit: reading.unit.clone(),
+            sigma: reading.sigma,
+            quality: Some(reading.quality.as_str().to_owned()),
+            note: reading.note.clone(),
+            time: None,
+            device: None,
+            recorded: false,
+        });
+        index
+    }
+
+    /// True if it is to be sent before more is added.
+    pub fn is_full(&self) -> bool {
+        self.readings.len() >= READINGS_MAX || self.templates.len() >= TEMPLATES_MAX
+    }
+
+    /// Returns the body of a request, and leaves the batch empty.
+    pub fn take_json(&mut self) -> Vec<u8> {
+        serde_json::to_vec(&std::mem::take(self)).expect("readings are JSON")
+    }
+
+    /// The readings of a request.
+    ///
+    /// # Errors
+    /// What is wrong with the first invalid one.
+    pub fn read(body: &[u8], now: Wall) -> Result<Readings, String> {
+        let Self { templates, readings, .. } = serde_json::from_slice(body).map_err(|error| error.to_string())?;
+        if readings.len().max(templates.len()) > BATCH_MAX {
+            return Err(format!("more than {BATCH_MAX} readings in one request"));
+        }
+        let templates: Readings = templates.into_iter().map(|it| it.check(now)).collect::<Result<_, _>>()?;
+        let latest = (now + FAST_MAX).as_millis();
+        let mut all = Readings::with_capacity(readings.len());
+        for (index, time_ms, value) in readings {
+            let (channel, template) =
+                templates.get(index as usize).ok_or_else(|| format!("there is no template {index}"))?;
+            if time_ms > latest {
+                let now = super::rfc3339(now);
+                return Err(format!("a reading of {channel} is from the future: the gateway's clock says {now}"));
+            }
+            all.push((channel.clone(), Reading { value, time: Wall::from_millis(time_ms), ..template.clone() }));
+        }
+        Ok(all)
+    }
+}

@@ -1,0 +1,40 @@
+//! `POST /v1/history/import`: readings of the past, of which only the newest of each channel is published.
+
+use std::time::Duration;
+
+use axum::Json;
+use axum::extract::State;
+
+use crate::api::import::ImportBatch;
+use crate::api::model::StreamReply;
+use crate::http::error::Failure;
+use crate::http::routes::history::present;
+use crate::http::signature::JsonBytes;
+use crate::http::state::Api;
+use sensorctl_core::event::{RefusedCommand, Reply};
+use sensorctl_runtime::runner::answer;
+
+const TIMEOUT: Duration = Duration::from_secs(120);
+
+pub(super) async fn import(
+    State(api): State<Api>,
+    JsonBytes { bytes, .. }: JsonBytes<ImportBatch>,
+) -> Result<Json<StreamReply>, Failure> {
+    let readings = ImportBatch::read(&bytes, present(&api).await?).map_err(Failure::bad_request)?;
+    let taken = readings.len() as u64;
+    if taken > 0 {
+        match answer(api.intake.import(readings).await?, TIMEOUT).await? {
+            Reply::Refused { why: why @ RefusedCommand::DiskBehind } => return Err(Failure::busy(why.to_string())),
+            Reply::Refused { why } => return Err(why.into()),
+            _ => {}
+        }
+    }
+    Ok(Json(StreamReply {
+        schema: "sensorctl/put-stream/v1".to_owned(),
+        node: api.node.params().node.to_string(),
+        ack: "mirrored".to_owned(),
+        taken,
+        refused: 0,
+        ended: "all was read".to_owned(),
+    }))
+}
