@@ -89,6 +89,13 @@ class Machine:
             file.write(text)
         self.sensorctl("cluster", "restart", self.name)
 
+    def add_receiver(self, inbox: Path) -> None:
+        """From now on the gateway appends notifications to this file."""
+        inbox.touch()
+        with next(self.home.rglob("node.toml")).open("a") as file:
+            file.write(f'\n[[send]]\nname = "duty"\ncommand = ["/bin/sh", "-c", "/bin/cat >>{inbox}"]\n')
+        self.sensorctl("reload")
+
     def kill(self) -> None:
         kill_all(self.namespace)
 
