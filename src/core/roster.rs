@@ -8,6 +8,7 @@
 //! removed.
 
 mod fleet;
+mod moves;
 mod notes;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,6 +21,8 @@ use crate::time::Wall;
 
 #[doc(hidden)]
 pub use fleet::Setting;
+#[doc(hidden)]
+pub use moves::FormerRegion;
 #[doc(hidden)]
 pub use notes::Action;
 

@@ -139,6 +139,32 @@ fn a_gateway_that_was_alone_brings_its_readings_into_a_cluster() {
 }
 
 #[test]
+fn a_gateway_that_rejoins_a_restored_hub_keeps_its_latest_readings() {
+    let mut image = Image::new();
+    image.begin();
+    let lost = Machine::new();
+    lost.ok(&["init", "greenhouse", "--address", "127.0.0.1", "--port", &port()]);
+    assert_eq!(image.setup(&["--join", lost.ok(&["token", "gateway"]).trim()]).0, Some(0));
+    image.start();
+    let backup = image.path("backup").display().to_string();
+    lost.ok(&["put", "door", "1", "--ack", "checkpoint"]);
+    lost.ok(&["backup", &backup]);
+    image.machine.ok(&["put", "lobby/temp", "21.5", "--ack", "disk", "--node", &image.api]);
+    image.stop();
+    lost.ok(&["cluster", "stop"]);
+
+    let restored = Machine::new();
+    restored.ok(&["restore", &backup]);
+    restored.ok(&["cluster", "start", "--name", "greenhouse", "--detach"]);
+    let (code, said) = image.setup(&["--rejoin", "--join", restored.ok(&["token", "gateway"]).trim()]);
+    assert_eq!(code, Some(0), "{said}");
+    image.start();
+    until("the hub has the reading", || {
+        String::from_utf8_lossy(&restored.run(&["get", "lobby/temp"]).stdout).contains("21.5")
+    });
+}
+
+#[test]
 fn what_cannot_be_set_up_is_said_and_left_as_it_was() {
     let image = Image::new();
     image.begin();

@@ -68,6 +68,14 @@ def regions_of(machine: Machine) -> dict[str, str]:
     return {node["id"]: node["region"] for node in json.loads(machine.attempt("status", "-o", "json").stdout)["nodes"]}
 
 
+def is_notified(inbox: Path, sensor: str, state: str) -> None:
+    def look() -> None:
+        messages = [json.loads(line) for line in inbox.read_text().split("\n")[:-1]]
+        assert (sensor, state) in [(message.get("sensor"), message["state"]) for message in messages], messages
+
+    eventually(look, 120)
+
+
 def lose_disks(*machines: Machine) -> None:
     for machine in machines:
         machine.kill()
@@ -123,6 +131,8 @@ def main(bed: Fleet) -> None:
     page.run("A new disk at a site")
     healthy(hub, kiosk)
     has_history(hub, kiosk)
+    shows(hub, "get door/temp --since 1h", "readings of the lost disk of kiosk-1")
+    eventually(lambda: hub.sensorctl("get", "door/temp", "--since", "2h", "--until", "1h"))
     kiosk.sensorctl("put", "freezer/temp", "-2", "--sigma", "0.1")
     shows(hub, "status", "ringing: freezer warm")
     kiosk.sensorctl("checkpoint", "verify")
@@ -143,6 +153,8 @@ def main(bed: Fleet) -> None:
     healthy(hub, *shop[:2])
     assert regions_of(hub)["shop-2"] == "depot"
     has_history(hub, shop[1])
+    for machine in hub, *shop[:2]:
+        shows(machine, "get shop/*:door/temp --since 1h -o csv", "shop-2,shop,door/temp,4.25,")
 
     kiosk.kill()
     shows(hub, "status", "kiosk has lost its majority")
@@ -157,10 +169,18 @@ def main(bed: Fleet) -> None:
     stays_out(shop[1])
     healthy(hub, shop[0], kiosk)
 
+    hub.add_receiver(bed.folder / "before")
+    is_notified(bed.folder / "before", "kiosk-1:freezer/temp", "ringing")
     hub.sensorctl("backup", str(bed.folder / "fleet.ndjson"), "--all")
     kiosk.sensorctl("put", "freezer/temp", "-3", "--sigma", "0.1", "--ack", "disk")
     lose_disks(*hubs)
+    shop[0].sensorctl("put", "freezer/temp", "-4", "--sigma", "0.1", "--ack", "disk")
+    shows(shop[0], "status", "ringing: freezer warm.*shop-1")
+    shop[0].sensorctl("put", "freezer/temp", "-20", "--sigma", "0.1", "--ack", "disk")
     page.run("The hub is lost")
+    hub.add_receiver(bed.folder / "after")
+    for state in "ringing", "over":
+        is_notified(bed.folder / "after", "shop-1:freezer/temp", state)
     for machine in hubs[1:]:
         follow_advice(hub, f"remove {machine.name}")
     healthy(hub, shop[0], kiosk)

@@ -21,8 +21,9 @@ use crate::verbs::history::tails::tails;
 use crate::verbs::history::verify::{headers, path};
 use sensorctl_core::id::{RegionId, Voter};
 use sensorctl_runtime::file;
+use sensorctl_runtime::history::lost::LOST_DISK_OF;
 use sensorctl_shell::api::fleet::RosterBackup;
-use sensorctl_shell::api::model::{BlockChains, Latest, Status};
+use sensorctl_shell::api::model::{BlockChains, HistoryPage, Latest, Status};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -189,8 +190,17 @@ async fn write_other_regions(
             Err(error) if error.kind == Kind::Unreachable => missing.push(format!("region {id}: {}", error.message)),
             Err(error) => return Err(error),
         }
+        missing.extend(unrestored(client, id).await);
     }
     Ok(blocks)
+}
+
+/// Names a lost disk of the region of which nothing was restored, so that the last backup with its history is kept.
+async fn unrestored(client: &Client, region: &str) -> Option<String> {
+    let path = format!("/v1/history?pattern={region}/*:*&since=1970-01-01T00:00:00Z&until=1970-01-01T00:00:01Z");
+    let page: HistoryPage = client.get(&path, TIMEOUT).await.ok()?;
+    let name = page.silent.into_iter().find(|name| name.starts_with(LOST_DISK_OF))?;
+    Some(format!("the history on {name}, which was not restored"))
 }
 
 /// Writes the history of the region, and returns the number of its blocks. What nobody has given is added to `missing`.

@@ -10,11 +10,14 @@ use crate::error::CliError;
 use crate::local::process;
 use crate::local::restore::Part;
 use crate::print::output::say;
+use crate::print::time;
 use crate::signals::wait_for;
 use crate::values;
 use crate::verbs::cluster::{ClusterName, recover};
 use crate::verbs::membership;
 use sensorctl_core::id::{GroupId, RegionId};
+use sensorctl_core::time::Wall;
+use sensorctl_runtime::history::lost;
 use sensorctl_runtime::storage::Storage;
 use sensorctl_shell::config::NodeConfig;
 
@@ -44,7 +47,7 @@ pub fn run(cx: &Context, args: RestoreArgs) -> Result<(), CliError> {
             .hint(format!("`sensorctl cluster recover --from {file}` begins with a checkpoint alone")));
     };
     if args.history_only {
-        return wait_for(add_history(cx, &args, region, &contents.regions));
+        return wait_for(add_history(cx, &args, region, &contents.regions, document.header().taken_at.time.wall()));
     }
     if let Some(roster) = &contents.roster
         && args.config.is_none()
@@ -57,17 +60,29 @@ pub fn run(cx: &Context, args: RestoreArgs) -> Result<(), CliError> {
 }
 
 /// Restores the history of the gateway's region, which is the backup's `first` or one of its `further` ones.
-async fn add_history(cx: &Context, args: &RestoreArgs, first: &RegionId, further: &[RegionId]) -> Result<(), CliError> {
+async fn add_history(
+    cx: &Context,
+    args: &RestoreArgs,
+    first: &RegionId,
+    further: &[RegionId],
+    backed_up: Wall,
+) -> Result<(), CliError> {
     let restore = |config: &NodeConfig| {
         let region = &config.params.region;
         if region != first && !further.contains(region) {
             return Err(CliError::failed(format!("{} has no history of region {region}", args.file.display())));
         }
         // The open store keeps the gateway from starting meanwhile.
-        let opened = Storage::open(recover::data_dir(config)?)?;
+        let dir = recover::data_dir(config)?;
+        let opened = Storage::open(dir)?;
         let part = Part { file: &args.file, region: (region != first).then_some(region) };
         part.restore(config, opened.identity.id)?;
         say(&format!("{} has the history of region {region} from the backup", config.params.node));
+        lost::on_restored(dir, backed_up)?;
+        if let Some(period) = lost::period(dir) {
+            let [from, to] = [period.start, period.end].map(|time| time::minute_at(time.as_millis()));
+            say(&format!("readings from {from} to {to} may have been on the lost disk alone; answers say so"));
+        }
         Ok(())
     };
     if let Some(path) = &args.config {

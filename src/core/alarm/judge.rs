@@ -12,7 +12,7 @@ use crate::alarm::about::{About, Cause, Sight};
 use crate::alarm::look::{Finding, Findings, Verdict};
 use crate::alarm::post::AlarmConfig;
 use crate::alarm::rule::{Checked, Rule, Severity};
-use crate::id::NodeId;
+use crate::id::{ClusterId, NodeId};
 use crate::time::Wall;
 
 /// Most alarms that wait or ring at a time. Beyond that each rule has a few of its own, and one that counts the others.
@@ -59,6 +59,10 @@ pub struct Alarms {
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     #[doc(hidden)]
     pub backfilled: BTreeMap<NodeId, u64>,
+    /// The number of the last alarm that was taken over from each former cluster.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    #[doc(hidden)]
+    pub carried: BTreeMap<ClusterId, u64>,
 }
 
 fn is_zero(value: &u64) -> bool {

@@ -8,6 +8,7 @@
 //! - [`judge`]: which alarms wait, ring or are over after that.
 //! - [`post`]: who is told, and by which gateway.
 //! - `routing`: which receivers an alarm goes to, with their hours and escalation.
+//! - `carried`: alarms that go on in a restored cluster.
 //! - `limit_units`: the unit in which a limit counts.
 //! - [`silence`]: times in which nobody is notified.
 
@@ -17,6 +18,8 @@ pub mod look;
 pub mod judge;
 pub mod post;
 mod routing;
+#[doc(hidden)]
+pub mod carried;
 pub(crate) mod limit_units;
 #[doc(hidden)]
 pub mod silence;

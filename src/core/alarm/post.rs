@@ -263,6 +263,7 @@ impl Alarms {
             || self.units != document.units
             || self.members != document.members
             || self.stopped != document.stopped
+            || self.carried != document.carried
             || self.backfilled != document.backfilled
     }
 }

@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use crate::alarm::carried;
 use crate::alarm::judge::{Alarm, Alarms, Ending, State};
 use crate::alarm::look::Verdict;
 use crate::alarm::post::{Mark, Marks};
@@ -173,6 +174,7 @@ impl Evaluator {
             return self.pause();
         };
         inputs.update_configs(alarms);
+        take_over_carried(inputs, alarms, cx.now.wall);
         let rules = rules_here(inputs, alarms);
         self.presence.survey(cx.now, inputs, &rules, alarms, facts);
         if rules.is_empty() && alarms.alarms.is_empty() {
@@ -290,6 +292,21 @@ impl Evaluator {
             facts.push(Fact::CheckpointNow);
         } else if alarms.waits_unlike(inputs.accepted) || alarms.remembers_more_than(inputs.accepted) {
             facts.push(Fact::CheckpointSoon);
+        }
+    }
+}
+
+/// As the leader, goes on with the alarms that gateways have brought from before a restore.
+fn take_over_carried(inputs: &Inputs<'_>, alarms: &mut Alarms, now: Wall) {
+    /// A region that has just joined has its rules after this time.
+    const RULES_WITHIN: Duration = Duration::from_secs(60);
+    if inputs.leadership != Leadership::Own {
+        return;
+    }
+    for (node, _) in inputs.replica.of_channel(&carried::channel(0)) {
+        if !inputs.cluster.is_remote(node) {
+            let entries = (0..).map_while(|index| inputs.read(node, &carried::channel(index)));
+            alarms.take_over(entries, now < inputs.started + RULES_WITHIN, now);
         }
     }
 }

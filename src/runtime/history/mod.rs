@@ -20,6 +20,8 @@ mod damage;
 mod folder;
 mod headers;
 mod index;
+#[doc(hidden)]
+pub mod lost;
 mod open;
 mod read;
 mod retention;
@@ -118,11 +120,12 @@ impl History {
         {
             tracing::warn!(err = %error, "the history cannot move retained readings to make room");
         }
+        let mut covered = None;
         for item in items {
             match item {
                 Keep::Tail(new) => own.extend(new.iter().map(|piece| ((), Arc::clone(piece)))),
                 Keep::Block(block) => {
-                    if block.chain() == self.0.me {
+                    if block.chain() == self.0.me && covered.replace(block.covers) != Some(block.covers) {
                         tails.own.cover(block.covers);
                         own.retain(|((), piece)| piece.place > block.covers);
                     }

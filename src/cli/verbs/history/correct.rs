@@ -18,6 +18,7 @@ use crate::print::output::{Column, number, say, text};
 use crate::print::{output, time};
 use crate::verbs::get::history::{Pages, PastArgs};
 use sensorctl_core::id::{Channel, NodeId};
+use sensorctl_runtime::history::lost::LOST_DISK_OF;
 use sensorctl_shell::api::corrections::{Corrected, Correction};
 use sensorctl_shell::api::model::{HistoryRow, Status};
 use sensorctl_shell::formats::json::PushReading;
@@ -108,7 +109,8 @@ impl Selection<'_> {
         let past = PastArgs { begin: None, until: self.until, every: None };
         let mut pages = Pages::new(client, self.pattern, &past, self.since);
         while let Some(mut page) = pages.next().await? {
-            if !page.silent.is_empty() {
+            // A lost disk will never answer.
+            if page.silent.iter().any(|name| !name.starts_with(LOST_DISK_OF)) {
                 return Err(CliError::unreachable(format!(
                     "nobody who keeps them gives readings of {}",
                     pages.missing()

@@ -14,6 +14,7 @@ use crate::print::time;
 use sensorctl_core::roster::{NotAdmitted, Welcome};
 use sensorctl_runtime::access::{Identity, Token, seed};
 use sensorctl_runtime::backoff::Backoff;
+use sensorctl_runtime::history::lost;
 use sensorctl_runtime::storage::Storage;
 use sensorctl_runtime::transport;
 use sensorctl_runtime::transport::JoinError;
@@ -39,7 +40,8 @@ pub async fn join(config: &NodeConfig) -> Result<bool, CliError> {
             .hint(format!("write {told:?}, or leave {path} out, and start again: the token still counts for it")));
     }
     // With its roster it is in: all else is there by then.
-    joined::write_with(dir, &welcome, token.metered)
+    lost::on_joined(dir, &welcome, token.metered)
+        .and_then(|()| joined::write_with(dir, &welcome, token.metered))
         .map_err(|error| CliError::because(format!("cannot write {}", dir.display()), &error))?;
     keys::write(dir, &welcome.roster.into_iter().collect())?;
     info!(id = %welcome.node, cluster = welcome.cluster, "joined");

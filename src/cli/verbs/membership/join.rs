@@ -14,12 +14,13 @@ use crate::print::time;
 use crate::verbs::membership::host::Host;
 use crate::verbs::membership::{Gateway, nursery, rejoin, say_where};
 use crate::verbs::status;
-use sensorctl_core::id::{Index, NodeId, RegionId};
+use sensorctl_core::id::{NodeId, RegionId};
 use sensorctl_core::roster::{NotAdmitted, Welcome};
 use sensorctl_runtime::access::{Identity, Kind, Token};
+use sensorctl_runtime::history::lost;
 use sensorctl_runtime::transport;
 use sensorctl_runtime::transport::JoinError;
-use sensorctl_shell::api::model::{RegionStatus, Status};
+use sensorctl_shell::api::model::Status;
 use std::path::{Path, PathBuf};
 
 /// How long the new gateway may take to meet the others.
@@ -89,13 +90,7 @@ pub async fn run(cx: &Context, args: JoinArgs) -> Result<(), CliError> {
     if !args.rejoin {
         say_where(&own);
     }
-    let is_recovered_alone = |known: &RegionStatus| {
-        known.alive == 1 && known.checkpoint.as_ref().is_some_and(|at| Index(at.index).epoch() > 0)
-    };
-    if !args.rejoin
-        && !token.metered
-        && status.regions.iter().any(|known| known.id == region.as_str() && is_recovered_alone(known))
-    {
+    if !args.rejoin && lost::period(&own.dir.join("data")).is_some() {
         say("no other gateway has the earlier history of this region: `sensorctl restore FILE --history-only`");
     }
     Ok(())

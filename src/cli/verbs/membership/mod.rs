@@ -25,6 +25,7 @@ use crate::values;
 use crate::verbs::membership::host::Host;
 use sensorctl_core::id::{NodeId, RegionId};
 use sensorctl_core::roster::{Roster, Welcome};
+use sensorctl_runtime::history::lost;
 use sensorctl_shell::api::fleet::RosterBackup;
 use sensorctl_shell::config::cluster::{BASE_PORT, ClusterConfig, ClusterNode};
 use sensorctl_shell::config::sources::{SourceConfig, SystemSource};
@@ -57,7 +58,10 @@ impl Gateway {
             Some(cluster) if cluster.node(self.welcome.node.as_str()).is_ok() => {
                 rejoin::apply(cx, cluster, &self).await?
             }
-            _ => self.install(cx)?,
+            _ => {
+                lost::on_joined(&self.data, &self.welcome, self.metered)?;
+                self.install(cx)?
+            }
         };
         process::run_node(&node, &[]).await?;
         Ok(node)

@@ -1,6 +1,6 @@
 //! A gateway that this machine has already joins again: with a new key, in another region, or a cluster that was restored.
 //!
-//! Invariant: its history and its sources stay.
+//! Invariant: its history, its sources, its latest readings and its alarms stay.
 
 use std::fs;
 use std::net::IpAddr;
@@ -14,12 +14,15 @@ use crate::error::{CliError, Kind};
 use crate::local::{edit, files, keys, process};
 use crate::print::output::say;
 use crate::verbs::membership::Gateway;
-use sensorctl_core::alarm::judge::State;
+use sensorctl_core::alarm::carried;
 use sensorctl_core::hard_state::{Record, Recovered};
-use sensorctl_core::id::PersistSeq;
+use sensorctl_core::hlc::Hlc;
+use sensorctl_core::id::{GroupId, NodeId, PersistSeq};
 use sensorctl_core::params::Params;
 use sensorctl_core::roster::{NotAdmitted, Roster, Welcome};
+use sensorctl_core::state::entry::{Entry, Key, KeyedEntry, Scope};
 use sensorctl_runtime::access::{Identity, Token, seed};
+use sensorctl_runtime::clock::Clock;
 use sensorctl_runtime::file::replace;
 use sensorctl_runtime::storage::Storage;
 use sensorctl_runtime::transport::{self, JoinError};
@@ -114,7 +117,7 @@ fn new_settings(node: &LocalNode, gateway: &Gateway) -> Result<String, CliError>
 }
 
 /// Writes the new roster, and sets the store aside if it belongs to a cluster with another id.
-fn leave_former_cluster(data: &Path, welcome: &Welcome) -> Result<(), CliError> {
+pub(crate) fn leave_former_cluster(data: &Path, welcome: &Welcome) -> Result<(), CliError> {
     let stored = Storage::open(data)?.recovered;
     let mut roster: Roster = welcome.roster.iter().cloned().collect();
     let mut known = stored.roster.clone();
@@ -126,26 +129,26 @@ fn leave_former_cluster(data: &Path, welcome: &Welcome) -> Result<(), CliError> 
         && let Some(aside) = Storage::set_aside(data)?
     {
         say(&format!("the history stays; the checkpoints of the former cluster are kept in {}", aside.display()));
-        name_open_alarms(&stored);
-        // With the latest readings, alarms whose cause remains ring again.
-        let readings = stored.own.into_iter().filter(|entry| !entry.channel.is_system()).map(Record::Own);
-        let records = readings.chain([Record::ClockMark(stored.clock_mark)]).collect();
-        let written = Storage::open(data)?.storage.commit(vec![(PersistSeq(1), records)]);
-        written.map_err(|error| CliError::because("the latest readings are not kept", &error))?;
+        let written = Storage::open(data)?.storage.commit(vec![(PersistSeq(1), carried_over(stored, &welcome.node))]);
+        written.map_err(|error| CliError::because("the latest readings and the alarms are not kept", &error))?;
     }
     Ok(())
 }
 
-/// Names the alarms of which the new cluster knows nothing.
-fn name_open_alarms(stored: &Recovered) {
-    let headers = stored.documents.iter().map(|document| document.header()).filter(|header| header.alarms.is_some());
-    let newest = headers.max_by_key(|header| header.taken_at.time).and_then(|header| header.alarms.as_ref());
-    for alarm in newest.iter().flat_map(|alarms| &alarms.alarms) {
-        let what = match alarm.state {
-            State::Ringing => "was ringing, and rings again if its cause remains",
-            State::Over => "has rung and ended; if that was not sent yet, it will not be",
-            State::Waiting | State::Unknown => continue,
-        };
-        say(&format!("alarm {:?} about {} {what}", alarm.rule, alarm.about));
+/// What the new store begins with: latest readings, missed excursions, the progress of outputs, and the region's alarms.
+fn carried_over(stored: Recovered, node: &NodeId) -> Vec<Record> {
+    let stamp = stored.clock_mark.max(Hlc::new(Clock::new(0).now().wall, 0));
+    let headers = stored.documents.iter().map(|document| document.header());
+    let newest =
+        headers.filter(|header| matches!(header.group, GroupId::Region(_))).max_by_key(|header| header.taken_at.time);
+    let mut entries = stored.own;
+    if let Some((alarms, cluster)) = newest.and_then(|header| header.alarms.as_ref()).zip(stored.cluster) {
+        // Those of an earlier restore are in the document by now.
+        entries.retain(|entry| !entry.channel.as_str().starts_with(carried::PREFIX));
+        for (channel, value) in alarms.to_carry(cluster) {
+            entries
+                .push(KeyedEntry::new(&Key::new(node.clone(), channel), &Entry { value, stamp, scope: Scope::Region }));
+        }
     }
+    entries.into_iter().map(Record::Own).chain([Record::ClockMark(stamp)]).collect()
 }

@@ -9,6 +9,7 @@ use std::net::IpAddr;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
+use crate::client::home::{read_json, write_json};
 use crate::error::{CliError, chain};
 use crate::local::keys::{admin_for_owner, sites_without_vote};
 use crate::verbs::membership::join::refused;
@@ -21,6 +22,7 @@ use sensorctl_core::roster::{Assignment, Grant, Line, NotAdmitted, Welcome};
 use sensorctl_runtime::access::{Identity, Token, seed};
 use sensorctl_runtime::clock::Clock;
 use sensorctl_runtime::file::sync_dir;
+use sensorctl_runtime::history::lost;
 use sensorctl_runtime::transport;
 use sensorctl_runtime::transport::JoinError;
 use sensorctl_shell::config::joined;
@@ -29,6 +31,8 @@ use sensorctl_shell::config::joined;
 const CLUSTER: &str = "sensors";
 /// The folder in it with the key of a gateway that is about to move to another cluster, and what it was told there.
 const JOINING: &str = "joining";
+/// The file in that folder with the answer to a gateway that joins again, and so keeps its other files.
+const READMISSION: &str = "readmission.json";
 /// What moves along: the readings of the time alone.
 const HISTORY: &str = "history";
 /// What stands in the way of two processes in one directory.
@@ -103,6 +107,7 @@ impl DataDir {
             joined => joined,
         };
         let (welcome, _, from) = joined.map_err(|error| not_let_in(&error))?;
+        self.write(|| lost::on_joined(&nursery, &welcome, token.metered).map_err(|error| failed(&nursery, &error)))?;
         self.write(|| write_down(&nursery, welcome, token.metered).map_err(|error| failed(&nursery, &error)))?;
         Ok(from.ip())
     }
@@ -119,7 +124,8 @@ impl DataDir {
             if answer.keeps_key {
                 fs::copy(self.path.join(KEY), nursery.join(KEY))?;
             }
-            write_down(&nursery, answer.welcome, metered).map_err(|error| failed(&nursery, &error))
+            write_json(&nursery.join(READMISSION), &answer.welcome)?;
+            joined::write_with(&nursery, &answer.welcome, metered).map_err(|error| failed(&nursery, &error))
         })?;
         Ok(answer.ip)
     }
@@ -137,6 +143,9 @@ impl DataDir {
 
     /// Moves to the cluster that has let the gateway in. What it was before is kept in a folder, and its history moves along.
     pub fn move_over(&self) -> Result<(), CliError> {
+        // Opening the store takes the same lock.
+        drop(self.lock()?);
+        self.write(|| readmit(&self.path))?;
         let _lock = self.lock()?;
         self.write(|| move_over(&self.path).map_err(|error| failed(&self.path, &error)))
     }
@@ -178,6 +187,17 @@ fn write_down(dir: &Path, mut welcome: Welcome, metered: bool) -> io::Result<()>
     let roster = std::mem::take(&mut welcome.roster);
     seed::write(dir, &roster.into_iter().collect())?;
     joined::write_with(dir, &welcome, metered)
+}
+
+/// Moves the key of a gateway that joins again, so that [`move_over`] sets nothing aside.
+fn readmit(dir: &Path) -> Result<(), CliError> {
+    let nursery = dir.join(JOINING);
+    let Some(welcome) = read_json(&nursery.join(READMISSION))? else { return Ok(()) };
+    rejoin::leave_former_cluster(dir, &welcome)?;
+    if nursery.join(KEY).exists() {
+        fs::rename(nursery.join(KEY), dir.join(KEY))?;
+    }
+    Ok(fs::remove_file(nursery.join(READMISSION))?)
 }
 
 fn move_over(dir: &Path) -> io::Result<()> {

@@ -1,5 +1,6 @@
 //! The one query of the cluster's history: this gateway answers from what it keeps itself, and asks others for the rest.
 
+mod moved;
 mod remote;
 pub(super) mod replay;
 
@@ -17,6 +18,8 @@ use crate::regions::Regions;
 use crate::spans::Spans;
 use remote::Answers;
 use sensorctl_core::id::NodeId;
+use sensorctl_core::time::Wall;
+use sensorctl_runtime::history::lost::{self, LOST_DISK_OF};
 use sensorctl_runtime::task;
 
 /// Queries that read at a time in this process, and that may be under way at all.
@@ -25,6 +28,20 @@ static QUEUE: Semaphore = Semaphore::const_new(256);
 
 /// A page of what was asked for; with `here`, only of what this gateway keeps itself.
 pub(super) async fn page(api: &Api, asked: HistoryRequest, here: bool) -> Result<HistoryPage, Failure> {
+    let formers = if here { Vec::new() } else { moved::matching(api, &asked) };
+    let mut page = page_by_present_regions(api, asked.clone(), here).await?;
+    for former in &formers {
+        if let Some(request) = moved::request(&asked, former)? {
+            moved::merge(&mut page, page_by_present_regions(api, request, false).await?, former);
+        } else {
+            moved::relabel(&mut page, former);
+        }
+    }
+    Ok(page)
+}
+
+/// The same, as if each gateway had always been in its present region.
+async fn page_by_present_regions(api: &Api, asked: HistoryRequest, here: bool) -> Result<HistoryPage, Failure> {
     let _queued = QUEUE
         .try_acquire()
         .map_err(|_| Failure::busy("too many queries of the history wait").hint("ask again in a second"))?;
@@ -62,6 +79,7 @@ pub(super) async fn page(api: &Api, asked: HistoryRequest, here: bool) -> Result
     } else {
         answers = remote::ask(api, &asked, sources, &damaged).await?;
     }
+    answers.missing.extend(lost_disk(api, &asked));
     rows.retain(|(_, row)| !answers.superseded.contains(&row.node));
     for (theirs, their_next) in answers.pages {
         rows.extend(theirs);
@@ -96,4 +114,14 @@ fn damaged(api: &Api, asked: &HistoryRequest) -> BTreeSet<NodeId> {
         .map(|damage| damage.chain.node)
         .filter(|node| asked.pattern.matches_node(region, node.as_str()))
         .collect()
+}
+
+/// Names the readings of the answer that were only on a former disk of this gateway, with their earliest time.
+fn lost_disk(api: &Api, asked: &HistoryRequest) -> Option<(String, Wall)> {
+    let params = api.node.params();
+    let period = lost::period(api.node.storage().dir()?)?;
+    let since = period.start.max(asked.since);
+    let is_asked =
+        since < period.end.min(asked.until) && asked.pattern.matches_node(params.region.as_str(), params.node.as_str());
+    is_asked.then(|| (format!("{LOST_DISK_OF}{}", params.node), since))
 }

@@ -1,0 +1,91 @@
+//! Alarms that a gateway carries into a restored cluster, whose documents know nothing of them.
+//!
+//! They are entries `@carried/0`, `@carried/1` and so on, in the order of their numbers. The region's leader takes them over.
+//!
+//! Invariant: each is taken over once, however many gateways carry it.
+
+use serde::{Deserialize, Serialize};
+
+use crate::alarm::judge::{Alarm, Alarms, Delivery};
+use crate::id::{Channel, ClusterId};
+use crate::state::entry::Value;
+use crate::system;
+use crate::time::Wall;
+
+/// Begins the channels of the entries.
+pub const PREFIX: &str = "@carried/";
+/// So many alarms fit into a value.
+const ALARMS_PER_ENTRY: usize = 16;
+
+/// The value of an entry.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Carried {
+    cluster: ClusterId,
+    alarms: Vec<Alarm>,
+}
+
+pub(crate) fn channel(index: usize) -> String {
+    format!("{PREFIX}{index}")
+}
+
+impl Alarms {
+    /// The entries with those alarms of a former cluster that have fired.
+    #[doc(hidden)]
+    pub fn to_carry(&self, cluster: ClusterId) -> Vec<(Channel, Value)> {
+        let mut fired: Vec<Alarm> = self.alarms.iter().filter(|alarm| alarm.number.is_some()).cloned().collect();
+        fired.sort_by_key(|alarm| alarm.number);
+        for delivery in fired.iter_mut().flat_map(|alarm| alarm.told.values_mut()) {
+            *delivery = Delivery { news: delivery.news, at: delivery.at, ..Delivery::default() };
+        }
+        let values = fired.chunks(ALARMS_PER_ENTRY).map(|part| Value::of(&Carried { cluster, alarms: part.to_vec() }));
+        values.enumerate().map(|(index, value)| (system::channel(&channel(index)), value)).collect()
+    }
+
+    /// Takes over the alarms of one gateway's entries. They keep their numbers if those are free.
+    ///
+    /// While it `awaits_rules`, it stops at an alarm whose rule it lacks, which would end at once.
+    pub(crate) fn take_over(&mut self, entries: impl Iterator<Item = Carried>, awaits_rules: bool, now: Wall) {
+        for Carried { cluster, alarms } in entries {
+            for mut alarm in alarms {
+                let Some(number) = alarm.number.filter(|it| Some(it) > self.carried.get(&cluster)) else { continue };
+                if awaits_rules && !self.counting().contains_key(alarm.rule.as_str()) {
+                    return;
+                }
+                self.carried.insert(cluster, number);
+                let is_same = |other: &Alarm| other.is_on() && other.rule == alarm.rule && other.about == alarm.about;
+                let successor = self.alarms.iter().position(is_same);
+                if let Some(index) = successor
+                    && alarm.is_on()
+                {
+                    if self.alarms[index].number.is_some() {
+                        continue;
+                    }
+                    self.alarms.remove(index);
+                }
+                // The number is peer input, and must leave room to count on.
+                self.last = number.min(u64::from(u32::MAX)).max(self.last + 1);
+                alarm.number = Some(self.last);
+                alarm.news_at = Some(now);
+                self.alarms.insert(successor.unwrap_or(self.alarms.len()), alarm);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::alarm::judge::State;
+    use crate::id::Hash;
+
+    #[test]
+    fn carried_alarms_wait_for_their_rules_keep_their_numbers_and_are_taken_once() {
+        let ended = |number| Alarm { number: Some(number), state: State::Over, news: 2, ..Alarm::default() };
+        let entries = Alarms { alarms: (5..40).map(ended).collect(), ..Alarms::default() }.to_carry(Hash::of(b"old"));
+        let mut alarms = Alarms::default();
+        for (awaits_rules, numbers) in [(true, 0..0), (false, 5..40), (false, 5..40)] {
+            alarms.take_over(entries.iter().map(|(_, value)| value.read().unwrap()), awaits_rules, Wall::default());
+            assert!(alarms.alarms.iter().filter_map(|alarm| alarm.number).eq(numbers));
+        }
+    }
+}

@@ -1,0 +1,51 @@
+//! The period whose readings were only on a disk that this gateway has lost: a file in its data directory.
+
+use std::ops::Range;
+use std::path::Path;
+use std::{fs, io};
+
+use crate::file;
+use sensorctl_core::roster::{Roster, Welcome};
+use sensorctl_core::time::Wall;
+
+const FILE: &str = "lost-history.json";
+/// With a gateway's name, what an incomplete answer calls these readings.
+pub const LOST_DISK_OF: &str = "the lost disk of ";
+
+/// The lost period. If its record cannot be read, any reading may be missing.
+pub fn period(dir: &Path) -> Option<Range<Wall>> {
+    match fs::read(dir.join(FILE)) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => None,
+        bytes => {
+            let period = bytes.ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());
+            Some(period.unwrap_or(Wall::default()..Wall::from_millis(u64::MAX)))
+        }
+    }
+}
+
+/// Records what a gateway lacks that has joined with an empty disk. The hub keeps the history of a `metered` one.
+///
+/// # Errors
+/// If the directory cannot be written.
+pub fn on_joined(dir: &Path, welcome: &Welcome, metered: bool) -> io::Result<()> {
+    let roster: Roster = welcome.roster.iter().cloned().collect();
+    match roster.replaced_alone(&welcome.node, &welcome.voters) {
+        Some(replaced) if !metered => write(dir, &(Wall::default()..replaced)),
+        _ => Ok(()),
+    }
+}
+
+/// Shortens the period after a backup of this time was restored. One that was made after the loss has nothing of it.
+///
+/// # Errors
+/// If the directory cannot be written.
+pub fn on_restored(dir: &Path, backed_up: Wall) -> io::Result<()> {
+    match period(dir) {
+        Some(lost) if lost.contains(&backed_up) => write(dir, &(backed_up..lost.end)),
+        _ => Ok(()),
+    }
+}
+
+fn write(dir: &Path, period: &Range<Wall>) -> io::Result<()> {
+    file::replace(&dir.join(FILE), &serde_json::to_vec(period)?)
+}
