@@ -4,7 +4,7 @@ pub(crate) mod local;
 mod rows;
 pub(crate) mod coverage;
 mod record;
-pub(crate) mod replay;
+pub mod replay;
 
 pub use record::Record;
 pub(crate) use record::parse_time;

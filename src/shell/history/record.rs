@@ -1,11 +1,14 @@
 //! A row of the history in the types of the core. This is the one place that turns rows back into readings.
 
+use std::collections::BTreeMap;
+
 use jiff::Timestamp;
 
 use crate::api::model::HistoryRow;
 use sensorctl_core::fusion::partial::Sensor;
 use sensorctl_core::id::{Channel, NodeId, RegionId};
 use sensorctl_core::reading::{Quality, Reading};
+use sensorctl_core::state::entry::Key;
 use sensorctl_core::time::Wall;
 
 /// A reading, or the summary of a span.
@@ -45,6 +48,26 @@ impl Record {
             last: row.last.or(value),
             valid_until: row.valid_until.as_deref().and_then(parse_time),
         })
+    }
+
+    /// Adds what a history does not store of a sensor, from its newest reading.
+    pub fn complete(&mut self, newest: &BTreeMap<Sensor, Reading>) {
+        let Some(newest) = newest.get(&self.sensor) else { return };
+        let reading = &mut self.reading;
+        reading.interval_s = newest.interval_s;
+        reading.step = newest.step;
+        reading.device.clone_from(&newest.device);
+        reading.machine = newest.machine;
+        reading.quantity.clone_from(&newest.quantity);
+        // A span without a value has no unit either, and would be a group of its own.
+        if reading.value.is_none() && reading.unit.is_none() {
+            reading.unit.clone_from(&newest.unit);
+        }
+    }
+
+    /// The key of its sensor, and its reading.
+    pub fn to_entry(&self) -> (Key, Reading) {
+        (Key::new(self.sensor.node.clone(), self.sensor.channel.clone()), self.reading.clone())
     }
 
     /// Its last value, as a reading of this time.

@@ -1,4 +1,4 @@
-//! Replays summaries into fusion, span by span, by the rules of today. As in the present, a reading counts until its `ttl`
+//! Replays records into fusion and alarms, step by step, by the rules of today. As in the present, a reading counts until its `ttl`
 //! is over, with the calibration record of its time.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -9,10 +9,11 @@ use sensorctl_core::fusion::groups::Groups;
 use sensorctl_core::fusion::params::Rules;
 use sensorctl_core::fusion::partial::Sensor;
 use sensorctl_core::reading::Reading;
+use sensorctl_core::state::entry::Key;
 use sensorctl_core::time::Wall;
 
 /// The sensors as they were at some time.
-pub(crate) struct Replay {
+pub struct Replay {
     rules: Arc<Rules>,
     /// Records that are not replayed yet, by time.
     pending: VecDeque<Record>,
@@ -26,35 +27,41 @@ impl Replay {
     }
 
     /// Adds records of spans that are still to come. `newest` has what a history does not store of a sensor.
-    pub fn extend(&mut self, mut records: Vec<Record>, newest: &BTreeMap<Sensor, Reading>) {
+    pub(crate) fn extend(&mut self, mut records: Vec<Record>, newest: &BTreeMap<Sensor, Reading>) {
         records.sort_by_key(|record| record.reading.time);
-        for Record { sensor, reading, .. } in &mut records {
-            let Some(newest) = newest.get(sensor) else { continue };
-            reading.step = newest.step;
-            reading.device.clone_from(&newest.device);
-            reading.machine = newest.machine;
-            reading.quantity.clone_from(&newest.quantity);
-            // A span without a value has no unit either, and would be a group of its own.
-            if reading.value.is_none() && reading.unit.is_none() {
-                reading.unit.clone_from(&newest.unit);
-            }
-        }
+        records.iter_mut().for_each(|record| record.complete(newest));
         self.pending.extend(records);
     }
 
     /// The first time from this one on at which a sensor may have a value.
-    pub fn next_time(&self, from: Wall) -> Option<Wall> {
+    pub(crate) fn next_time(&self, from: Wall) -> Option<Wall> {
         if self.current.values().any(|record| record.valid_until > Some(from)) {
             return Some(from);
         }
         self.pending.front().map(|record| record.reading.time.max(from))
     }
 
-    /// Goes on to this span. Returns its groups, and the time as of which to estimate them: its last millisecond.
-    pub fn advance(&mut self, start: Wall, end: Wall) -> (Groups, Wall) {
+    /// Adds a complete record that is not before the others.
+    pub fn push(&mut self, record: Record) {
+        self.pending.push_back(record);
+    }
+
+    /// Replays the records before `end`, and shows each to `visit`.
+    pub fn step(&mut self, end: Wall, mut visit: impl FnMut(&Record)) {
         while let Some(record) = self.pending.pop_front_if(|record| record.reading.time < end) {
+            visit(&record);
             self.current.insert(record.sensor.clone(), record);
         }
+    }
+
+    /// The last reading of each sensor.
+    pub fn readings(&self) -> Vec<(Key, Reading)> {
+        self.current.values().map(Record::to_entry).collect()
+    }
+
+    /// Goes on to this span. Returns its groups, and the time as of which to estimate them: its last millisecond.
+    pub(crate) fn advance(&mut self, start: Wall, end: Wall) -> (Groups, Wall) {
+        self.step(end, |_| ());
         let at = Wall::from_millis(end.as_millis().saturating_sub(1));
         let mut groups = Groups::new((*self.rules).clone());
         self.current.retain(|sensor, record| {

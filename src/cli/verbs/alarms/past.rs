@@ -14,12 +14,14 @@ use crate::context::Context;
 use crate::error::{CliError, Kind};
 use crate::print::output::{Column, duration_ms, say, text, value_text};
 use crate::print::{output, time};
-use crate::verbs::alarms::replay::{Rang, Replay};
+use crate::verbs::alarms::replay::{Rang, Trial};
 use crate::verbs::alarms::survey::{MINUTE, Survey, joined};
 use crate::verbs::get::history::{Pages, PastArgs};
 use sensorctl_core::alarm::rule::{Checked, When};
 use sensorctl_core::fusion::params::Rules;
+use sensorctl_core::fusion::partial::Sensor;
 use sensorctl_core::id::RegionId;
+use sensorctl_core::ledger::body::Body;
 use sensorctl_core::ledger::document::Document;
 use sensorctl_core::reading::Reading;
 use sensorctl_core::state::entry::Key;
@@ -94,8 +96,15 @@ pub async fn run(cx: &Context, args: TryArgs) -> Result<(), CliError> {
     let now = Timestamp::now();
     let end = wall(now);
     let since = now.checked_sub(args.last.0).map_err(|_| CliError::usage("--last is longer than time itself"))?;
-    let mut past =
-        Past { client: &client, rules: &rules, fused: &fused, end, silent: BTreeSet::new(), matched: BTreeSet::new() };
+    let mut past = Past {
+        client: &client,
+        rules: &rules,
+        fused: &fused,
+        end,
+        newest: newest_readings(&client).await.unwrap_or_default(),
+        silent: BTreeSet::new(),
+        matched: BTreeSet::new(),
+    };
     let regions = past.replay(wall(since)).await?;
     let mut rang: Vec<(Wall, Row)> = Vec::new();
     for (region, replay) in regions {
@@ -130,6 +139,7 @@ struct Past<'a> {
     rules: &'a [Checked],
     fused: &'a Rules,
     end: Wall,
+    newest: BTreeMap<Sensor, Reading>,
     /// Gateways whose readings nobody could be asked for.
     silent: BTreeSet<String>,
     /// The places of the rules that watch some reading.
@@ -138,7 +148,7 @@ struct Past<'a> {
 
 impl<'a> Past<'a> {
     /// Judges it by minutes, and by single readings where those matter.
-    async fn replay(&mut self, since: Wall) -> Result<BTreeMap<RegionId, Replay<'a>>, CliError> {
+    async fn replay(&mut self, since: Wall) -> Result<BTreeMap<RegionId, Trial<'a>>, CliError> {
         let (rules, fused, end) = (self.rules, self.fused, self.end);
         let (mut periods, mut from) = (Vec::new(), since);
         for fine in self.fine_periods(since).await? {
@@ -147,12 +157,14 @@ impl<'a> Past<'a> {
             from = fine.end;
         }
         periods.push((from..end, MINUTE));
-        let mut regions: BTreeMap<RegionId, Replay<'a>> = BTreeMap::new();
+        let mut regions: BTreeMap<RegionId, Trial<'a>> = BTreeMap::new();
         for (period, step) in periods.into_iter().filter(|(period, _)| !period.is_empty()) {
             regions.values_mut().for_each(|replay| replay.change_step(period.start, step));
-            self.fetch(period, step == MINUTE, |region, key, reading, _| {
-                let replay = regions.entry(region).or_insert_with_key(|it| Replay::new(rules, fused, it.clone(), step));
-                replay.put(reading.time, key, reading);
+            self.fetch(period, step == MINUTE, |record| {
+                let replay = regions
+                    .entry(record.region.clone())
+                    .or_insert_with_key(|it| Trial::new(rules, fused, it.clone(), step));
+                replay.put(record);
             })
             .await?;
         }
@@ -169,9 +181,12 @@ impl<'a> Past<'a> {
             return Ok(vec![all]);
         }
         let mut surveys: BTreeMap<RegionId, Survey<'_>> = BTreeMap::new();
-        self.fetch(all, true, |region, key, last, extremes| {
-            let survey = surveys.entry(region).or_insert_with_key(|region| Survey::new(rules, fused, region.clone()));
-            survey.put(key, last, extremes);
+        self.fetch(all, true, |record| {
+            let survey = surveys
+                .entry(record.region.clone())
+                .or_insert_with_key(|region| Survey::new(rules, fused, region.clone()));
+            let (key, last) = record.to_entry();
+            survey.put(key, last, record.extremes);
         })
         .await?;
         Ok(joined(surveys.into_values().flat_map(Survey::finish).collect()))
@@ -182,7 +197,7 @@ impl<'a> Past<'a> {
         &mut self,
         period: Range<Wall>,
         by_minutes: bool,
-        mut take: impl FnMut(RegionId, Key, Reading, [Option<f64>; 2]),
+        mut take: impl FnMut(Record),
     ) -> Result<(), CliError> {
         let time = |wall: Wall| Timestamp::from_millisecond(wall.as_millis() as i64).unwrap_or_default();
         let every = by_minutes.then(|| Span(MINUTE).to_string());
@@ -191,18 +206,19 @@ impl<'a> Past<'a> {
         let pattern = patterns.first().copied().flatten().filter(|_| patterns.len() == 1).unwrap_or("**");
         let mut pages = Pages::new(self.client, pattern, &past, time(period.start));
         while let Some(page) = pages.next().await? {
-            for record in page.rows.into_iter().filter_map(Record::of) {
+            for mut record in page.rows.into_iter().filter_map(Record::of) {
                 // Of a minute, the last value counts at its end.
                 let start = record.reading.time;
-                let reading = record.last_at(if record.is_summary { (start + MINUTE).min(period.end) } else { start });
-                let Record { region, sensor, extremes, .. } = record;
-                let key = Key::new(sensor.node, sensor.channel);
+                record.reading =
+                    record.last_at(if record.is_summary { (start + MINUTE).min(period.end) } else { start });
+                record.complete(&self.newest);
+                let key = Key::new(record.sensor.node.clone(), record.sensor.channel.clone());
                 let watching =
-                    (0..self.rules.len()).filter(|at| self.rules[*at].watches_sensor(&region, &key, self.fused));
+                    (0..self.rules.len()).filter(|at| self.rules[*at].watches_sensor(&record.region, &key, self.fused));
                 let watching: Vec<usize> = watching.collect();
                 if !watching.is_empty() {
                     self.matched.extend(watching);
-                    take(region, key, reading, extremes);
+                    take(record);
                 }
             }
         }
@@ -242,6 +258,16 @@ async fn agreed(client: &Client) -> Result<Rules, CliError> {
         .map_err(|error| CliError::because("the newest checkpoint cannot be read", &error))?;
     let params = document.header().fused.as_ref().map(|fused| fused.params.clone()).unwrap_or_default();
     Rules::new(params).map_err(|error| CliError::because("the cluster's fusion rules are refused", &error))
+}
+
+/// The readings of the newest checkpoint, if the gateway has them.
+async fn newest_readings(client: &Client) -> Option<BTreeMap<Sensor, Reading>> {
+    let latest: Latest = client.get("/v1/checkpoints/latest", TIMEOUT).await.ok()?;
+    let text = client.get_bytes(&format!("/v1/checkpoints/{}/body", latest.checkpoint?.index), TIMEOUT).await.ok()?;
+    let entries = Body::of_text(&text).entries().ok()?.into_iter();
+    Some(
+        entries.filter_map(|it| Some((Sensor { node: it.origin, channel: it.channel }, it.value.reading()?))).collect(),
+    )
 }
 
 fn wall(time: Timestamp) -> Wall {

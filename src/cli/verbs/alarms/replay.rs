@@ -1,6 +1,7 @@
 //! Lets alarms judge the past, step by step, as a region's leader judges the present.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use sensorctl_core::alarm::about::{About, Sight};
@@ -12,18 +13,18 @@ use sensorctl_core::id::RegionId;
 use sensorctl_core::reading::Reading;
 use sensorctl_core::state::entry::Key;
 use sensorctl_core::time::Wall;
+use sensorctl_shell::history::Record;
+use sensorctl_shell::history::replay::Replay;
 
 /// The past of one region.
-pub struct Replay<'a> {
+pub struct Trial<'a> {
     rules: &'a [Checked],
     fused: &'a Rules,
     region: RegionId,
     step: Duration,
-    /// The newest reading of each sensor, in order.
-    readings: BTreeMap<Key, Reading>,
-    /// Those at the last step, and those that have come since.
+    replay: Replay,
+    /// The readings at the last step.
     before: Vec<(Key, Reading)>,
-    changes: Vec<(Key, Reading)>,
     /// Up to where readings are in, once there is one.
     at: Option<Wall>,
     alarms: Alarms,
@@ -45,29 +46,26 @@ pub struct Rang {
     pub sight: Sight,
 }
 
-impl<'a> Replay<'a> {
+impl<'a> Trial<'a> {
     /// Nothing has happened yet.
     pub fn new(rules: &'a [Checked], fused: &'a Rules, region: RegionId, step: Duration) -> Self {
-        let (readings, rang) = (BTreeMap::new(), BTreeMap::new());
         Self {
             rules,
             fused,
             region,
             step,
-            readings,
+            replay: Replay::new(Arc::new(fused.clone())),
             before: Vec::new(),
-            changes: Vec::new(),
             at: None,
             alarms: Alarms::default(),
-            rang,
+            rang: BTreeMap::new(),
         }
     }
 
     /// Takes a reading. They come in the order of time.
-    pub fn put(&mut self, time: Wall, key: Key, reading: Reading) {
-        self.go_to(time);
-        self.changes.push((key.clone(), reading.clone()));
-        self.readings.insert(key, reading);
+    pub fn put(&mut self, record: Record) {
+        self.go_to(record.reading.time);
+        self.replay.push(record);
     }
 
     /// Goes on to `time`, and from there in steps of this length.
@@ -90,17 +88,18 @@ impl<'a> Replay<'a> {
     }
 
     fn judge(&mut self, at: Wall) {
-        let readings: Vec<(Key, Reading)> =
-            self.readings.iter().map(|(key, reading)| (key.clone(), reading.clone())).collect();
+        let mut changes = Vec::new();
+        self.replay.step(at + Duration::from_millis(1), |record| changes.push(record.to_entry()));
+        let readings = self.replay.readings();
         let (gateways, regions) = (BTreeMap::new(), BTreeMap::new());
         let region = &self.region;
         let scene =
             Scene { at, region, rules: self.fused, readings: &readings, gateways: &gateways, regions: &regions };
         let mut found = look(self.rules, &scene);
-        let passed = excursions(self.rules, &Scene { readings: &self.before, ..scene }, &self.changes);
+        let passed = excursions(self.rules, &Scene { readings: &self.before, ..scene }, &changes);
         self.alarms.add_excursions(self.rules, &mut found, passed);
         self.alarms.judge(self.rules, found, at);
-        (self.before, self.changes) = (readings, Vec::new());
+        self.before = readings;
         for alarm in &self.alarms.alarms {
             let Some(number) = alarm.number else { continue };
             let rang = self.rang.entry(number).or_insert_with(|| Rang {
@@ -126,7 +125,8 @@ impl<'a> Replay<'a> {
 mod tests {
     use super::*;
     use sensorctl_core::alarm::rule::Rule;
-    use sensorctl_core::id::{Channel, NodeId};
+    use sensorctl_shell::api::model::HistoryRow;
+    use sensorctl_shell::api::rfc3339;
 
     #[test]
     fn a_past_with_two_warm_hours_and_a_silence_rings_three_times() {
@@ -140,11 +140,14 @@ mod tests {
         };
         let (rules, fused) = (vec![rule.check().unwrap()], Rules::default());
         let at = |minute: u64| Wall::from_millis(1_700_000_000_000 + minute * 60_000);
-        let mut replay = Replay::new(&rules, &fused, RegionId::new("main").unwrap(), Duration::from_secs(60));
-        let key = Key::new(NodeId::new("gw-1").unwrap(), Channel::new("temp").unwrap());
+        let mut replay = Trial::new(&rules, &fused, RegionId::new("main").unwrap(), Duration::from_secs(60));
+        let sensor =
+            HistoryRow { region: "main".into(), node: "gw-1".into(), channel: "temp".into(), ..HistoryRow::default() };
         for minute in 0..600 {
             let value = if minute / 60 == 2 || minute / 60 == 5 { 6.0 } else { 3.0 };
-            replay.put(at(minute), key.clone(), Reading::new(value, at(minute)));
+            replay.put(
+                Record::of(HistoryRow { time: rfc3339(at(minute)), value: Some(value), ..sensor.clone() }).unwrap(),
+            );
         }
         let rang = replay.finish(at(700));
         let times: Vec<_> = rang.iter().map(|rang| (rang.from, rang.until)).collect();
