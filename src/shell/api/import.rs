@@ -22,6 +22,7 @@ pub struct ImportBatch {
     /// Readings without a time, from which the others take all but time and value.
     templates: Vec<PushReading>,
     /// Each is the index of a template, milliseconds since 1970, and the value.
+    #[schemars(with = "Vec<Vec<Option<f64>>>")]
     readings: Vec<(u32, u64, Option<f64>)>,
     /// The last template of each channel.
     #[serde(skip)]
