@@ -175,7 +175,7 @@ def main(bed: Fleet) -> None:
     kiosk.sensorctl("put", "freezer/temp", "-3", "--sigma", "0.1", "--ack", "disk")
     lose_disks(*hubs)
     shop[0].sensorctl("put", "freezer/temp", "-4", "--sigma", "0.1", "--ack", "disk")
-    shows(shop[0], "status", "ringing: freezer warm.*shop-1")
+    shows(shop[0], "alarms", "shop-1:freezer/temp")
     shop[0].sensorctl("put", "freezer/temp", "-20", "--sigma", "0.1", "--ack", "disk")
     page.run("The hub is lost")
     hub.add_receiver(bed.folder / "after")
