@@ -107,7 +107,7 @@ fn a_minute_with_one_sample_has_the_same_row_alone_and_after_others() {
     use crate::reading::Reading;
     use crate::series::{Span, rows_by};
 
-    let sample = |(at, value)| Sample::from(&Reading::new(value, Wall::from_millis(at * 70_001)));
+    let sample = |(at, value): (u64, f64)| Sample::from(&Reading::new(value, Wall::from_millis(at * 70_001)));
     let samples: Vec<Sample> = (0..).zip([1.0, 0.0, 21.37, -4.5, 0.1 + 0.2, 725.0, 1e300]).map(sample).collect();
     for kind in [Kind::Amount, Kind::State, Kind::Sum, Kind::Counter, Kind::Direction] {
         let rows =
