@@ -18,7 +18,7 @@ const CORE: Floors = &[
     &["consensus", "archive", "access", "session", "gossip", "liveness", "history", "alerting", "queries", "probes"],
     &["hierarchy"],
     &["node"],
-    &["delivery"],
+    &["delivery", "coverage"],
     &["released"],
 ];
 
@@ -47,7 +47,8 @@ const SHELL: Floors = &[
     &["formats", "tls", "process"],
     &["api", "config", "fusion"],
     &["connect", "intake", "spans"],
-    &["alarms", "history", "status"],
+    &["alarms", "history"],
+    &["status"],
     &["events", "manager", "outputs", "sensors"],
     &["reload"],
     &["http"],

@@ -36,6 +36,8 @@ pub mod work;
 pub mod event;
 #[doc(hidden)]
 pub mod delivery;
+#[doc(hidden)]
+pub mod coverage;
 pub mod effect;
 pub mod params;
 pub mod cx;

@@ -2,7 +2,7 @@
 
 pub(crate) mod local;
 mod rows;
-pub(crate) mod coverage;
+
 mod record;
 pub mod replay;
 

@@ -17,6 +17,7 @@ use crate::http::state::Api;
 use crate::regions::Regions;
 use crate::spans::Spans;
 use remote::Answers;
+use sensorctl_core::coverage;
 use sensorctl_core::id::NodeId;
 use sensorctl_core::time::Wall;
 use sensorctl_runtime::history::lost::{self, LOST_DISK_OF};
@@ -52,7 +53,7 @@ async fn page_by_present_regions(api: &Api, asked: HistoryRequest, here: bool) -
         .node
         .inspect(move |node, _| {
             let regions = Regions::known_to(node);
-            let sources = if here { Vec::new() } else { remote::sources(node, &regions, &text) };
+            let sources = if here { Vec::new() } else { coverage::sources(node, &text) };
             (node.history().map(|history| (history.tails(), history.synced().clone())), regions, sources)
         })
         .await?;

@@ -15,10 +15,10 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 
 use crate::api::model::{BlockChains, BlockHeaders, DamagedBlock, Tails};
-use crate::history::coverage::held;
 use crate::http::error::Failure;
 use crate::http::remote;
 use crate::http::state::Api;
+use sensorctl_core::coverage::held;
 use sensorctl_core::history::History;
 use sensorctl_core::id::{NodeId, StoreId, Voter};
 use sensorctl_core::node::Node;

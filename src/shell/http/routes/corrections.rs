@@ -11,11 +11,11 @@ use axum::{Extension, Json};
 
 use crate::api::corrections::{Corrected, Correction, CorrectionRecord};
 use crate::formats::json::PushReading;
-use crate::history::coverage::{Holders, held};
 use crate::http::auth::access::Caller;
 use crate::http::error::Failure;
 use crate::http::remote::info_of;
 use crate::http::state::Api;
+use sensorctl_core::coverage::{Holders, held};
 use sensorctl_core::event::{Command, RefusedCommand, Reply};
 use sensorctl_core::id::{Channel, NodeId};
 use sensorctl_core::node::Node;

@@ -2,18 +2,22 @@
 //!
 //! Invariant: an answer counts only for what its gateway is known to hold. An empty one proves nothing.
 
+mod inquiry;
+
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::regions::Regions;
-use sensorctl_core::history::is_correction_chain;
-use sensorctl_core::id::{NodeId, StoreId};
-use sensorctl_core::node::Node;
-use sensorctl_core::system::{self, Chain, Chains};
-use sensorctl_core::time::Wall;
+use crate::history::is_correction_chain;
+use crate::id::{NodeId, StoreId};
+use crate::node::Node;
+use crate::state::entry::Key;
+use crate::system::{self, Chain, Chains, NodeInfo};
+use crate::time::Wall;
+
+pub use inquiry::{Coverage, Inquiry, Source, sources};
 
 /// Where the past of one gateway is.
 #[derive(Debug, Default)]
-pub(crate) struct Holders {
+pub struct Holders {
     /// For each of its chains, the gateways that have the newest block.
     chains: BTreeMap<StoreId, BTreeSet<NodeId>>,
     /// The gateways that get its tail while all are alive.
@@ -21,7 +25,7 @@ pub(crate) struct Holders {
 }
 
 /// The gateways that have answered, each with the time until which it is known to have the tail.
-pub(crate) type Answered = BTreeMap<NodeId, Option<Wall>>;
+pub type Answered = BTreeMap<NodeId, Option<Wall>>;
 
 impl Holders {
     /// `held` says who holds which chains of the gateway.
@@ -55,18 +59,26 @@ impl Holders {
 }
 
 /// Who of this region holds which chains, as they say.
-pub(crate) fn held(node: &Node) -> Vec<(NodeId, Chain)> {
-    let (regions, home) = (Regions::known_to(node), &node.params().region);
+pub fn held(node: &Node) -> Vec<(NodeId, Chain)> {
     let said = node.replica().of_channel(system::HISTORY);
-    let here = said.filter(|(holder, _)| regions.get(holder).is_none_or(|region| region == home));
+    let here = said.filter(|(holder, _)| is_near(node, holder));
     let chains = here.filter_map(|(holder, entry)| Some((holder, entry.value.read::<Chains>().ok()?.chains)));
     chains.flat_map(|(holder, chains)| chains.into_iter().map(|chain| (holder.clone(), chain))).collect()
+}
+
+fn info_of(node: &Node, gateway: &NodeId) -> Option<NodeInfo> {
+    node.replica().get(&Key::new(gateway.clone(), system::node_channel()))?.value.read().ok()
+}
+
+/// False if a gateway is known to be of another region.
+fn is_near(node: &Node, gateway: &NodeId) -> bool {
+    info_of(node, gateway).is_none_or(|info| info.region == node.params().region)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use sensorctl_core::id::Hash;
+    use crate::id::Hash;
 
     #[test]
     fn only_those_that_hold_the_past_make_an_answer_complete() {

@@ -1,0 +1,201 @@
+//! Whom to ask for the past of one gateway, and what may be missing afterwards. The driver makes the requests.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::Range;
+
+use crate::coverage::{self, Answered, Holders, info_of};
+use crate::history::keepers_among;
+use crate::id::NodeId;
+use crate::node::Node;
+use crate::pattern::Pattern;
+use crate::system::{self, NodeInfo};
+use crate::time::Wall;
+use crate::view::Liveness;
+
+/// A gateway of this region for whose readings others have to be asked.
+pub struct Source {
+    pub origin: NodeId,
+    /// The others that hold its history, those that should have all of it first.
+    keepers: Vec<NodeId>,
+    holders: Holders,
+    pub info: Option<NodeInfo>,
+    /// Until when this gateway has its tail.
+    synced: Option<Wall>,
+    /// The time of its newest entry here.
+    last_seen: Option<Wall>,
+    /// True if it has left in order, or no longer belongs to the cluster.
+    has_stopped: bool,
+    /// False while this gateway belongs to no cluster.
+    has_joined: bool,
+    /// True if this gateway holds its history, as far as it knows.
+    is_held: bool,
+    is_alive: bool,
+    /// True if this gateway is one of its keepers.
+    is_kept: bool,
+}
+
+/// The gateways of this region whose past the pattern can match, also if they have no current reading.
+pub fn sources(node: &Node, pattern: &Pattern) -> Vec<Source> {
+    let Some(history) = node.history() else { return Vec::new() };
+    let (me, home) = (&node.params().node, &node.params().region);
+    let is_near = |origin: &NodeId| coverage::is_near(node, origin);
+    let members = node.replica().of_channel(system::HISTORY).map(|(origin, _)| origin.clone());
+    let mut members: BTreeSet<NodeId> = members.filter(is_near).collect();
+    // Of a voter that was not heard since this gateway started, it is not known that it keeps no history.
+    let voters = node
+        .group()
+        .into_iter()
+        .flat_map(|group| group.voters().iter().map(|voter| voter.node.clone()).collect::<Vec<_>>());
+    members.extend(voters.filter(|voter| info_of(node, voter).is_none()));
+    // After a restart, other regions give back the `@node` of a gateway that is cut off, but not its `@history`.
+    let described = node.replica().of_channel(system::NODE).map(|(origin, _)| origin);
+    let keeps_history =
+        |it: &&NodeId| info_of(node, it).is_some_and(|info| info.region == *home && info.confirms && !info.left);
+    members.extend(described.filter(keeps_history).cloned());
+    // Until a gateway has joined, it does not know whether its disk is new or has replaced a lost one.
+    let has_joined = node.group().is_some();
+    if !has_joined {
+        members.extend(node.params().initial_voters.get(home).into_iter().flatten().cloned());
+    }
+    let mut held = BTreeMap::<NodeId, Vec<_>>::new();
+    for (holder, chain) in coverage::held(node) {
+        held.entry(chain.node.clone()).or_default().push((holder, chain));
+    }
+    // A released gateway lets its `@history` expire while it seals nothing.
+    let known = node.replica().of_channel(system::NODE).map(|(origin, _)| origin);
+    let origins: BTreeSet<NodeId> = members.iter().chain(known).chain(held.keys()).cloned().collect();
+    let origins: Vec<NodeId> =
+        origins.into_iter().filter(|it| is_near(it) && pattern.matches_node(home.as_str(), it.as_str())).collect();
+    let usual_keepers = keepers_among(members.iter().cloned(), &origins);
+    let mut last_seen = BTreeMap::<&NodeId, Wall>::new();
+    for (key, entry) in node.replica().iter() {
+        let time = last_seen.entry(key.origin).or_default();
+        *time = entry.stamp.wall().max(*time);
+    }
+    let source = |(origin, usual): (NodeId, Vec<NodeId>)| {
+        let mut keepers: Vec<NodeId> = Vec::new();
+        for keeper in history.keepers_of(&origin).cloned().chain(history.holders_of(&origin)) {
+            if keeper != *me && keeper != origin && !keepers.contains(&keeper) {
+                keepers.push(keeper);
+            }
+        }
+        let liveness = node.life_of(&origin);
+        let is_kept = history.keepers_of(&origin).any(|keeper| keeper == me);
+        Source {
+            keepers,
+            holders: Holders::new(held.get(&origin).map_or(&[], Vec::as_slice), usual),
+            info: info_of(node, &origin),
+            synced: history.synced().get(&origin).copied(),
+            last_seen: last_seen.get(&origin).copied(),
+            has_stopped: liveness == Some(Liveness::Left) || !members.contains(&origin),
+            has_joined,
+            is_held: history.holds(&origin),
+            is_alive: liveness == Some(Liveness::Alive),
+            is_kept,
+            origin,
+        }
+    };
+    origins.into_iter().zip(usual_keepers).map(source).collect()
+}
+
+/// Whether the answers have all readings of a gateway.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Coverage {
+    Complete,
+    MissingSince(Wall),
+    /// Complete only if its process has ended. One that is cut off goes on taking readings.
+    MissingIfRunning(Wall),
+}
+
+/// The requests for the readings of one gateway in a range of time.
+pub struct Inquiry<'a> {
+    source: &'a Source,
+    me: &'a NodeId,
+    times: Range<Wall>,
+    /// True if this gateway's own copy is enough.
+    is_local: bool,
+    unasked: VecDeque<&'a NodeId>,
+    answered: Answered,
+    /// Whether the gateway itself has given its tail, as it does even with damaged blocks.
+    has_tail: bool,
+}
+
+impl<'a> Inquiry<'a> {
+    /// `is_damaged` if the asking gateway has lost blocks of the source.
+    pub fn new(source: &'a Source, me: &'a NodeId, times: Range<Wall>, is_damaged: bool) -> Self {
+        let Source { origin, holders, .. } = source;
+        let is_usable = !is_damaged && holders.is_corrected_at(me);
+        let mut unasked: VecDeque<_> = source.keepers.iter().filter(|keeper| holders.is_corrected_at(keeper)).collect();
+        // A suspect would delay the answer by the whole timeout.
+        if origin != me && (source.is_alive || !source.is_held) {
+            unasked.push_front(origin);
+        }
+        let answered = Answered::from_iter(is_usable.then(|| (me.clone(), source.synced)));
+        let is_local = is_usable && source.is_held && source.is_alive && origin != me;
+        Self { source, me, times, is_local, unasked, answered, has_tail: origin == me }
+    }
+
+    /// The next gateway to ask for its own copy, and up to which time.
+    pub fn next_request(&mut self) -> Option<(&'a NodeId, Wall)> {
+        if self.is_local || self.until() <= self.times.start {
+            return None;
+        }
+        Some((self.unasked.pop_front()?, self.until()))
+    }
+
+    /// A gateway has answered. It has the tail until `synced`, and `is_intact` unless it has lost blocks.
+    pub fn on_answer(&mut self, from: &NodeId, synced: Option<Wall>, is_intact: bool) {
+        let is_origin = *from == self.source.origin;
+        self.has_tail |= is_origin;
+        if !is_intact {
+            return;
+        }
+        self.answered.insert(from.clone(), synced);
+        // The last readings of a dead gateway may have reached any one of its keepers, so all are asked.
+        if !is_origin && self.running().is_some() && self.has_blocks(&self.answered) {
+            self.unasked.clear();
+        }
+    }
+
+    /// What the answers so far cover.
+    pub fn coverage(&self) -> Coverage {
+        let Self { source, answered, times, .. } = self;
+        if self.is_local {
+            return Coverage::Complete;
+        }
+        if answered.contains_key(&source.origin) {
+            let is_covered = self.has_blocks(answered) && (source.has_joined || source.holders.has_tail(answered));
+            let is_complete = is_covered || self.until() <= times.start;
+            return if is_complete { Coverage::Complete } else { Coverage::MissingSince(times.start) };
+        }
+        if answered.is_empty() || !self.has_blocks(answered) || !(self.has_tail || source.holders.has_tail(answered)) {
+            return Coverage::MissingSince(times.start);
+        }
+        let since = answered.values().flatten().max().copied().or(source.last_seen).unwrap_or_default();
+        if self.has_tail || since >= times.end || source.has_stopped {
+            return Coverage::Complete;
+        }
+        Coverage::MissingIfRunning(since.max(times.start))
+    }
+
+    /// Whether the asking gateway must leave out its own copy, parts of which may have been struck out since.
+    pub fn is_copy_superseded(&self) -> bool {
+        let Source { origin, holders, is_kept, .. } = self.source;
+        let has_all = self.running().is_some() && self.has_blocks(&Answered::from([(origin.clone(), None)]));
+        origin != self.me && (has_all && !is_kept || !holders.is_corrected_at(self.me))
+    }
+
+    /// The source's process, once that has answered.
+    fn running(&self) -> Option<&NodeInfo> {
+        if self.answered.contains_key(&self.source.origin) { self.source.info.as_ref() } else { None }
+    }
+
+    /// The end of what is still needed. What a gateway has lost in a crash before its start, only its keepers have.
+    fn until(&self) -> Wall {
+        self.running().map_or(self.times.end, |info| info.start.wall().min(self.times.end))
+    }
+
+    fn has_blocks(&self, answered: &Answered) -> bool {
+        self.source.holders.has_blocks(answered, self.running().map(|info| info.store))
+    }
+}
