@@ -33,7 +33,7 @@ impl Timers {
         let near = Self { keepalive: params.liveness.keepalive_interval, silence: params.liveness.silence_max };
         let silence = params.uplink.silence_max.max(near.silence);
         match (kind, bears) {
-            (LinkKind::Metered, _) => METERED,
+            (LinkKind::Metered, _) => Self { silence: silence.max(METERED.silence), ..METERED },
             (LinkKind::Near, _) | (LinkKind::Cross, Some(Duration::ZERO)) => near,
             (LinkKind::Cross, None) => Self { silence, ..near },
             (LinkKind::Cross, Some(bears)) => {
