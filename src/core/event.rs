@@ -122,6 +122,9 @@ pub enum Command {
     OffHours { receivers: BTreeSet<String> },
     /// A test message has reached this receiver of this node.
     ReceiverWorks { name: String },
+    /// Whether this node cannot store or deliver something that it should. That stops the heartbeats of all nodes.
+    #[doc(hidden)]
+    SetDegraded { is_degraded: bool },
     /// Write a probe, and answer when it is known to have reached the `awaited` nodes, or after `timeout`.
     #[doc(hidden)]
     Probe { timeout: Duration, awaited: Vec<NodeId> },

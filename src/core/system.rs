@@ -337,6 +337,8 @@ pub const TOLD: &str = "@told";
 pub const TELL: &str = "@tell";
 /// Channel of the excursions that the writer has found and no leader has seen.
 pub(crate) const MISSED: &str = "@missed";
+/// Channel of the alarms that the writer has sent, and whose ends it has not.
+pub(crate) const INCIDENTS: &str = "@incidents";
 /// The channel of the history that has a record of each correction. No entry has it.
 #[doc(hidden)]
 pub const CORRECTION: &str = "@correction";

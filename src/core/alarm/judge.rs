@@ -63,6 +63,10 @@ pub struct Alarms {
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     #[doc(hidden)]
     pub carried: BTreeMap<ClusterId, u64>,
+    /// The id of the last incident that was resumed for each sender.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    #[doc(hidden)]
+    pub resumed: BTreeMap<NodeId, u64>,
 }
 
 fn is_zero(value: &u64) -> bool {
@@ -227,7 +231,7 @@ impl Alarm {
             || (self.ended.is_some() && now < ended + ENDING_SHOWN)
     }
 
-    fn tell(&mut self, now: Wall) {
+    pub(super) fn tell(&mut self, now: Wall) {
         (self.news, self.news_at) = (self.news + 1, Some(now));
     }
 }

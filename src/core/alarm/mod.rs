@@ -9,12 +9,14 @@
 //! - [`post`]: who is told, and by which gateway.
 //! - `routing`: which receivers an alarm goes to, with their hours and escalation.
 //! - `carried`: alarms that go on in a restored cluster.
+//! - `incident`: resumes an alarm that only its receiver knows.
 //! - `limit_units`: the unit in which a limit counts.
 //! - [`silence`]: times in which nobody is notified.
 
 pub mod about;
 pub mod rule;
 pub mod look;
+pub(crate) mod incident;
 pub mod judge;
 pub mod post;
 mod routing;

@@ -265,6 +265,7 @@ impl Alarms {
             || self.stopped != document.stopped
             || self.carried != document.carried
             || self.backfilled != document.backfilled
+            || self.resumed != document.resumed
     }
 }
 

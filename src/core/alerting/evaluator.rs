@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::alarm::carried;
+use crate::alarm::incident::Incident;
 use crate::alarm::judge::{Alarm, Alarms, Ending, State};
 use crate::alarm::look::Verdict;
 use crate::alarm::post::{Mark, Marks};
@@ -16,7 +17,7 @@ use crate::alerting::{Fact, Inputs, Leadership};
 use crate::cx::Cx;
 use crate::effect::Effect;
 use crate::id::{Channel, NodeId};
-use crate::ledger::rules_report::{self, FLAWS_MAX, Flaws};
+use crate::ledger::rules_report::{self, FLAWS_MAX, Flaws, RulesReport};
 use crate::state::entry::{Entry, Key};
 use crate::system;
 use crate::time::{Mono, Now, Wall};
@@ -29,6 +30,8 @@ const READINGS_PER_INTERVAL: usize = 10_000;
 const CHANGES_MAX: usize = 20_000;
 /// Unconfirmed evaluation begins after this time without a leader. An election is over sooner.
 const UNCONFIRMED_AFTER: Duration = Duration::from_secs(10);
+/// Incidents are resumed with this delay. Until then, a gateway that has their alarms may send the ends.
+const RESUME_AFTER: Duration = Duration::from_secs(10);
 /// Expired readings are kept until the region has had a leader for this long, whose documents then have their alarms.
 const EXPIRED_RETAINED: Duration = Duration::from_secs(60);
 
@@ -39,6 +42,7 @@ pub(super) struct Evaluator {
     flaws: Option<Flaws>,
     unconfirmed: Option<Unconfirmed>,
     leaderless_since: Option<Mono>,
+    resumable_since: Option<Mono>,
     next: Mono,
     /// Whether an evaluation is being computed, and whether the leader has changed since it began.
     is_running: bool,
@@ -131,6 +135,7 @@ impl Evaluator {
         self.leading = None;
         self.flaws = None;
         self.next = Mono::ZERO;
+        self.resumable_since = None;
         self.is_outdated = true;
         self.pause();
     }
@@ -175,6 +180,7 @@ impl Evaluator {
         };
         inputs.update_configs(alarms);
         take_over_carried(inputs, alarms, cx.now.wall);
+        resume_incidents(alarms, inputs, cx.now, self.resumable_since.get_or_insert(cx.now.mono));
         let rules = rules_here(inputs, alarms);
         self.presence.survey(cx.now, inputs, &rules, alarms, facts);
         if rules.is_empty() && alarms.alarms.is_empty() {
@@ -307,6 +313,29 @@ fn take_over_carried(inputs: &Inputs<'_>, alarms: &mut Alarms, now: Wall) {
         if !inputs.cluster.is_remote(node) {
             let entries = (0..).map_while(|index| inputs.read(node, &carried::channel(index)));
             alarms.take_over(entries, now < inputs.started + RULES_WITHIN, now);
+        }
+    }
+}
+
+/// Resumes the incidents of this region that living senders list (W13).
+fn resume_incidents(alarms: &mut Alarms, inputs: &Inputs<'_>, now: Now, resumable_since: &mut Mono) {
+    let mut requests = Vec::new();
+    for sender in senders(inputs, alarms) {
+        let report: RulesReport = inputs.read(&sender, rules_report::CHANNEL).unwrap_or_default();
+        let is_new =
+            |it: &Incident| it.region == inputs.params.region && it.request.as_ref() > alarms.resumed.get(&sender);
+        requests.extend(report.incidents.into_iter().filter(is_new).map(|incident| (sender.clone(), incident)));
+    }
+    let mut waiting = alarms.alarms.iter().filter(|alarm| alarm.state == State::Waiting);
+    let may_fire_again = waiting.any(|alarm| requests.iter().any(|(_, incident)| incident.is_about(alarm)));
+    // The first document of an epoch has no rules, without which an alarm would end at once.
+    let lacks_rules = inputs.index.is_none_or(|index| index.epoch() > 0 && index == index.epoch_start());
+    if may_fire_again || lacks_rules || matches!(inputs.leadership, Leadership::Other(_)) {
+        *resumable_since = now.mono;
+    }
+    if *resumable_since + RESUME_AFTER <= now.mono {
+        for (sender, incident) in requests {
+            alarms.resume(sender, incident, now.wall);
         }
     }
 }

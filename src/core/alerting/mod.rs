@@ -1,4 +1,4 @@
-//! Alerting: evaluates the alarm rules of a region, and notifies receivers (W1 to W12).
+//! Alerting: evaluates the alarm rules of a region, and notifies receivers (W1 to W14).
 //!
 //! It reads [`Inputs`] and returns [`Fact`]s. The rules and the states of an alarm are in `crate::alarm`.
 //!
@@ -6,6 +6,7 @@
 //! - [`presence`]: which gateways and regions should exist, and whether they are lost.
 //! - [`backfill`] and [`episodes`]: excursions that no leader has seen.
 //! - [`dispatcher`] and [`receivers`]: send notifications, and try again.
+//! - [`incidents`]: what receivers know, in case a region loses it.
 //!
 //! Invariant: missing information never resolves an alarm, and never drops a notification.
 
@@ -13,16 +14,18 @@ mod backfill;
 mod dispatcher;
 mod episodes;
 mod evaluator;
+mod incidents;
 mod inputs;
 mod presence;
 mod receivers;
 
 use std::collections::BTreeSet;
 
+use crate::alarm::incident::Incident;
 use crate::alarm::judge::Alarms;
 use crate::alarm::post::{AlarmConfig, Notification, ReceiverStates};
 use crate::cx::Cx;
-use crate::id::{Channel, NodeId};
+use crate::id::{Channel, NodeId, RegionId};
 use crate::ledger::rules_report::Flaws;
 use crate::reading::Reading;
 use crate::state::entry::{Entry, Key, Value};
@@ -33,6 +36,7 @@ use crate::work::Looked;
 use backfill::Backfill;
 use dispatcher::Dispatcher;
 use evaluator::Evaluator;
+use incidents::Incidents;
 
 pub(crate) use inputs::{Cluster, Inputs, Leadership, RegionState};
 
@@ -55,6 +59,9 @@ pub(crate) struct Alerting {
     evaluator: Evaluator,
     backfill: Backfill,
     dispatcher: Dispatcher,
+    incidents: Incidents,
+    /// Whether this gateway cannot store or deliver something, as the driver has said.
+    pub is_degraded: bool,
     facts: Vec<Fact>,
 }
 
@@ -71,6 +78,7 @@ impl Alerting {
             self.backfill.note_unconfirmed(&unconfirmed.alarms, cx.now.wall);
         }
         self.backfill.tick(cx.now, inputs, &mut self.facts);
+        self.incidents.tick(cx.now.wall, inputs, &mut self.facts);
         self.evaluator.tick(cx, inputs, &mut self.facts);
         self.dispatch(cx, inputs);
     }
@@ -93,7 +101,10 @@ impl Alerting {
     }
 
     /// A notification was sent. One that was not stays due, here or on the gateway that the leader names next (W8).
-    pub fn on_sent(&mut self, now: Now, notification: &Notification, outcome: &Result<(), String>) {
+    pub fn on_sent(&mut self, now: Now, home: &RegionId, notification: &Notification, outcome: &Result<(), String>) {
+        if outcome.is_ok() {
+            self.incidents.on_sent(home, notification, &mut self.facts);
+        }
         if outcome.is_ok() && notification.unconfirmed && notification.region.is_none() {
             self.evaluator.on_sent_unconfirmed(notification.mark(now.wall, Ok(())));
         }
@@ -130,6 +141,7 @@ impl Alerting {
     pub fn recall(&mut self, channel: &Channel, value: &Value) {
         match channel.as_str() {
             system::TOLD => self.dispatcher.recall(value.read().unwrap_or_default()),
+            system::INCIDENTS => self.incidents.recall(value.read().unwrap_or_default()),
             system::MISSED => self.backfill.recall(value.read().unwrap_or_default()),
             _ => {}
         }
@@ -157,6 +169,11 @@ impl Alerting {
     /// What the other gateways are to know of this one's receivers.
     pub fn receiver_states(&mut self, now: Mono) -> ReceiverStates {
         self.dispatcher.receivers.states(now)
+    }
+
+    /// The incidents that this gateway asks their regions to resume.
+    pub fn incidents_to_resume(&self) -> Vec<Incident> {
+        self.incidents.requests()
     }
 
     /// The alarms as this gateway has evaluated them since it leads.

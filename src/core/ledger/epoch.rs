@@ -14,7 +14,7 @@ use crate::voters::Voters;
 /// Indexes and terms in an epoch: enough for ten checkpoints a second during 31 years.
 const SPAN: u64 = 10_000_000_000;
 /// Alarm numbers in an epoch. Receivers would take a repeated number for an alarm that they have already got.
-const ALARM_SPAN: u64 = 1_000_000;
+pub(crate) const ALARM_SPAN: u64 = 1_000_000;
 
 #[doc(hidden)]
 impl Index {

@@ -5,7 +5,7 @@
 pub mod body;
 pub mod difference;
 pub mod document;
-mod epoch;
+pub(crate) mod epoch;
 mod shared;
 #[doc(hidden)]
 pub mod rules;

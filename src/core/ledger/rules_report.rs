@@ -4,10 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+use crate::alarm::incident::Incident;
 use crate::alarm::post::ReceiverStates;
 use crate::alarm::rule::{NAME_BYTES_MAX, Rule};
 use crate::fusion::params::{FusionParams, Rules};
-use crate::id::{Hash, RegionId};
+use crate::id::{Hash, NodeId, RegionId};
 use crate::ledger::rules::{ALARM, DERIVED, GROUP, RuleSet, SENSOR};
 
 /// The channel of [`RulesReport`].
@@ -41,6 +42,15 @@ pub struct RulesReport {
     /// Only from a region's leader: how many alarms ring there, by rule.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub ringing: BTreeMap<String, u64>,
+    /// The incidents that it asks their regions to resume.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) incidents: Vec<Incident>,
+    /// Only from a region's leader: the last such request of each gateway that a committed document has.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) resumed: BTreeMap<NodeId, u64>,
+    /// Whether it cannot store or deliver something that it should.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) degraded: bool,
 }
 
 /// Alarm rules that cannot do their work in a region.

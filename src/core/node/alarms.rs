@@ -22,6 +22,8 @@ use crate::work::Looked;
 
 /// A global document says which regions are overdue until the next one is this late.
 const GLOBAL_LATE_MAX: Duration = Duration::from_secs(60);
+/// The heartbeat stops when a checkpoint of the region is this late.
+const CHECKPOINT_LATE_MAX: Duration = Duration::from_secs(30);
 
 impl Node {
     /// The alarms as far as this node knows them: as it evaluates them, or as they were agreed on last. Without a number, they
@@ -38,15 +40,42 @@ impl Node {
         Alarms { said, units, agreed: self.ruling.alarms.clone(), ..Alarms::default() }.rules()
     }
 
-    /// Whether a firing alarm of any region cannot reach one of its receivers.
+    /// Whether the heartbeat is sent: the region has a leader and a recent checkpoint, every firing alarm reaches its
+    /// receivers, and no running gateway is degraded (W14).
     #[doc(hidden)]
-    pub fn has_undelivered_alarm(&self, now: Wall) -> bool {
-        let reports = self.replica().of_channel(rules_report::CHANNEL);
-        let mut flaws = reports
-            .filter(|(node, _)| matches!(self.sharing.life_of(node), Some(Liveness::Alive | Liveness::Suspect)))
-            .filter_map(|(_, entry)| entry.value.read::<RulesReport>().ok()?.flaws);
+    pub fn keeps_guarantees(&self, now: Wall) -> bool {
+        let Some(group) = self.group() else { return false };
+        let oldest = now - (self.params.consensus.checkpoint_interval + CHECKPOINT_LATE_MAX);
+        let is_recent = group.committed().is_some_and(|newest| newest.header().taken_at.time.wall() > oldest);
+        // Observers hear of a leader by its checkpoints alone.
+        let has_leader = is_recent && (group.leader().is_some() || !group.is_voter());
+        let is_degraded = self.alerting.is_degraded || self.reports_of_living().any(|report| report.degraded);
+        has_leader && !is_degraded && !self.has_undelivered_alarm(now)
+    }
+
+    /// Whether [`Node::alarms`] are unconfirmed, since nobody leads the region.
+    #[doc(hidden)]
+    pub fn are_alarms_unconfirmed(&self) -> bool {
+        self.leadership() == Leadership::None
+    }
+
+    /// Whether a firing alarm of any region cannot reach one of its receivers.
+    pub(super) fn has_undelivered_alarm(&self, now: Wall) -> bool {
         self.alarms().is_some_and(|alarms| alarms.fires_without_receivers() || !alarms.undelivered(now).is_empty())
-            || flaws.any(|flaws| !flaws.undelivered.is_empty())
+            || self.reports_of_living().filter_map(|report| report.flaws).any(|flaws| !flaws.undelivered.is_empty())
+    }
+
+    fn reports_of_living(&self) -> impl Iterator<Item = RulesReport> {
+        self.replica()
+            .of_channel(rules_report::CHANNEL)
+            .filter(|(node, _)| matches!(self.sharing.life_of(node), Some(Liveness::Alive | Liveness::Suspect)))
+            .filter_map(|(_, entry)| entry.value.read().ok())
+    }
+
+    /// As the leader, the last incident of each sender that a committed document has resumed.
+    pub(super) fn resumed_incidents(&self) -> BTreeMap<NodeId, u64> {
+        let committed = self.group().filter(|group| group.is_leader()).and_then(Group::committed);
+        committed.and_then(alarms_of).map(|alarms| alarms.resumed.clone()).unwrap_or_default()
     }
 
     /// The alarms for the next document.
@@ -73,7 +102,7 @@ impl Node {
     }
 
     pub(super) fn on_told(&mut self, cx: &mut Cx<'_>, notification: &Notification, outcome: &Result<(), String>) {
-        self.alerting.on_sent(cx.now, notification, outcome);
+        self.alerting.on_sent(cx.now, &self.params.region, notification, outcome);
         self.route_alerting_facts(cx);
     }
 
@@ -84,6 +113,12 @@ impl Node {
 
     pub(super) fn on_off_hours(&mut self, cx: &mut Cx<'_>, request: RequestId, receivers: BTreeSet<String>) {
         self.alerting.set_off_hours(receivers);
+        self.mind_rules(cx);
+        reply(cx, request, Reply::Done);
+    }
+
+    pub(super) fn on_degraded(&mut self, cx: &mut Cx<'_>, request: RequestId, is_degraded: bool) {
+        self.alerting.is_degraded = is_degraded;
         self.mind_rules(cx);
         reply(cx, request, Reply::Done);
     }
@@ -141,7 +176,7 @@ impl Node {
             match (fact, self.region.group_mut()) {
                 (Fact::Publish { channel, value }, _) => {
                     self.sharing.publish(cx, system::channel(channel), value);
-                    if channel == system::MISSED {
+                    if channel == system::MISSED || channel == system::INCIDENTS {
                         self.sharing.write_own(cx);
                     }
                 }
@@ -188,6 +223,10 @@ impl Cluster for Node {
             listed.find(|(_, voters)| voters.iter().any(|voter| voter.node == *node)).map(|(region, _)| region);
         let admitted = || self.roster().keys_of(node).find_map(|key| self.roster().gateway(&key)?.region.as_ref());
         voting.or_else(admitted).is_some_and(|region| *region != self.params.region)
+    }
+
+    fn epoch_of(&self, region: &RegionId) -> u64 {
+        self.top().and_then(Group::committed).map_or(0, |global| global.epoch_of(region))
     }
 
     fn peers(&self) -> BTreeMap<NodeId, Mono> {

@@ -48,6 +48,7 @@ impl Node {
             Command::Revoke { about } => self.on_revoke(cx, request, about),
             Command::SeeAlarm { number } => self.on_see_alarm(cx, request, number),
             Command::ApplyRules { set } => self.on_apply_rules(cx, request, set),
+            Command::SetDegraded { is_degraded } => self.on_degraded(cx, request, is_degraded),
             Command::OffHours { receivers } => self.on_off_hours(cx, request, receivers),
             Command::ReceiverWorks { name } => self.on_receiver_works(cx, request, &name),
             Command::Close { closed } => self.on_close(cx, request, closed),

@@ -239,6 +239,9 @@ impl Node {
             receivers: self.alerting.receiver_states(cx.now.mono),
             flaws: self.alerting.flaws().cloned(),
             ringing: self.ringing_by_rule(),
+            incidents: self.alerting.incidents_to_resume(),
+            resumed: self.resumed_incidents(),
+            degraded: self.alerting.is_degraded,
         };
         let key = Key::new(self.me.node.clone(), system::channel(rules_report::CHANNEL));
         let is_due = match self.replica().get(&key) {

@@ -2,7 +2,7 @@
 //!
 //! Invariant: an address that is refused keeps the mail from no other, and makes no other get it twice.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use lettre::address::Envelope;
@@ -22,9 +22,11 @@ use crate::config::receivers::read_secret;
 use crate::tls::ca_file;
 use sensorctl_runtime::{entropy, task};
 
-/// Once another address has a message, one that is refused for now is tried this long, which outlasts greylisting. The end of
-/// the alarm waits meanwhile.
+/// Once another address has a message, the notification stays due this long for one that is refused for now, which outlasts
+/// greylisting. The end of the alarm waits meanwhile. Then the mail joins that address's backlog.
 const DEFERRED_MAX: Duration = Duration::from_secs(15 * 60);
+/// Mails in the backlog of one address. Beyond that the oldest are dropped.
+const BACKLOG_MAX: usize = 1024;
 /// Replies that are about the server or the login, and not about an address (RFC 5321, 4.2.3; RFC 4954, 6).
 const SERVER_REPLIES: [&str; 5] = ["421", "454", "530", "534", "535"];
 
@@ -38,6 +40,8 @@ struct Progress {
     partial: BTreeMap<String, (Instant, BTreeSet<String>)>,
     /// The addresses whose last mail was refused, and why.
     refused: BTreeMap<String, String>,
+    /// The mails that wait for each address, oldest first. None is empty.
+    backlogs: BTreeMap<String, VecDeque<lettre::Message>>,
 }
 
 enum Failure {
@@ -55,9 +59,10 @@ impl Mailer {
     /// # Errors
     /// If nobody has them, or an address is worth another attempt.
     pub async fn send(&self, send: &SendConfig, messages: &[&Message]) -> Result<(), String> {
-        let Progress { partial, refused } = &mut *self.0.lock().await;
+        self.send_deferred(send).await;
+        let Progress { partial, refused, backlogs } = &mut *self.0.lock().await;
         partial.retain(|_, (since, _)| since.elapsed() < 4 * DEFERRED_MAX);
-        let mut is_deferred = false;
+        let mut deferred = Vec::new();
         for to in &send.to {
             let lacks =
                 |message: &&Message| partial.get(&message.identity()).is_none_or(|(_, done)| !done.contains(to));
@@ -65,7 +70,12 @@ impl Mailer {
             if lacking.is_empty() {
                 continue;
             }
-            match submit(send, mail(send, to, &lacking)?).await {
+            let mail = mail(send, to, &lacking)?;
+            if backlogs.contains_key(to) {
+                deferred.push((to, mail));
+                continue;
+            }
+            match submit(send, mail.clone()).await {
                 Ok(()) => {
                     refused.remove(to);
                     for message in lacking {
@@ -78,20 +88,54 @@ impl Mailer {
                 }
                 Err(Failure::Server(why)) => return Err(why),
                 Err(Failure::Address { why, is_permanent }) => {
-                    is_deferred |= !is_permanent;
+                    if !is_permanent {
+                        deferred.push((to, mail));
+                    }
                     refused.insert(to.clone(), why);
                 }
             }
         }
         let ages: Option<Vec<Duration>> =
             messages.iter().map(|it| Some(partial.get(&it.identity())?.0.elapsed())).collect();
+        let is_deferred = deferred.iter().any(|(to, _)| !backlogs.contains_key(*to));
         if ages.is_none_or(|ages| is_deferred && ages.iter().all(|age| *age < DEFERRED_MAX)) {
             return Err(describe(refused));
+        }
+        for (to, mail) in deferred {
+            let backlog = backlogs.entry(to.clone()).or_default();
+            backlog.drain(..backlog.len().saturating_sub(BACKLOG_MAX - 1));
+            backlog.push_back(mail);
         }
         for message in messages {
             partial.remove(&message.identity());
         }
         Ok(())
+    }
+
+    /// Sends each backlog in order, as far as its address takes it. Returns true if any mail was sent.
+    pub async fn send_deferred(&self, send: &SendConfig) -> bool {
+        let Progress { refused, backlogs, .. } = &mut *self.0.lock().await;
+        let mut has_sent = false;
+        for (to, backlog) in backlogs.iter_mut() {
+            while let Some(mail) = backlog.front() {
+                match submit(send, mail.clone()).await {
+                    Ok(()) => {
+                        refused.remove(to);
+                        has_sent = true;
+                    }
+                    Err(Failure::Address { why, is_permanent: true }) => {
+                        refused.insert(to.clone(), why);
+                    }
+                    Err(Failure::Address { why, .. } | Failure::Server(why)) => {
+                        refused.insert(to.clone(), why);
+                        break;
+                    }
+                }
+                backlog.pop_front();
+            }
+        }
+        backlogs.retain(|_, backlog| !backlog.is_empty());
+        has_sent
     }
 
     /// Checks that all addresses got their last mail.
@@ -101,6 +145,14 @@ impl Mailer {
     pub async fn check_addresses(&self) -> Result<(), String> {
         let refused = &self.0.lock().await.refused;
         if refused.is_empty() { Ok(()) } else { Err(describe(refused)) }
+    }
+}
+
+#[cfg(test)]
+impl Mailer {
+    /// As if [`DEFERRED_MAX`] had passed.
+    pub async fn outlast_greylisting(&self) {
+        self.0.lock().await.partial.values_mut().for_each(|(since, _)| *since -= DEFERRED_MAX);
     }
 }
 

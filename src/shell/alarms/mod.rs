@@ -24,6 +24,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use jiff::tz::TimeZone;
 use tokio::task::JoinHandle;
+use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
 use crate::config::{NodeConfig, SendConfig};
@@ -44,6 +45,10 @@ pub use names::Names;
 /// The names of what a notifier reports begin with one of these.
 const WATCHER: &str = "the heartbeat watcher";
 const RECEIVER: &str = "the receiver";
+/// The name of a report about single mail addresses ends with this.
+const ADDRESS: &str = "has an address that";
+/// Time between attempts to send deferred mail.
+const MAIL_RETRY: Duration = Duration::from_secs(60);
 
 /// Why a receiver did not take a message.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -121,6 +126,9 @@ impl Notifier {
         if !limited.is_empty() {
             tasks.push(task::spawn(hours::follow(node.clone(), limited)));
         }
+        if sends().any(|send| send.to.len() > 1) {
+            tasks.push(task::spawn(self.clone().retry_mail(node.clone())));
+        }
         for send in sends() {
             let notifier = self.clone();
             let node = node.clone();
@@ -144,6 +152,28 @@ impl Notifier {
     /// Whether a name is one that [`Notifier::follow`] reports.
     pub(crate) fn reports(name: &str) -> bool {
         name.starts_with(WATCHER) || name.starts_with(RECEIVER)
+    }
+
+    /// Whether a name is that of a heartbeat or a test message, whose failure keeps no alarm from anybody.
+    pub(crate) fn is_self_test(name: &str) -> bool {
+        Self::reports(name) && !name.ends_with(ADDRESS)
+    }
+
+    /// Sends the deferred mail of all receivers again and again, until the node stops.
+    async fn retry_mail(self, node: NodeHandle) {
+        let mut due = Instant::now() + MAIL_RETRY;
+        while node.inspect(|_, _| ()).await.is_ok() {
+            sleep(heartbeat::LOOK_INTERVAL).await;
+            if Instant::now() < due {
+                continue;
+            }
+            for receiver in &self.0.receivers {
+                if receiver.mailer.send_deferred(&receiver.send).await {
+                    self.report_reached(receiver).await;
+                }
+            }
+            due = Instant::now() + MAIL_RETRY;
+        }
     }
 
     /// Sends a notification once, after those that wait for the same receiver or together with them.
@@ -181,7 +211,7 @@ impl Notifier {
     async fn report_reached(&self, receiver: &Receiver) {
         let name = &receiver.send.name;
         self.report(&format!("{RECEIVER} {name:?}"), Ok(()));
-        self.report(&format!("{RECEIVER} {name:?} has an address that"), receiver.mailer.check_addresses().await);
+        self.report(&format!("{RECEIVER} {name:?} {ADDRESS}"), receiver.mailer.check_addresses().await);
     }
 
     fn report(&self, what: &str, outcome: Result<(), String>) {

@@ -235,7 +235,8 @@ async fn a_gateway_that_stops_again_and_again_notifies_once() {
     assert!(requests.len() == 1 && requests[0].body.contains("the disk is full"));
 }
 
-/// A mock mail server without TLS. It refuses `closed@`, and `grey@` the first time. Returns its port, and all lines it gets.
+/// A mock mail server without TLS. It refuses `closed@`, `grey@` once and `full@` three times.
+/// Returns its port, and all lines it gets.
 async fn mail_server() -> (u16, Arc<Mutex<Vec<String>>>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = listener.local_addr().unwrap().port();
@@ -253,6 +254,11 @@ async fn mail_server() -> (u16, Arc<Mutex<Vec<String>>>) {
                     _ if in_data => "",
                     "RCPT TO:<closed@example.org>" => "550 no such user\r\n",
                     "RCPT TO:<grey@example.org>" if !heard.lock().unwrap().contains(&line) => "450 later\r\n",
+                    "RCPT TO:<full@example.org>"
+                        if heard.lock().unwrap().iter().filter(|it| **it == line).count() < 3 =>
+                    {
+                        "452 full\r\n"
+                    }
                     _ => "250 ok\r\n",
                 };
                 heard.lock().unwrap().push(line);
@@ -274,6 +280,28 @@ async fn each_address_gets_a_mail_once_whatever_happens_to_the_others() {
     assert_eq!((notifier.send(&notification(1, "warm")).await.is_ok(), mails()), (false, 1));
     assert_eq!((notifier.send(&notification(1, "warm")).await.is_ok(), mails()), (true, 2));
     assert!(notifier.test("duty", "gw-1").await.unwrap().unwrap_err().starts_with("closed@example.org: "));
+}
+
+#[tokio::test]
+async fn an_address_that_is_refused_for_long_gets_its_mails_later_and_holds_up_no_other() {
+    let (port, heard) = mail_server().await;
+    let to = ["full@example.org", "b@example.org"];
+    let notifier = notifier(&format!(
+        "kind = 'email'\nserver = 'smtp+plain://127.0.0.1:{port}'\nfrom = 'a@example.org'\nto = {to:?}"
+    ));
+    let receiver = notifier.receiver("duty").unwrap();
+    assert!(notifier.send(&notification(1, "warm")).await.is_err());
+    receiver.mailer.outlast_greylisting().await;
+    for (number, rule) in [(1, "warm"), (2, "cold")] {
+        notifier.send(&notification(number, rule)).await.unwrap();
+    }
+    assert!(receiver.mailer.check_addresses().await.is_err());
+
+    assert!(receiver.mailer.send_deferred(&receiver.send).await);
+    assert_eq!(receiver.mailer.check_addresses().await, Ok(()));
+    let lines = heard.lock().unwrap();
+    let subjects = lines.iter().filter(|line| line.starts_with("Subject:"));
+    assert_eq!(subjects.map(|line| line.contains("warm")).collect::<Vec<_>>(), [true, false, true, false]);
 }
 
 #[tokio::test]

@@ -65,6 +65,9 @@ pub struct AlarmRow {
     /// Whether a silence holds back its notifications.
     #[serde(default)]
     pub silenced: bool,
+    /// Whether its region has no leader, so that no majority has agreed on this state.
+    #[serde(default)]
+    pub unconfirmed: bool,
     /// Why it is over, if not because all is well.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ended: Option<Ending>,

@@ -60,6 +60,11 @@ impl Troubles {
         lasting.map(|(_, (_, sentence))| sentence.clone()).collect()
     }
 
+    /// Whether a problem is shown whose name `counts`.
+    pub(crate) fn has_any(&self, now: Mono, counts: impl Fn(&str) -> bool) -> bool {
+        self.lock().iter().any(|(name, (shown, _))| shown.contains(&now) && counts(name))
+    }
+
     fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Trouble>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }

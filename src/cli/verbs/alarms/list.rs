@@ -74,9 +74,11 @@ const COLUMNS: &[Column<AlarmRow>] = &[
     text("state", |row| match row.state {
         State::Waiting => "waiting".to_owned(),
         State::Ringing if row.silenced => "silenced".to_owned(),
+        State::Ringing if row.unconfirmed => "ringing (unconfirmed)".to_owned(),
         State::Ringing => "ringing".to_owned(),
         State::Over if row.ended == Some(Ending::Past) => "past".to_owned(),
         State::Over if row.ended.is_some() => "unwatched".to_owned(),
+        State::Over if row.unconfirmed => "over (unconfirmed)".to_owned(),
         State::Over => "over".to_owned(),
         State::Unknown => NONE.to_owned(),
     }),

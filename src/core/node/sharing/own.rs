@@ -199,7 +199,7 @@ impl Sharing {
             system::UPLINK => true,
             // One gateway's rules count for all, and regions send each other's messages.
             system::ALARMS | system::TOLD | system::TELL | crate::ledger::rules_report::CHANNEL => true,
-            system::MISSED => return Scope::Region,
+            system::MISSED | system::INCIDENTS => return Scope::Region,
             _ => system::is_forget(channel),
         };
         if needed { Scope::Global } else { self.params.scope }
@@ -342,6 +342,7 @@ impl Sharing {
             || system::is_forget(channel)
             || name.starts_with(system::OUTPUT)
             || name == system::MISSED
+            || name == system::INCIDENTS
         {
             self.flush_soon(cx, channel.clone());
         }

@@ -221,6 +221,30 @@ fn an_alarm_that_a_minority_has_resolved_is_sent_again_if_the_next_leader_goes_o
 }
 
 #[test]
+fn an_unconfirmed_alarm_gets_its_end_after_its_sender_has_restarted() {
+    for returning in [&["gw-1"][..], &THREE] {
+        let mut fleet = Fleet::new(FLAT, warm());
+        fleet.world.kill("gw-2");
+        fleet.world.kill("gw-3");
+        fleet.put("gw-1", 9.0);
+        assert_eq!(fleet.states(20), [State::Ringing]);
+        fleet.power_cut(0);
+        returning.iter().for_each(|node| fleet.restart(node));
+        fleet.put("gw-1", 1.0);
+        assert_eq!(fleet.states(40).pop(), Some(State::Over), "{returning:?}");
+    }
+}
+
+#[test]
+fn the_heartbeat_stops_while_a_gateway_of_another_region_is_degraded() {
+    let mut fleet = Fleet::new(SITES, warm());
+    for is_degraded in [false, true, false] {
+        fleet.world.ask("shop-1", Command::SetDegraded { is_degraded });
+        fleet.world.run_until(SECONDS(10), |w| w.nodes["gw-1"].keeps_guarantees(w.now.wall) != is_degraded);
+    }
+}
+
+#[test]
 fn the_sensors_of_a_dead_site_do_not_become_those_of_the_hub() {
     let mut fleet = Fleet::new(&SITES[..2], warm());
     fleet.put("shop-1", 1.0);

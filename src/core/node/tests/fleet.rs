@@ -2,6 +2,8 @@
 
 use super::top::{names, region};
 use super::*;
+use crate::alarm::judge::State;
+use crate::alarm::rule::Rule;
 use crate::message::AgreementMessage;
 use crate::roster::Setting;
 
@@ -41,6 +43,35 @@ fn the_only_gateway_of_a_voting_site_is_replaced_twice() {
                 && w.global_document("hub1").header().voters.contains(w.nodes["a1"].identity())
         });
     }
+}
+
+#[test]
+fn an_alarm_of_a_former_epoch_ends_with_the_first_good_reading() {
+    let mut world = World::empty();
+    world.configure = Box::new(|params| {
+        if params.node.as_str() == "hub1" {
+            params.alarms.rules =
+                vec![Rule { name: "warm".into(), sensor: Some("temp".into()), above: Some(5.0), ..Rule::default() }];
+            params.alarms.sends = ["duty".to_owned()].into();
+        }
+    });
+    let mut world = fleet_in(world, &[("a", 1)]);
+    let put = |world: &mut World, value| {
+        let readings = vec![(Channel::new("temp").unwrap(), Reading::new(value, world.now.wall))];
+        world.ask("a1", Command::Put { readings, ack: Ack::Memory });
+    };
+    put(&mut world, 9.0);
+    world.pass(SECONDS(10));
+    world.kill("a1");
+    world.disks.remove("a1");
+    world.pass(SECONDS(5));
+    start(&mut world, "a1", 100);
+    world.pass(SECONDS(5));
+    put(&mut world, 1.0);
+    world.insist("hub1", &Command::RecoverRegion { region: region("a") });
+    world.pass(SECONDS(40));
+    let sent: Vec<_> = world.told.iter().map(|(_, it)| (it.alarm.state, it.alarm.sight.value)).collect();
+    assert_eq!(sent, [(State::Ringing, Some(9.0)), (State::Over, Some(1.0))]);
 }
 
 #[test]

@@ -47,14 +47,19 @@ pub(super) async fn list(
     let is_alone = view.regions.len() < 2;
     let known = |node: &Node, now: Now| {
         let silences = node.rules_in_use().silences.iter().filter(|silence| now.wall < silence.until).map(silence_row);
-        (node.alarms().cloned().unwrap_or_default(), node.alarm_rules().len(), silences.collect())
+        (
+            node.alarms().cloned().unwrap_or_default(),
+            node.alarm_rules().len(),
+            silences.collect(),
+            node.are_alarms_unconfirmed(),
+        )
     };
-    let (known, rules, silences) = api.node.inspect(known).await?;
+    let (known, rules, silences, unconfirmed) = api.node.inspect(known).await?;
     let mut list = AlarmList {
         schema: "sensorctl/alarms/v1".to_owned(),
         answered_by: api.node.params().node.to_string(),
         rules,
-        alarms: known.alarms.iter().map(|alarm| row(alarm, &region, is_alone)).collect(),
+        alarms: known.alarms.iter().map(|alarm| row(alarm, &region, is_alone, unconfirmed)).collect(),
         omitted: known.omitted,
         silent: Vec::new(),
         silences,
@@ -95,7 +100,7 @@ fn leader_of(view: &View, region: &RegionId) -> Option<NodeId> {
     view.regions.iter().find(|known| known.id == *region)?.leader.clone()
 }
 
-fn row(alarm: &Alarm, region: &RegionId, is_alone: bool) -> AlarmRow {
+fn row(alarm: &Alarm, region: &RegionId, is_alone: bool, unconfirmed: bool) -> AlarmRow {
     let id = |number: u64| if is_alone { number.to_string() } else { format!("{region}:{number}") };
     let told = |(to, told): (&String, &Delivery)| ToldRow {
         to: to.clone(),
@@ -118,6 +123,7 @@ fn row(alarm: &Alarm, region: &RegionId, is_alone: bool) -> AlarmRow {
         told: alarm.told.iter().map(told).collect(),
         severity: alarm.severity.unwrap_or_default(),
         silenced: alarm.silenced,
+        unconfirmed,
         ended: alarm.ended,
     }
 }

@@ -1,0 +1,56 @@
+//! Incidents: what a receiver has last heard about a rule and subject, and how a region resumes one that it does not know (W13).
+
+use serde::{Deserialize, Serialize};
+
+use crate::alarm::judge::{Alarm, Alarms, Delivery, State};
+use crate::id::{NodeId, RegionId};
+use crate::time::Wall;
+
+/// The last notification that a gateway has sent to one receiver about one rule and subject.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Incident {
+    pub region: RegionId,
+    pub receiver: String,
+    pub alarm: Alarm,
+    /// The epoch of the region whose documents have it. `None` if it was unconfirmed.
+    pub epoch: Option<u64>,
+    /// Its id while the region is asked to resume it. The ids of one sender rise.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub request: Option<u64>,
+}
+
+impl Incident {
+    pub fn is_about(&self, alarm: &Alarm) -> bool {
+        self.alarm.rule == alarm.rule && self.alarm.about == alarm.about
+    }
+}
+
+impl Alarms {
+    /// Makes sure that the receiver of an incident gets the next change. No alarm about its subject may be waiting.
+    pub(crate) fn resume(&mut self, sender: NodeId, incident: Incident, now: Wall) {
+        self.resumed.insert(sender, incident.request.unwrap_or_default());
+        let receiver = incident.receiver.clone();
+        let has_ended = incident.alarm.state != State::Ringing;
+        if let Some(firing) = self.alarms.iter_mut().find(|alarm| incident.is_about(alarm) && alarm.is_on()) {
+            let counts_as_notified = firing.told.entry(receiver).or_default().news == firing.news;
+            if has_ended && counts_as_notified {
+                firing.tell(now);
+            }
+            return;
+        }
+        let is_end_due = |alarm: &Alarm| {
+            alarm.last_wrong.is_some() && alarm.told.get(&receiver).is_some_and(|delivery| delivery.news < alarm.news)
+        };
+        if has_ended || self.alarms.iter().any(|alarm| incident.is_about(alarm) && is_end_due(alarm)) {
+            return;
+        }
+        self.last += 1;
+        self.alarms.push(Alarm {
+            number: Some(self.last),
+            news: 1,
+            news_at: Some(now),
+            told: [(receiver, Delivery { news: 1, ..Delivery::default() })].into(),
+            ..incident.alarm
+        });
+    }
+}

@@ -1,0 +1,147 @@
+//! The incidents that this gateway has opened at its receivers, which it keeps on disk (W13).
+//!
+//! A region may lose an alarm that a receiver knows: an unconfirmed one in a restart, an agreed one with its epoch. The sender
+//! then asks the region to resume it, so that it ends on evidence like any other.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use crate::alarm::about::About;
+use crate::alarm::incident::Incident;
+use crate::alarm::judge::{Alarm, Ending, State};
+use crate::alarm::post::Notification;
+use crate::alerting::{Fact, Inputs};
+use crate::id::RegionId;
+use crate::ledger::epoch::ALARM_SPAN;
+use crate::ledger::rules_report::{self, RulesReport};
+use crate::state::entry::{VALUE_BYTES_MAX, Value};
+use crate::system;
+use crate::time::Wall;
+
+/// Incidents in memory, at most. The disk has the newest ones that fit into an entry.
+const INCIDENTS_MAX: usize = 4096;
+/// Up to this many, each change is stored at once. Beyond that it waits for the next tick.
+const STORED_AT_ONCE_MAX: usize = 32;
+/// Room for the requests in a report, in bytes.
+const REQUEST_BYTES_MAX: usize = 8 * 1024;
+
+/// A region, a rule, its subject, and a receiver.
+type IncidentKey = (RegionId, String, About, String);
+
+#[derive(Debug, Default)]
+pub(super) struct Incidents {
+    all: BTreeMap<IncidentKey, Incident>,
+    last_request: u64,
+    has_changed: bool,
+}
+
+impl Incidents {
+    /// Takes what this gateway had stored before its start.
+    pub fn recall(&mut self, earlier: Vec<Incident>) {
+        for incident in earlier {
+            self.last_request = self.last_request.max(incident.request.unwrap_or_default());
+            self.all.entry(key_of(&incident)).or_insert(incident);
+            self.has_changed = true;
+        }
+    }
+
+    /// A receiver has got a notification. `home` is this gateway's region.
+    pub fn on_sent(&mut self, home: &RegionId, notification: &Notification, facts: &mut Vec<Fact>) {
+        let Alarm { rule, about, state, since, sight, number, rang, severity, evidence, ended, .. } =
+            notification.alarm.clone();
+        if ended == Some(Ending::Past) {
+            return;
+        }
+        let incident = Incident {
+            region: notification.region.as_ref().unwrap_or(home).clone(),
+            receiver: notification.to.clone(),
+            alarm: Alarm { rule, about, state, since, sight, rang, severity, evidence, ..Alarm::default() },
+            epoch: if notification.unconfirmed { None } else { number.map(|number| number / ALARM_SPAN) },
+            request: None,
+        };
+        if state == State::Ringing || notification.unconfirmed {
+            self.all.insert(key_of(&incident), incident);
+        } else {
+            self.all.remove(&key_of(&incident));
+        }
+        self.has_changed = true;
+        if self.all.len() <= STORED_AT_ONCE_MAX {
+            self.store(facts);
+        }
+    }
+
+    /// Makes a request of each incident that its region's documents lack, until they have it.
+    pub fn tick(&mut self, now: Wall, inputs: &Inputs<'_>, facts: &mut Vec<Fact>) {
+        let mut epochs = BTreeMap::new();
+        let mut confirmed = BTreeMap::new();
+        self.all.retain(|(region, ..), incident| {
+            let epoch = *epochs.entry(region.clone()).or_insert_with(|| inputs.cluster.epoch_of(region));
+            if incident.epoch >= Some(epoch) {
+                return true;
+            }
+            let resumed = *confirmed.entry(region.clone()).or_insert_with(|| last_resumed(inputs, region));
+            match incident.request {
+                Some(id) if id > resumed => return true,
+                Some(_) => {
+                    incident.request = None;
+                    incident.epoch = Some(epoch);
+                }
+                None => {
+                    self.last_request = now.as_millis().max(self.last_request.max(resumed).saturating_add(1));
+                    incident.request = Some(self.last_request);
+                }
+            }
+            self.has_changed = true;
+            incident.request.is_some() || incident.alarm.state == State::Ringing
+        });
+        let has_expired = !self.all.is_empty() && inputs.entry(inputs.me(), system::INCIDENTS).is_none();
+        if self.has_changed || has_expired {
+            self.store(facts);
+        }
+    }
+
+    /// The oldest requests of each region, in order. Regions share the room, so that a dead one blocks no other.
+    pub fn requests(&self) -> Vec<Incident> {
+        let mut requested: Vec<&Incident> = self.all.values().filter(|it| it.request.is_some()).collect();
+        requested.sort_by_key(|it| (&it.region, it.request));
+        let regions = requested.chunk_by(|a, b| a.region == b.region);
+        let mut ranked: Vec<_> = regions.flat_map(|of_region| of_region.iter().enumerate()).collect();
+        ranked.sort_by_key(|(rank, it)| (*rank, Reverse(it.request)));
+        fitting(ranked.into_iter().map(|(_, it)| *it), REQUEST_BYTES_MAX)
+    }
+
+    fn store(&mut self, facts: &mut Vec<Fact>) {
+        self.has_changed = false;
+        let mut newest: Vec<&Incident> = self.all.values().collect();
+        newest.sort_by_key(|it| Reverse((it.epoch.is_none(), it.alarm.rang)));
+        let excess: Vec<IncidentKey> = newest.iter().skip(INCIDENTS_MAX).map(|it| key_of(it)).collect();
+        let value = Value::of(&fitting(newest.into_iter(), VALUE_BYTES_MAX));
+        facts.push(Fact::Publish { channel: system::INCIDENTS, value });
+        for key in excess {
+            self.all.remove(&key);
+        }
+    }
+}
+
+fn key_of(incident: &Incident) -> IncidentKey {
+    let Incident { region, receiver, alarm, .. } = incident;
+    (region.clone(), alarm.rule.clone(), alarm.about.clone(), receiver.clone())
+}
+
+/// The first incidents that fit into a JSON array of this size.
+fn fitting<'a>(incidents: impl Iterator<Item = &'a Incident>, bytes_max: usize) -> Vec<Incident> {
+    let mut bytes = "[]".len();
+    let fits = |incident: &&Incident| {
+        bytes += Value::of(*incident).as_str().len() + 1;
+        bytes <= bytes_max
+    };
+    incidents.take_while(fits).cloned().collect()
+}
+
+/// The last request of this gateway that a committed document of a region has.
+fn last_resumed(inputs: &Inputs<'_>, region: &RegionId) -> u64 {
+    let reports = inputs.read_all::<RulesReport>(rules_report::CHANNEL);
+    let resumed = reports.filter_map(|(node, report)| Some((node, *report.resumed.get(inputs.me())?)));
+    let there = resumed.filter(|(node, _)| inputs.info(node).is_some_and(|info| info.region == *region));
+    there.map(|(_, id)| id).max().unwrap_or_default()
+}
