@@ -17,6 +17,7 @@ macro_rules! pages {
             "[fusion]: crate::docs::fusion\n",
             "[glossary]: crate::docs::glossary\n",
             "[guide]: crate::docs::guide\n",
+            "[guarantees]: crate::docs::guarantees\n",
             "[history]: crate::docs::history\n",
             "[http]: crate::docs::http\n",
             "[import]: crate::docs::import\n",

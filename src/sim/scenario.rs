@@ -48,6 +48,9 @@ pub struct Scenario {
     pub begins_open: bool,
     /// The last region may lose any number of disks, and an operator has the top recover it.
     pub recovery: bool,
+    /// A fleet that runs for days: the first region is the hub, regions after the second have one gateway, and faults last long.
+    #[doc(hidden)]
+    pub week: bool,
     /// Limits on what is measured, beside the rules of the protocol.
     pub expect: Expect,
     /// Whether readings go to all regions or stay in their own.
@@ -191,6 +194,7 @@ impl Default for Scenario {
             closed: false,
             begins_open: false,
             recovery: false,
+            week: false,
             expect: Expect::default(),
             load: Load::default(),
             timing: Timing::default(),
@@ -229,7 +233,12 @@ pub enum ScenarioError {
 impl Scenario {
     /// Number of gateways at the start.
     pub fn nodes(&self) -> usize {
-        self.regions * (self.voters + self.observers)
+        (1..=self.regions).map(|region| self.region_size(region)).sum()
+    }
+
+    /// Number of gateways at the start in a region, counted from 1.
+    pub(crate) fn region_size(&self, region: usize) -> usize {
+        if self.week && region > 2 { 1 } else { self.voters + self.observers }
     }
 
     /// Checks that the scenario can be run.
@@ -243,7 +252,7 @@ impl Scenario {
             ("observers", self.observers as f64, 0.0, 20_000.0, "0 to 20000"),
             ("metered", self.metered as f64, 0.0, self.regions as f64 - 1.0, "0 to one less than regions"),
             ("top.idle_factor", self.top.idle_factor.into(), 1.0, 100.0, "1 to 100"),
-            ("duration_s", self.duration_s, 0.0, 86_400.0, "0 to 86400"),
+            ("duration_s", self.duration_s, 0.0, 2_678_400.0, "0 to 2678400"),
             ("expect.warm_up_s", self.expect.warm_up_s, 0.0, self.duration_s, "0 to duration_s"),
             ("load.channels", self.load.channels as f64, 0.0, 1000.0, "0 to 1000"),
             ("load.period_ms", self.load.period_ms as f64, 1.0, 3.6e6, "1 to 3600000"),
@@ -261,6 +270,11 @@ impl Scenario {
             ("top.checkpoint_ms", self.top.checkpoint_ms as f64, 10.0, 3.6e6, "10 to 3600000"),
             ("timing.bodies_kept", self.timing.bodies_kept as f64, 1.0, 1e6, "1 to 1000000"),
         ];
+        let is_fleet = self.regions > 1 && self.voters > 1 && self.closed && self.founded && self.history;
+        if self.week && !is_fleet {
+            let range = "false without several regions and voters, closed, founded and history";
+            return Err(ScenarioError::Range { field: "week", value: 1.0, range });
+        }
         for (field, value, lo, hi, range) in ranges {
             if !(lo..=hi).contains(&value) {
                 return Err(ScenarioError::Range { field, value, range });

@@ -34,7 +34,7 @@ pub struct SweepArgs {
     give_up_after: usize,
 }
 
-/// Larger scenarios run only if they are named, since each of their seeds takes long.
+/// Larger scenarios, and those of days, run only if they are named, since each of their seeds takes long.
 const SMALL_NODES_MAX: usize = 12;
 /// One of this many seeds runs twice, to check that both runs are equal.
 const COMPARED: u64 = 16;
@@ -55,7 +55,10 @@ struct Sweeps {
 
 pub fn run(cx: &Context, args: &SweepArgs) -> Result<(), CliError> {
     let all: Vec<Scenario> = match args.scenarios.is_empty() {
-        true => scenarios::all().into_iter().filter(|scenario| scenario.nodes() <= SMALL_NODES_MAX).collect(),
+        true => scenarios::all()
+            .into_iter()
+            .filter(|scenario| scenario.nodes() <= SMALL_NODES_MAX && !scenario.week)
+            .collect(),
         false => args.scenarios.iter().map(|name| scenarios::find(name)).collect::<Result<_, _>>()?,
     };
     // JSON is one document, also for several scenarios.

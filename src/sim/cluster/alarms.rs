@@ -84,6 +84,9 @@ impl Cluster {
         if self.members[m].life != life || self.members[m].node.is_none() {
             return;
         }
+        if self.plan.scenario.week {
+            return self.notify_receiver(m, letter);
+        }
         // In every other run the first sender lives and never reaches its receiver.
         if self.plan.seed % 2 == 1 && self.members[m].id.as_str().ends_with("gw-1") {
             return self.step(m, Event::Told { letter, outcome: Err("no route".to_owned()) });

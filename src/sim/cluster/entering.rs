@@ -65,7 +65,8 @@ impl Cluster {
         let within = |other: &usize| {
             let there = &self.members[*other];
             let roster = &there.disk.store().roster;
-            *other != m && there.node.is_some() && roster.gateway(&there.key).is_some()
+            let may_issue = !self.plan.scenario.week || self.group_of(*other) == self.group_of(0);
+            may_issue && *other != m && there.node.is_some() && roster.gateway(&there.key).is_some()
         };
         let issuers: Vec<usize> = (0..self.members.len()).filter(within).collect();
         let Some(issuer) = self.rng.pick(&issuers).copied() else {

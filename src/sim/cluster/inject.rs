@@ -45,7 +45,9 @@ impl Cluster {
             return;
         }
         let mut rng = std::mem::replace(&mut self.fault_rng[fault as usize], Rng::new(0));
-        if self.strike(fault, &mut rng) {
+        let has_struck =
+            if self.plan.scenario.week { self.strike_for_days(fault, &mut rng) } else { self.strike(fault, &mut rng) };
+        if has_struck {
             self.injected[fault] += 1;
             let at = self.queue.now();
             self.oracles.history.disturbed(at);
@@ -56,7 +58,7 @@ impl Cluster {
     }
 
     /// Does the damage. Returns false if there was nothing to damage, for instance no open connection.
-    fn strike(&mut self, fault: Fault, rng: &mut Rng) -> bool {
+    pub(super) fn strike(&mut self, fault: Fault, rng: &mut Rng) -> bool {
         let n = self.members.len();
         let m = rng.below(n);
         let now = self.queue.now();
@@ -250,7 +252,7 @@ impl Cluster {
     }
 
     /// Closes these paths for a while. Returns false if there are none.
-    fn block(&mut self, paths: Vec<(usize, usize)>, span: u64) -> bool {
+    pub(super) fn block(&mut self, paths: Vec<(usize, usize)>, span: u64) -> bool {
         for (from, to) in &paths {
             self.net.block(*from, *to);
         }
@@ -260,7 +262,7 @@ impl Cluster {
     }
 
     /// Ends a fault after a while.
-    fn lasting(&mut self, undo: Undo, span: u64) {
+    pub(super) fn lasting(&mut self, undo: Undo, span: u64) {
         self.episodes.push(Some(undo));
         self.queue.after(span, SimEvent::Undo { episode: self.episodes.len() - 1 });
     }
@@ -268,8 +270,10 @@ impl Cluster {
     /// Ends a lasting fault, unless it has ended already.
     pub(super) fn undo(&mut self, episode: usize) {
         self.oracles.history.disturbed(self.queue.now());
+        self.note_change();
+        self.week.disturbed = self.queue.now();
         match self.episodes[episode].take() {
-            None => {}
+            None | Some(Undo::Nothing) => {}
             Some(Undo::Open(paths)) => {
                 for (from, to) in paths {
                     self.net.unblock(&mut self.queue, from, to);
@@ -366,7 +370,7 @@ impl Cluster {
 
     /// A gateway has left the cluster in order. It comes back some time later.
     pub(super) fn left(&mut self, m: usize) {
-        let away = 500_000 + exponential(&mut self.rng, 3e6);
+        let away = if self.plan.scenario.week { self.time_away(m) } else { 500_000 + exponential(&mut self.rng, 3e6) };
         self.queue.after(away, SimEvent::Start { member: m });
     }
 
@@ -417,7 +421,7 @@ impl Cluster {
 
     fn join_one(&mut self, rng: &mut Rng) -> bool {
         let scenario = &self.plan.scenario;
-        let begun = scenario.regions * (scenario.voters + scenario.observers);
+        let begun = scenario.nodes();
         if self.members.len() >= begun + JOINERS_MAX {
             return false;
         }
@@ -460,7 +464,7 @@ fn other(rng: &mut Rng, n: usize, not: usize) -> Option<usize> {
 }
 
 /// All ordered pairs of members for which `blocked` holds.
-fn pairs(n: usize, blocked: impl Fn(usize, usize) -> bool) -> Vec<(usize, usize)> {
+pub(super) fn pairs(n: usize, blocked: impl Fn(usize, usize) -> bool) -> Vec<(usize, usize)> {
     let all = (0..n).flat_map(|a| (0..n).map(move |b| (a, b)));
     all.filter(|(a, b)| a != b && blocked(*a, *b)).collect()
 }

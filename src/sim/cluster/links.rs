@@ -84,6 +84,7 @@ impl Cluster {
             let told = Err(format!("{} says {} to a stranger", self.members[m].id, message.type_name()));
             return self.check("access", told);
         }
+        self.check_recipient(m, link, &message);
         let member = &self.members[m];
         let actor = Actor { voter: &member.voter, store: member.disk.store() };
         let answer = self.oracles.sent(actor, &message);

@@ -4,11 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::clock::NodeClock;
 use crate::cluster::state::{Cluster, Gateway};
-use crate::cluster::{alarms, past};
+use crate::cluster::{alarms, past, week};
 use crate::disk::Disk;
 use crate::fault::Fault;
 use crate::oracles::{Actor, OracleResult};
 use crate::queue::SimEvent;
+use crate::scenario::Scenario;
 use sensorctl_core::effect::StopReason;
 use sensorctl_core::event::Event;
 use sensorctl_core::hard_state::{HardState, Record};
@@ -42,7 +43,7 @@ impl Cluster {
         if scenario.nodes() > LARGE {
             self.oracles.merges.limit(WATCHED);
         }
-        let names = initial_names(scenario.regions, scenario.voters, scenario.observers);
+        let names = initial_names(&scenario);
         let initial = self.initial_voters();
         for (name, region, _) in &names {
             let member = self.add_member(name, region, &initial);
@@ -59,7 +60,7 @@ impl Cluster {
     pub(super) fn initial_voters(&self) -> BTreeMap<RegionId, Vec<NodeId>> {
         let scenario = &self.plan.scenario;
         let mut initial: BTreeMap<RegionId, Vec<NodeId>> = BTreeMap::new();
-        for (name, region, votes) in initial_names(scenario.regions, scenario.voters, scenario.observers) {
+        for (name, region, votes) in initial_names(scenario) {
             initial.entry(region_id(&region)).or_default().extend(votes.then(|| node_id(&name)));
         }
         initial
@@ -76,6 +77,10 @@ impl Cluster {
             let m = self.by_name[node];
             let known = initial[region].iter().chain(self.rng.pick(&first).copied()).filter(|other| *other != node);
             self.members[m].params.bootstrap = known.map(|other| format!("{other}:7400").into()).collect();
+            if self.plan.scenario.week {
+                let hub = initial.values().take(1).flatten().filter(|other| *other != node);
+                self.members[m].params.bootstrap = hub.map(|other| format!("{other}:7400").into()).collect();
+            }
             let groups =
                 [GroupId::Region(region.clone())].into_iter().chain((initial.len() > 1).then_some(GroupId::Top));
             let hard = groups.map(|group| Record::Hard(group, HardState::new(genesis.hash())));
@@ -98,6 +103,9 @@ impl Cluster {
         let addr: Addr = format!("{name}:7400").into();
         let number = self.members.len();
         let mut params = self.params(&id, &region, &addr, initial);
+        if self.plan.scenario.week {
+            week::configure(&mut params, number);
+        }
         params.bootstrap = self.bootstrap(initial, &id, &params.region);
         self.by_addr.insert(addr.clone(), number);
         self.by_name.insert(id.clone(), number);
@@ -253,6 +261,7 @@ impl Cluster {
         self.trace.remark(at, self.members[m].id.as_str(), format_args!("starts"));
         self.check("acknowledged", acknowledged);
         self.check("merge", restored);
+        self.note_start(m);
         if self.plan.scenario.history {
             self.start_delivery(m);
         }
@@ -277,6 +286,7 @@ impl Cluster {
         if self.members[m].node.is_none() {
             return;
         }
+        self.note_change();
         let before = self.all_kept();
         self.members[m].node = None;
         let at = self.queue.now();
@@ -314,10 +324,11 @@ impl Cluster {
 }
 
 /// Name and region of each gateway of a scenario, and whether it is an initial voter.
-fn initial_names(regions: usize, voters: usize, observers: usize) -> Vec<(String, String, bool)> {
+fn initial_names(scenario: &Scenario) -> Vec<(String, String, bool)> {
+    let Scenario { regions, voters, .. } = *scenario;
     let mut names = Vec::new();
     for region in 1..=regions {
-        for n in 1..=voters + observers {
+        for n in 1..=scenario.region_size(region) {
             let votes = n <= voters;
             names.push(match regions {
                 1 => (format!("gw-{n}"), "main".to_owned(), votes),

@@ -3,7 +3,7 @@
 //!
 //! The data is in [`state`]. Files that add to it: [`links`] (connections), [`counts`] (what is measured), [`members`]
 //! (gateways start and die), [`inject`] (faults), [`load`] (sensors and clients), [`past`] (histories), [`alarms`], [`turns`], [`equal`] (what
-//! must hold in the end), [`processor`] and [`phases`] (the parts of a run).
+//! must hold in the end), [`processor`] and [`phases`] (the parts of a run). [`week`] runs a fleet for days.
 
 mod forging;
 mod state;
@@ -22,6 +22,7 @@ mod entering;
 mod equal;
 mod phases;
 mod processor;
+mod week;
 
 use std::mem;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -75,8 +76,12 @@ pub fn run_watched(plan: &Plan, trace: Trace, tell: &mut dyn FnMut(Progress)) ->
     let mut cluster = Cluster::new(plan, trace);
     cluster.populate();
     cluster.start_faults();
-    cluster.start_load();
-    cluster.start_phases();
+    if plan.scenario.week {
+        cluster.start_week();
+    } else {
+        cluster.start_load();
+        cluster.start_phases();
+    }
     cluster.run(tell);
     cluster.report()
 }
@@ -266,6 +271,7 @@ impl Cluster {
             SimEvent::Operate { at, command } => self.on_operate(at, command),
             SimEvent::Fault(fault) => self.on_fault(fault),
             SimEvent::Undo { episode } => self.undo(episode),
+            SimEvent::Look if self.plan.scenario.week => self.on_round(),
             SimEvent::Look => self.on_look(),
         }
     }
@@ -400,9 +406,10 @@ impl Cluster {
 
     fn schedule_wake(&mut self, m: usize) {
         let now = self.queue.now();
-        let member = &mut self.members[m];
+        let member = &self.members[m];
         let Some(node) = &member.node else { return };
-        let due = member.clock.when(node.deadline()).max(now);
+        let due = self.coalesced(member.clock.when(node.deadline()).max(now));
+        let member = &mut self.members[m];
         if due < member.wake_at {
             member.wake_at = due;
             self.queue.at(due, SimEvent::Wake { member: m, life: member.life, at: due });

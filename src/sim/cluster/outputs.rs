@@ -8,6 +8,7 @@ use crate::oracles::history::Times;
 use crate::queue::SimEvent;
 use sensorctl_core::delivery::{ChainQueue, ChainTask, Delivery, Lane, PLAN_INTERVAL, Selection, channel};
 use sensorctl_core::event::Event;
+use sensorctl_core::id::{Index, RegionId};
 use sensorctl_core::keeping::MemoryHistory;
 use sensorctl_core::series::{Dated, Series, Source};
 use sensorctl_core::system::{ChainProgress, OutputSettings};
@@ -15,6 +16,7 @@ use sensorctl_core::time::Wall;
 
 /// Readings in a request, and requests of each lane for a plan. They are few, so that backlogs outlast seals and faults.
 const REQUEST_SIZE: usize = 4;
+const WEEK_REQUEST_SIZE: usize = 400;
 const REQUESTS: usize = 5;
 /// Readings up to this age overtake a backlog, in milliseconds.
 const LIVE_AGE_MS: u64 = 2_000;
@@ -26,12 +28,19 @@ const RETRY: Duration = Duration::from_secs(3);
 pub(super) struct Target {
     /// The readings that it has taken.
     pub has: Times,
+    /// When it last got each reading, and the estimates of each checkpoint.
+    arrivals: BTreeMap<(Source, Wall), u64>,
+    pub estimates: BTreeMap<(RegionId, Index), u64>,
     /// Until when it is down for one gateway, or for all.
     down: BTreeMap<Option<usize>, u64>,
     deliveries: BTreeMap<usize, Delivery>,
 }
 
 impl Target {
+    pub fn is_down(&self, member: usize, now: u64) -> bool {
+        [None, Some(member)].iter().any(|whom| self.down.get(whom).is_some_and(|until| now < *until))
+    }
+
     pub fn fail(&mut self, member: Option<usize>, until: u64) {
         self.down.insert(member, until);
     }
@@ -47,27 +56,72 @@ impl Cluster {
         self.queue.after(0, SimEvent::Output { member: m, life: member.life });
     }
 
-    /// A gateway looks at what it has to send, and sends it.
+    /// A gateway stops in order, and publishes its final progress.
+    pub(super) fn stop_delivery(&mut self, m: usize) {
+        // An output that works is at most a second behind.
+        self.deliver(m);
+        if let Some(delivery) = self.target.deliveries.get_mut(&m) {
+            delivery.stop();
+            self.deliver(m);
+        }
+    }
+
     pub(super) fn on_output(&mut self, m: usize, life: u32) {
-        let (at, member, Target { has, down, deliveries }) = (self.queue.now(), &self.members[m], &mut self.target);
-        let (Some(node), Some(delivery)) = (member.node.as_ref(), deliveries.get_mut(&m)) else { return };
-        if member.life != life {
+        let Some(node) = &self.members[m].node else { return };
+        if self.members[m].life != life {
             return;
         }
         // A gateway takes readings as soon as it has its first stamp.
         let pause = if node.start().is_some() { PLAN_INTERVAL.as_micros() as u64 } else { 1_000 };
-        self.queue.after(pause, SimEvent::Output { member: m, life });
-        let now = member.clock.now(at);
+        self.queue.at(self.next_plan(self.queue.now() + pause), SimEvent::Output { member: m, life });
+        self.deliver(m);
+    }
+
+    /// A gateway looks at what it has to send, and sends it.
+    fn deliver(&mut self, m: usize) {
+        let at = self.queue.now();
+        let member = &self.members[m];
+        let group = self.group_of(m);
+        let is_down = self.target.is_down(m, at);
+        let request_size = if self.plan.scenario.week { WEEK_REQUEST_SIZE } else { REQUEST_SIZE };
+        let Target { has, arrivals, estimates, deliveries, .. } = &mut self.target;
+        let (Some(node), Some(delivery)) = (member.node.as_ref(), deliveries.get_mut(&m)) else { return };
+        let now = node.believed(member.clock.now(at));
         let plan = delivery.plan(node, now);
-        let is_down = [None, Some(m)].iter().any(|whom| down.get(whom).is_some_and(|until| at < *until));
+        let mut repeated = None;
         for mut task in plan.chains {
-            let sent = send(&mut task, &member.disk.past, now.wall);
+            let sent = send(&mut task, &member.disk.past, now.wall, request_size);
             if is_down && !sent.is_empty() {
                 delivery.on_down(now.mono + RETRY);
                 break;
             }
+            // A hub that restarts may repeat the last hour of a metered site.
+            if self.members[self.by_name[&task.progress.node]].params.region == member.params.region {
+                for reading in &sent {
+                    repeated = repeated.max(arrivals.insert(reading.clone(), at));
+                }
+            }
             has.extend(sent);
             delivery.on_progress(&task.progress);
+        }
+        if let Some(after) = plan.estimates_after
+            && !is_down
+        {
+            let ledger = member.disk.store().ledger.range((group.clone(), after.next())..=(group, Index(u64::MAX)));
+            let mut next = after.next();
+            for ((_, index), _) in ledger {
+                // The rest waits until a gap in the ledger is filled.
+                if *index != next.max(index.epoch_start()) {
+                    break;
+                }
+                repeated = repeated.max(estimates.insert((member.params.region.clone(), *index), at));
+                delivery.on_taken(*index);
+                next = index.next();
+            }
+        }
+        if let Some(first) = repeated.filter(|first| !self.may_repeat(*first)) {
+            let why = format!("{} sends again what the database got at {} s", member.id, first / 1_000_000);
+            self.check("delivered once", Err(why));
         }
         for (channel, serving) in plan.publish {
             self.step(m, Event::Serving { channel, serving });
@@ -85,7 +139,7 @@ impl Dated for Row {
 }
 
 /// The readings of the next requests of a task.
-fn send(task: &mut ChainTask, past: &MemoryHistory, now: Wall) -> Times {
+fn send(task: &mut ChainTask, past: &MemoryHistory, now: Wall, request_size: usize) -> Times {
     let selection = Selection { sensors: &|_, _| true, times: ChainProgress::ALL_TIMES };
     let live_from = Wall::from_millis(now.as_millis().saturating_sub(LIVE_AGE_MS));
     let rows = |series: Series| {
@@ -94,10 +148,10 @@ fn send(task: &mut ChainTask, past: &MemoryHistory, now: Wall) -> Times {
     let mut queue = ChainQueue::default();
     let mut sent = Times::new();
     for _ in 0..REQUESTS {
-        queue.fill(task, past, &selection, (live_from, REQUEST_SIZE), rows);
+        queue.fill(task, past, &selection, (live_from, request_size), rows);
         for lane in [Lane::Live, Lane::Backlog] {
             let waiting = queue.waiting(lane);
-            let Some(last) = waiting.iter().take(REQUEST_SIZE).next_back() else { continue };
+            let Some(last) = waiting.iter().take(request_size).next_back() else { continue };
             let count = waiting.partition_point(|row| row.time() <= last.time());
             sent.extend(waiting[..count].iter().map(|Row(source, time)| (source.clone(), *time)));
             queue.on_sent(lane, count, &mut task.progress);

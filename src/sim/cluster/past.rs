@@ -63,7 +63,7 @@ impl Cluster {
         members.flat_map(|m| self.kept_by(m)).collect()
     }
 
-    fn kept_by(&self, m: usize) -> Times {
+    pub(super) fn kept_by(&self, m: usize) -> Times {
         let mut all = Times::new();
         let member = &self.members[m];
         let past = &member.disk.past;
@@ -126,7 +126,7 @@ impl Cluster {
 
     fn region_size_min(&self) -> usize {
         let scenario = &self.plan.scenario;
-        if self.is_hierarchical() { scenario.voters + scenario.observers } else { self.members.len() }
+        if self.is_hierarchical() { scenario.region_size(scenario.regions) } else { self.members.len() }
     }
 
     /// A reading of a metered region's only gateway that no gateway of another region keeps (M6).

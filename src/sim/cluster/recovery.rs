@@ -26,10 +26,14 @@ impl Cluster {
 
     /// Asks the top's leader for a new epoch, if the last region has voters of which no quorum has its disks.
     pub(super) fn recover_last_region(&mut self) {
-        if !self.plan.scenario.recovery {
-            return;
+        if self.plan.scenario.recovery {
+            self.recover_region_of(self.plan.scenario.nodes() - 1);
         }
-        let region = self.members[self.plan.scenario.nodes() - 1].params.region.clone();
+    }
+
+    /// The same for the region of any gateway.
+    pub(super) fn recover_region_of(&mut self, m: usize) {
+        let region = self.members[m].params.region.clone();
         let group = GroupId::Region(region.clone());
         let newest = self.newest_index(&group).unwrap_or(Index(0));
         let is_lost = self

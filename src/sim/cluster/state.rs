@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::clock::NodeClock;
 use crate::cluster::outputs::Target;
 use crate::cluster::queries::QueryLog;
+use crate::cluster::week::Week;
 use crate::disk::Disk;
 use crate::fault::{Fault, PerFault};
 use crate::network::Network;
@@ -80,6 +81,8 @@ pub(super) enum Undo {
     Disk(usize, u64),
     /// Move a member's wall clock by this many milliseconds.
     Clock(usize, i64),
+    /// The fault ends by itself at this time.
+    Nothing,
 }
 
 /// SimEvent the newest committed checkpoints hold. Kept, so that the bodies are read only once.
@@ -198,6 +201,7 @@ pub(super) struct Cluster {
     /// The newest index of every group whose commit has been counted.
     pub newest: BTreeMap<GroupId, Index>,
     pub queries: QueryLog,
+    pub week: Week,
 }
 
 impl Cluster {
@@ -242,6 +246,7 @@ impl Cluster {
             goal: Goal::default(),
             newest: BTreeMap::new(),
             queries: QueryLog::default(),
+            week: Week::default(),
         }
     }
 

@@ -41,13 +41,14 @@ impl Alarms {
     /// # Errors
     /// If a number means another alarm than before, or a message that was sent is to be sent again.
     pub fn committed(&mut self, document: &Document) -> OracleResult {
-        if document.header().rules.is_some() || self.rules.newest() > 0 {
+        let index = document.header().index;
+        // The first document of an epoch has no rules.
+        if document.header().rules.is_some() || (self.rules.newest() > 0 && index != index.epoch_start()) {
             self.rules.committed(document)?;
         }
         let (GroupId::Region(region), Some(alarms)) = (&document.header().group, &document.header().alarms) else {
             return Ok(());
         };
-        let index = document.header().index;
         for alarm in &alarms.alarms {
             let Some(number) = alarm.number.map(|number| (region.clone(), number)) else { continue };
             let meant = (alarm.rule.clone(), alarm.about.clone());

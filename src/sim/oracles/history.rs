@@ -135,6 +135,11 @@ impl History {
         Some(format!("{node} lacks its {channel} of {time:?}, which it has acknowledged as {ack:?}"))
     }
 
+    /// The acknowledged readings that a gateway was given before this virtual time.
+    pub(crate) fn acknowledged_before(&self, node: &NodeId, time: u64) -> impl Iterator<Item = &(Source, Wall)> {
+        self.lasting().map(|(reading, _)| reading).filter(move |it| it.0.0 == *node && self.said[*it].at < time)
+    }
+
     /// An acknowledged reading that the database lacks.
     pub fn undelivered(&self, has: &Times) -> Option<String> {
         let (((node, channel), time), ack) = self.lasting().find(|(reading, _)| !has.contains(*reading))?;
@@ -268,12 +273,12 @@ impl History {
         for write in self.asked.values_mut().chain(&mut self.promised) {
             write.crashed.insert(node.clone());
         }
+        let readings: BTreeSet<_> = readings.into_iter().collect();
+        if let Some((((origin, channel), time), ack)) = self.lasting().find(|(promised, _)| readings.contains(promised))
+        {
+            return Err(format!("{origin}/{channel} of {time:?} was acknowledged as {ack:?}, and is lost with {node}"));
+        }
         for reading in readings {
-            if let Some((((origin, channel), time), ack)) = self.lasting().find(|(promised, _)| *promised == reading) {
-                return Err(format!(
-                    "{origin}/{channel} of {time:?} was acknowledged as {ack:?}, and is lost with {node}"
-                ));
-            }
             let age = self.said.get(reading).map_or(0, |said| now - said.at);
             if is_calm && age > COPIED_WITHIN_US {
                 let ((origin, channel), time) = reading;

@@ -25,6 +25,7 @@ pub mod written;
 pub mod history;
 pub mod alarms;
 pub(crate) mod alarm_truth;
+pub(crate) mod inbox;
 #[doc(hidden)]
 pub mod rules;
 pub mod turns;

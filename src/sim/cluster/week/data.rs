@@ -1,0 +1,119 @@
+//! The guarantees about answers, outputs and keys.
+
+use std::collections::BTreeSet;
+
+use super::{HOUR, MINUTE, SETTLED_AFTER};
+use crate::clock::truth;
+use crate::cluster::state::Cluster;
+use crate::oracles::OracleResult;
+use crate::oracles::history::Times;
+use sensorctl_core::coverage::{Coverage, Inquiry, Source, sources};
+use sensorctl_core::id::{GroupId, Index, LinkId};
+use sensorctl_core::message::Message;
+use sensorctl_core::pattern::Pattern;
+use sensorctl_core::time::Wall;
+
+/// Each query reads whole histories.
+const QUERY_INTERVAL: u64 = 3 * HOUR;
+/// The newest readings of a gateway may not have left it, in a round or in a crash.
+const COPIED_WITHIN: u64 = 7 * MINUTE;
+
+impl Cluster {
+    /// Asks a random gateway of a region of several for the past of that region.
+    pub(super) fn check_answers(&mut self) {
+        if !self.queue.now().is_multiple_of(QUERY_INTERVAL) {
+            return;
+        }
+        let askers: Vec<usize> =
+            (0..self.members.len()).filter(|m| self.reaches(*m, *m) && self.region_of(*m).len() > 1).collect();
+        if let Some(m) = self.rng_for(0).pick(&askers).copied() {
+            self.check("complete answers", self.check_answer(m));
+        }
+    }
+
+    fn check_answer(&self, m: usize) -> OracleResult {
+        let Some(node) = &self.members[m].node else { return Ok(()) };
+        let sources = sources(node, &Pattern::parse("**").expect("a valid pattern"));
+        let own = self.kept_by(m);
+        for origin in self.region_of(m).into_iter().filter(|origin| !self.week.removed.contains_key(origin)) {
+            let member = &self.members[origin];
+            let source = sources.iter().find(|source| source.origin == member.id);
+            let (asked, complete_until) = match source {
+                Some(source) => self.inquire(m, origin, source),
+                None => (BTreeSet::from([m]), truth(self.queue.now())),
+            };
+            let others: Vec<Times> = asked.iter().filter(|it| **it != m).map(|it| self.kept_by(*it)).collect();
+            let last_run = if member.node.is_some() { self.queue.now() } else { member.died };
+            let mut due = self.oracles.history.acknowledged_before(&member.id, last_run - COPIED_WITHIN);
+            let is_shown = |it| (asked.contains(&m) && own.contains(it)) || others.iter().any(|held| held.contains(it));
+            if let Some(((_, channel), time)) = due.find(|it| it.1 < complete_until && !is_shown(*it)) {
+                return Err(format!(
+                    "{} lacks {}/{channel} of {time} in an answer that is complete until {complete_until}",
+                    node.params().node,
+                    member.id
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// The gateways whose copies make up the answer about `origin`, and until when that claims to be complete.
+    fn inquire(&self, m: usize, origin: usize, source: &Source) -> (BTreeSet<usize>, Wall) {
+        let now = truth(self.queue.now());
+        let mut inquiry = Inquiry::new(source, &self.members[m].id, Wall::default()..now, false);
+        let mut asked = BTreeSet::new();
+        while let Some((name, _)) = inquiry.next_request() {
+            let Some(other) = self.member_named(name).filter(|other| self.reaches(m, *other)) else { continue };
+            let history = self.members[other].node.as_ref().and_then(|node| node.history());
+            inquiry.on_answer(name, history.and_then(|it| it.synced().get(&source.origin).copied()), true);
+            asked.insert(other);
+        }
+        if !inquiry.is_copy_superseded() {
+            asked.insert(m);
+        }
+        let is_refusing =
+            source.info.is_some() && self.members[origin].node.is_none() && !self.net.is_blocked(m, origin);
+        let complete_until = match inquiry.coverage() {
+            Coverage::Complete => now,
+            Coverage::MissingIfRunning(_) if is_refusing => now,
+            Coverage::MissingSince(time) | Coverage::MissingIfRunning(time) => time,
+        };
+        (asked, complete_until)
+    }
+
+    /// Nothing is sent to a removed gateway once its removal has had the time to spread.
+    pub(in crate::cluster) fn check_recipient(&mut self, m: usize, link: LinkId, message: &Message) {
+        if !self.week.removed.is_empty()
+            && let Some(peer) = self.net.peer(m, link)
+            && self.expelled.contains(&peer)
+            && self.week.removed.get(&peer).is_some_and(|at| at + SETTLED_AFTER < self.queue.now())
+        {
+            let [from, to] = [m, peer].map(|m| &self.members[m].id);
+            self.check("removed keys", Err(format!("{from} sends {} to {to}, which was removed", message.type_name())));
+        }
+    }
+
+    /// Whether a fault explains that the database gets again what it got at this time.
+    pub(in crate::cluster) fn may_repeat(&self, first: u64) -> bool {
+        !self.plan.scenario.week || first < self.week.disturbed + SETTLED_AFTER
+    }
+
+    /// All has been well for hours.
+    pub(super) fn check_end(&mut self) {
+        let access = || self.unlike_rosters().map(|why| ("access", why));
+        let estimates =
+            || self.groups().iter().find_map(|group| self.undelivered_estimate(group)).map(|why| ("estimates", why));
+        if let Some((oracle, why)) = self.ill_kept().or_else(access).or_else(estimates) {
+            self.check(oracle, Err(why));
+        }
+    }
+
+    /// A checkpoint of a region's last epoch that the database lacks. The newest may be on its way.
+    fn undelivered_estimate(&self, group: &GroupId) -> Option<String> {
+        let GroupId::Region(region) = group else { return None };
+        let newest = self.newest_index(group)?;
+        let mut due = (newest.epoch_start().get() + 1..newest.get().saturating_sub(2)).map(Index);
+        let lacking = due.find(|index| !self.target.estimates.contains_key(&(region.clone(), *index)))?;
+        Some(format!("the database lacks checkpoint {lacking} of {region}, whose newest is {newest}"))
+    }
+}

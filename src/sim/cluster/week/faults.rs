@@ -1,0 +1,141 @@
+//! The faults of a week, which last from seconds to days.
+
+use super::{CALM_MARGIN, HOUR, SECOND, SETTLED_AFTER};
+use crate::cluster::inject::pairs;
+use crate::cluster::state::{Cluster, Undo};
+use crate::fault::Fault;
+use crate::queue::SimEvent;
+use sensorctl_core::event::{Command, Event};
+use sensorctl_core::rng::Rng;
+
+const OUTAGE_MIN: u64 = 5 * SECOND;
+const OUTAGE_MAX: u64 = 72 * HOUR;
+const RESTART_TAKES: u64 = 2 * SECOND;
+
+impl Cluster {
+    /// Does the damage of a fault. Returns false if this is no time for it.
+    pub(in crate::cluster) fn strike_for_days(&mut self, fault: Fault, rng: &mut Rng) -> bool {
+        let Some(span) = self.draw_outage(rng) else { return false };
+        let now = self.queue.now();
+        let count = self.members.len();
+        let mut m = rng.below(count);
+        if matches!(fault, Fault::RegionLoss | Fault::RegionCut | Fault::Wipe) && rng.chance(0.3) {
+            m = count - 1 - rng.below(2);
+        }
+        if !self.may_strike(fault, m) {
+            return false;
+        }
+        let region = self.region_of(m);
+        self.trace.remark(now, self.members[m].id.as_str(), format_args!("{} for {} s", fault.as_str(), span / SECOND));
+        self.note_change();
+        if fault != Fault::Restart {
+            self.week.disturbed = now;
+        }
+        match fault {
+            Fault::Crash => self.kill_for(m, true, span),
+            Fault::PowerLoss => self.kill_for(m, false, span),
+            Fault::Leave => self.stop_for(m, span),
+            Fault::Restart => self.stop_for(m, RESTART_TAKES),
+            Fault::RegionLoss => region.into_iter().for_each(|m| self.kill_for(m, false, span)),
+            // A minority is left, and restarts meanwhile.
+            Fault::RegionSplit => {
+                region.into_iter().filter(|other| *other != m).for_each(|m| self.kill_for(m, false, span));
+                self.queue.after(span / 2, SimEvent::Leave { member: m, life: self.members[m].life });
+            }
+            Fault::RegionCut => {
+                return self.block(pairs(count, |a, b| region.contains(&a) != region.contains(&b)), span);
+            }
+            Fault::Isolate => return self.block(pairs(count, |a, b| a == m || b == m), span),
+            Fault::Wipe => {
+                self.kill_for(m, true, span.min(HOUR));
+                self.lose_disk(m);
+                self.week.inbox.excuse(m);
+            }
+            Fault::Expel => self.remove_for(m, span.max(SETTLED_AFTER + HOUR / 2)),
+            Fault::ClockMad => {
+                let by_ms = (30_000 + rng.below(3 * 3_600_000) as i64) * if rng.chance(0.5) { 1 } else { -1 };
+                self.members[m].clock.jump(by_ms);
+                self.lasting(Undo::Clock(m, -by_ms), span);
+            }
+            Fault::DelaySpike => {
+                self.net.slow_down(m, 2 + rng.below(10) as u64);
+                self.lasting(Undo::Fast(m), span);
+            }
+            Fault::TargetDown => {
+                self.target.fail(rng.chance(0.5).then_some(m), now + span);
+                self.lasting(Undo::Nothing, span);
+            }
+            _ => return self.strike(fault, rng),
+        }
+        true
+    }
+
+    /// A length whose logarithm is evenly distributed. `None` in the calm hours.
+    pub(super) fn draw_outage(&self, rng: &mut Rng) -> Option<u64> {
+        let span = OUTAGE_MIN as f64 * ((OUTAGE_MAX / OUTAGE_MIN) as f64).powf(rng.unit());
+        let now = self.queue.now();
+        let left = self.week_end().checked_sub(now + CALM_MARGIN)?;
+        (now >= CALM_MARGIN).then(|| left.min(span as u64))
+    }
+
+    /// False where the guarantees have a condition that the fault would break.
+    fn may_strike(&self, fault: Fault, m: usize) -> bool {
+        let now = self.queue.now();
+        let region = self.region_of(m);
+        let is_removal_spreading = self.week.removed.values().any(|at| now < at + SETTLED_AFTER);
+        let is_whole = || region.iter().chain(&self.region_of(0)).all(|other| self.reaches(*other, 0));
+        let is_allowed = match fault {
+            Fault::Wipe => self.is_settled() && is_whole() && (region.len() == 1 || self.may_lose(m)),
+            Fault::Expel => {
+                now + 2 * CALM_MARGIN < self.week_end()
+                    && self.is_settled()
+                    && self.is_connected()
+                    && !region.contains(&0)
+                    && self.may_lose(m)
+            }
+            // The hub's clocks define the fleet's time.
+            Fault::ClockMad => !region.contains(&0),
+            _ => true,
+        };
+        is_allowed && !is_removal_spreading && self.members[m].node.is_some()
+    }
+
+    fn kill_for(&mut self, m: usize, closes_links: bool, span: u64) {
+        if self.members[m].node.is_some() {
+            self.crash(m, closes_links);
+            self.queue.after(span, SimEvent::Start { member: m });
+        }
+    }
+
+    fn stop_for(&mut self, m: usize, span: u64) {
+        self.week.stopped.insert(m, span);
+        self.stop_delivery(m);
+        self.step(m, Event::Leave);
+    }
+
+    /// For how long a gateway stays away that has just stopped in order.
+    pub(in crate::cluster) fn time_away(&mut self, m: usize) -> u64 {
+        let away = self.week.stopped.get(&m).copied().unwrap_or(RESTART_TAKES);
+        self.week.stopped.insert(m, away);
+        away
+    }
+
+    /// A process has started.
+    pub(in crate::cluster) fn note_start(&mut self, m: usize) {
+        self.week.stopped.remove(&m);
+        if !self.expelled.contains(&m) && self.week.removed.remove(&m).is_some() {
+            self.week.inbox.excuse(m);
+        }
+        self.note_change();
+    }
+
+    /// An operator removes a gateway, which goes on until its machine is set up anew.
+    fn remove_for(&mut self, m: usize, span: u64) {
+        self.lost.insert(self.members[m].voter.clone());
+        self.expelled.insert(m);
+        self.week.removed.insert(m, self.queue.now());
+        let request = self.request();
+        self.ask(0, request, Command::Revoke { about: vec![self.members[m].key] });
+        self.queue.after(span, SimEvent::SetUp { member: m });
+    }
+}

@@ -1,0 +1,171 @@
+//! The scenario `week`: a fleet that runs for days, and is checked against the page "Guarantees".
+//!
+//! Time passes in rounds. Timers fire together at the start of a round, which makes a quiet day cheap, and on time only just
+//! after a fault. Messages and disks always take their usual time.
+//!
+//! [`faults`] has the outages, [`load`] the sensors and operators, [`alarms`] and [`data`] the checks.
+
+mod alarms;
+mod data;
+mod faults;
+mod load;
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::time::Duration;
+
+use crate::cluster::state::{Cluster, Phase};
+use crate::oracles::inbox::Inbox;
+use crate::queue::SimEvent;
+use sensorctl_core::fusion::params::{FusionParams, Rules};
+use sensorctl_core::params::{HistoryParams, Params};
+use sensorctl_core::roster::{Line, Setting};
+use sensorctl_core::time::Wall;
+
+/// Virtual time is in microseconds.
+const SECOND: u64 = 1_000_000;
+const MINUTE: u64 = 60 * SECOND;
+const HOUR: u64 = 60 * MINUTE;
+/// Shorter than the silence that a link bears.
+const ROUND: u64 = 200 * SECOND;
+/// Timers are on time for this long in each round, and for this long after a fault.
+const ROUND_AWAKE: u64 = 800_000;
+const FAULT_AWAKE: u64 = 5 * SECOND;
+/// What has been true for this long must be known, with all the stretched timers.
+const SETTLED_AFTER: u64 = 80 * MINUTE;
+const CHECK_INTERVAL: u64 = 20 * MINUTE;
+/// No fault lasts into the first and the last hours.
+const CALM_MARGIN: u64 = 3 * HOUR;
+
+const HUB: &str = "r1";
+/// The first two gateways of the hub send to the receiver.
+const SENDERS: Range<usize> = 0..2;
+const RECEIVER: &str = "duty";
+
+/// The truth about a week.
+#[derive(Debug, Default)]
+pub(super) struct Week {
+    /// When a fault last began or ended.
+    changed: u64,
+    /// The last time of a fault that excuses duplicates: any but an orderly restart.
+    pub disturbed: u64,
+    receiver_down_until: u64,
+    /// For how long each gateway stays away that stops in order, until it starts again.
+    stopped: BTreeMap<usize, u64>,
+    /// When each gateway was removed that still runs with its old key.
+    removed: BTreeMap<usize, u64>,
+    /// What each gateway's process was last told about its database.
+    degraded: BTreeMap<usize, (u32, bool)>,
+    /// Whether each gateway's sensor is too warm, and until when.
+    weather: BTreeMap<usize, (bool, u64)>,
+    inbox: Inbox,
+}
+
+/// Stretches the short timers, and makes the first region the hub.
+pub(super) fn configure(params: &mut Params, member: usize) {
+    let seconds = Duration::from_secs;
+    params.initial_voters.retain(|region, _| region.as_str() == HUB);
+    params.liveness.keepalive_interval = seconds(190);
+    params.liveness.silence_max = seconds(410);
+    params.liveness.suspicion_timeout = seconds(210);
+    params.uplink.keepalive_interval = seconds(190);
+    params.uplink.silence_max = seconds(410);
+    params.gossip.repair_interval = seconds(1200);
+    params.gossip.redial_max = seconds(10);
+    params.consensus.checkpoint_wait = params.consensus.checkpoint_interval;
+    params.history = HistoryParams::default();
+    params.fusion = Rules::new(FusionParams { ttl_ms: 3_000_000, ..FusionParams::default() }).expect("valid rules");
+    if SENDERS.contains(&member) {
+        params.alarms.sends.insert(RECEIVER.to_owned());
+    }
+}
+
+impl Cluster {
+    pub(super) fn start_week(&mut self) {
+        let first = &self.members[0];
+        let (token, grant) = first.disk.store().roster.setting_note(Setting::SitesVote, false);
+        let line = Line::new(grant, &first.id, Wall::default());
+        for member in &mut self.members {
+            member.disk.enroll(vec![(token, line.clone())]);
+        }
+        self.queue.at(ROUND, SimEvent::Look);
+    }
+
+    /// When a timer fires that is due at this time.
+    pub(super) fn coalesced(&self, due: u64) -> u64 {
+        if !self.plan.scenario.week || due < self.week.changed + FAULT_AWAKE || due % ROUND < ROUND_AWAKE {
+            return due;
+        }
+        due.checked_next_multiple_of(ROUND).unwrap_or(due)
+    }
+
+    /// When an output looks for work, if it is due at this time.
+    pub(super) fn next_plan(&self, due: u64) -> u64 {
+        if self.plan.scenario.week && due > self.week.changed + FAULT_AWAKE {
+            due.next_multiple_of(3 * ROUND)
+        } else {
+            due
+        }
+    }
+
+    /// A fault begins or ends.
+    pub(super) fn note_change(&mut self) {
+        if self.plan.scenario.week {
+            self.week.changed = self.queue.now();
+            // Copies of readings wait for the next round.
+            self.oracles.history.disturbed(self.queue.now());
+            (0..self.members.len()).for_each(|m| self.schedule_wake(m));
+        }
+    }
+
+    pub(super) fn on_round(&mut self) {
+        let now = self.queue.now();
+        if now >= self.week_end() {
+            self.check_end();
+            self.phase = Phase::Done;
+            return;
+        }
+        self.queue.after(ROUND, SimEvent::Look);
+        if !self.is_connected() {
+            self.week.disturbed = now;
+        }
+        if now.is_multiple_of(CHECK_INTERVAL) {
+            if now >= CALM_MARGIN && self.is_settled() {
+                self.check_alarms();
+                self.check_answers();
+            }
+            self.operate();
+        }
+        self.measure();
+    }
+
+    fn week_end(&self) -> u64 {
+        (self.plan.scenario.duration_s * 1e6) as u64
+    }
+
+    fn is_settled(&self) -> bool {
+        self.week.changed + SETTLED_AFTER <= self.queue.now()
+    }
+
+    /// Whether all gateways run and reach each other.
+    fn is_connected(&self) -> bool {
+        (0..self.members.len()).all(|m| self.reaches(m, 0))
+    }
+
+    /// Whether two gateways run as members, and the network joins them.
+    fn reaches(&self, from: usize, to: usize) -> bool {
+        let runs = |m: usize| self.members[m].node.is_some() && !self.expelled.contains(&m);
+        runs(from) && runs(to) && !self.net.is_blocked(from, to)
+    }
+
+    /// The gateways of a gateway's region, itself included.
+    fn region_of(&self, m: usize) -> Vec<usize> {
+        let region = &self.members[m].params.region;
+        (0..self.members.len()).filter(|other| self.members[*other].params.region == *region).collect()
+    }
+
+    fn has_majority(&self, m: usize) -> bool {
+        let region = self.region_of(m);
+        2 * region.iter().filter(|other| self.reaches(m, **other)).count() > region.len()
+    }
+}
