@@ -1,10 +1,11 @@
 //! Looks for something wrong: runs seeds of every scenario, then walks the model, until one judge objects or the time
 //! is over. `tools/mutants/run` gives every mutant to it.
 //!
-//!     judge SECONDS SEEDS SCENARIO.toml...
+//!     judge [--first] SECONDS SEEDS SCENARIO.toml[:FIRST_SEED]...
 //!
 //! SECONDS are of processor time: a busy machine changes nothing. Prints `sim` and `model` lines, each `killed WHAT` or
-//! `survives`, and ends with 0 if at least one has killed.
+//! `survives`, and ends with 0 if at least one has killed. With `--first` it uses one thread, and walks the model only if
+//! the simulator finds nothing.
 
 #![allow(clippy::disallowed_methods, reason = "scenarios take turns by real time")]
 
@@ -52,13 +53,19 @@ const fn world(voters: usize, terms: u64, checkpoints: u64, crashes: u8, late: u
 }
 
 fn main() -> ExitCode {
-    let mut args = std::env::args().skip(1);
+    let mut args = std::env::args().skip(1).peekable();
+    let stops_at_first = args.next_if_eq("--first").is_some();
     let seconds = args.next().and_then(|text| text.parse().ok()).expect("seconds");
     let seeds: u64 = args.next().and_then(|text| text.parse().ok()).expect("seeds");
-    let scenarios: Vec<Scenario> = args.map(|path| load(&path)).collect();
+    let scenarios: Vec<(Scenario, u64)> = args.map(|path| load(&path)).collect();
     std::panic::set_hook(Box::new(|_| ()));
     let search = Search::new(&scenarios, seeds, Duration::from_secs(seconds));
     let model = std::thread::scope(|scope| {
+        if stops_at_first {
+            search.sim();
+            let has_killed = search.turns.lock().expect("no holder panics").killer.is_some();
+            return if has_killed { Ok("0 states".into()) } else { search.model() };
+        }
         // Whoever is done with the model goes on with seeds.
         let model = scope.spawn(|| {
             let verdict = search.model();
@@ -78,16 +85,18 @@ fn main() -> ExitCode {
     if sim.is_err() || model.is_err() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-fn load(path: &str) -> Scenario {
+/// A scenario, and the seed to begin with.
+fn load(argument: &str) -> (Scenario, u64) {
+    let (path, seed) = argument.split_once(':').unwrap_or((argument, "1"));
     let text = std::fs::read_to_string(path).expect("a scenario");
     let mut scenario: Scenario = toml::from_str(&text).expect("a scenario");
     scenario.name = std::path::Path::new(path).file_stem().expect("a name").to_string_lossy().into_owned();
-    scenario
+    (scenario, seed.parse().expect("a seed"))
 }
 
 /// What is looked at by all threads together.
 struct Search<'a> {
-    scenarios: &'a [Scenario],
+    scenarios: &'a [(Scenario, u64)],
     seeds: u64,
     end: Duration,
     turns: Mutex<Turns>,
@@ -111,7 +120,7 @@ fn processor_time() -> Duration {
 const MODEL_AFTER: Duration = Duration::from_secs(8);
 
 impl<'a> Search<'a> {
-    fn new(scenarios: &'a [Scenario], seeds: u64, end: Duration) -> Self {
+    fn new(scenarios: &'a [(Scenario, u64)], seeds: u64, end: Duration) -> Self {
         let turns = Mutex::new(Turns { spent: vec![(Duration::ZERO, 0); scenarios.len()], killer: None });
         Self { scenarios, seeds, end, turns }
     }
@@ -125,13 +134,14 @@ impl<'a> Search<'a> {
         let open = turns.spent.iter().enumerate().filter(|(_, (_, tried))| *tried < self.seeds);
         let (at, _) = open.min_by_key(|(_, spent)| **spent)?;
         turns.spent[at].1 += 1;
-        Some((at, turns.spent[at].1, turns.spent.iter().map(|(_, tried)| tried).sum()))
+        Some((at, self.scenarios[at].1 + turns.spent[at].1 - 1, turns.spent.iter().map(|(_, tried)| tried).sum()))
     }
 
     /// Seeds of all scenarios, the same time for each, until one kills.
     fn sim(&self) {
         while let Some((at, seed, tried)) = self.next() {
-            let (scenario, begun) = (&self.scenarios[at], Instant::now());
+            let (scenario, _) = &self.scenarios[at];
+            let begun = Instant::now();
             let report = run(&Plan::draw(scenario, seed, &Cut::default()), Trace::default());
             let verdict = report.violation.map(|broken| match broken.oracle {
                 "assertion" => assertion(&broken.detail),
