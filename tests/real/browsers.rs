@@ -99,3 +99,25 @@ async fn a_link_lets_one_browser_read_until_it_is_removed() {
     cluster.ok(&["token", "rm", "browser-1"]);
     assert_eq!(cluster.ask(Method::GET, "/v1/status", cookie).await, StatusCode::UNAUTHORIZED);
 }
+
+#[tokio::test]
+async fn a_link_can_allow_acknowledging_and_nothing_more() {
+    const SEEN: &str = "/v1/alarms/1/seen";
+    let cluster = Closed::start();
+    let rules = cluster.home.path().join("rules.toml");
+    std::fs::write(&rules, "[[alarm]]\nname = 'hot'\nsensor = 'temp'\nabove = 1.0\n").unwrap();
+    cluster.ok(&["rules", "apply", rules.to_str().unwrap()]);
+    cluster.ok(&["put", "temp", "2", "--ack", "disk"]);
+    let reader = cluster.open(&cluster.ok(&["web", "--share"])).await.1.unwrap();
+    let phone = cluster.open(&cluster.ok(&["web", "--share", "--acknowledge"])).await.1.unwrap();
+    cluster.ok(&["cluster", "restart", "gw-1"]);
+
+    let acknowledged = async { while cluster.ask(Method::POST, SEEN, &phone).await != StatusCode::OK {} };
+    tokio::time::timeout(crate::harness::TIMEOUT, acknowledged).await.expect("the alarm rings and is acknowledged");
+    assert_eq!(cluster.ask(Method::POST, SEEN, &reader).await, StatusCode::UNAUTHORIZED);
+    for path in ["/v1/readings", "/via/gw-1/v1/readings", "/v1/silences", "/v1/invitations"] {
+        assert_eq!(cluster.ask(Method::POST, path, &phone).await, StatusCode::UNAUTHORIZED, "{path}");
+    }
+    cluster.ok(&["token", "rm", "browser-ack-1"]);
+    assert_eq!(cluster.ask(Method::POST, SEEN, &phone).await, StatusCode::UNAUTHORIZED);
+}

@@ -1,4 +1,4 @@
-//! Notes on the roster: who made a change, and who may administer without a token.
+//! Notes on the roster: who made a change, which sessions may acknowledge alarms, and who may administer without a token.
 //!
 //! A note has the form of a client's token that expired in 1970, with its text as the name. So older versions store it, pass it
 //! on and show nothing of it, while they would drop a new field or refuse a new kind of line.
@@ -63,6 +63,18 @@ impl Line {
 
 #[doc(hidden)]
 impl Roster {
+    /// The note that lets the session with this token acknowledge alarms, whatever its role.
+    #[doc(hidden)]
+    pub fn acknowledge_note(token: &Hash) -> (Hash, Grant) {
+        (Hash::of(format!("acknowledge {token}").as_bytes()), grant("may acknowledge".to_owned()))
+    }
+
+    /// Whether the token is valid and has that note.
+    #[doc(hidden)]
+    pub fn may_acknowledge(&self, token: &Hash, now: Wall) -> bool {
+        self.role(token, now).is_some() && self.line(&Self::acknowledge_note(token).0).is_some_and(Line::holds)
+    }
+
     /// Who has done this, if that was noted.
     pub fn actor(&self, action: Action) -> Option<&str> {
         self.lines.get(&action.id())?.note()?.strip_prefix(ACTOR)

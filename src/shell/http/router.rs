@@ -20,6 +20,9 @@ use crate::http::stream_limit::StreamLimit;
 use crate::http::{body, error, page, remote, stream_limit};
 use sensorctl_core::roster::Role;
 
+/// The route that acknowledges an alarm. Some sessions may use it without its role.
+pub(super) const ACKNOWLEDGE: &str = "/v1/alarms/{id}/seen";
+
 /// Routes with the roles that they need. Only these become the API's router, and its description.
 #[derive(Default)]
 pub(super) struct Routes(Vec<(Route, Streaming, MethodRouter<Api>)>);
@@ -39,6 +42,7 @@ struct Guard {
     role: Option<Role>,
     streaming: Streaming,
     streams: StreamLimit,
+    acknowledges: bool,
 }
 
 impl Routes {
@@ -104,28 +108,38 @@ impl Routes {
     /// The router of all routes. Other paths get the page for browsers, or an error.
     pub fn into_router(self, api: Api) -> Router {
         let streams = StreamLimit::default();
-        let guard = |role, streaming| {
-            middleware::from_fn_with_state(Guard { api: api.clone(), role, streaming, streams: streams.clone() }, guard)
+        let guard = |role, streaming, acknowledges| {
+            middleware::from_fn_with_state(
+                Guard { api: api.clone(), role, streaming, streams: streams.clone(), acknowledges },
+                guard,
+            )
         };
         let router = self.0.into_iter().fold(Router::new(), |router, (route, streaming, handler)| {
-            router.route(route.path, handler.route_layer(guard(route.role, streaming)))
+            router.route(route.path, handler.route_layer(guard(route.role, streaming, route.path == ACKNOWLEDGE)))
         });
         router
-            .fallback(page::or_no_such_path.layer(guard(None, Streaming::Neither)))
-            .method_not_allowed_fallback(error::no_such_method.layer(guard(None, Streaming::Neither)))
+            .fallback(page::or_no_such_path.layer(guard(None, Streaming::Neither, false)))
+            .method_not_allowed_fallback(error::no_such_method.layer(guard(None, Streaming::Neither, false)))
             .with_state(api)
     }
 }
 
 /// Checks access, reads the body unless it is a stream, counts streams against their limit, and passes on what another gateway
 /// has to answer.
-async fn guard(State(Guard { api, role, streaming, streams }): State<Guard>, request: Request, next: Next) -> Response {
+async fn guard(
+    State(Guard { api, role, streaming, streams, acknowledges }): State<Guard>,
+    request: Request,
+    next: Next,
+) -> Response {
     let (mut head, body) = request.into_parts();
     let connection: Connection = head.extensions.get().copied().unwrap_or_default();
     let via = head.extensions.remove::<Via>();
     // Only clients that may read get anything passed on.
     let role = if via.is_some() { role.or(Some(Role::Read)) } else { role };
-    let (mut caller, body) = match api.authorize(connection, &head, role, body) {
+    let is_permitted =
+        acknowledges && api.access.may_acknowledge(connection, &head.headers, api.node.clock().now().wall);
+    let required = if is_permitted { Some(Role::Read) } else { role };
+    let (mut caller, body) = match api.authorize(connection, &head, required, body) {
         Ok(admitted) => admitted,
         Err(refusal) => return *refusal,
     };

@@ -40,6 +40,9 @@ pub struct WebArgs {
     /// Print a link that shows the page on a phone or another computer. It works once, within five minutes
     #[arg(long, conflicts_with = "port")]
     share: bool,
+    /// Let the browser that opens the link acknowledge alarms too
+    #[arg(long, visible_alias = "ack", requires = "share")]
+    acknowledge: bool,
 }
 
 /// What the page is served with.
@@ -54,7 +57,7 @@ struct Web {
 pub async fn run(cx: &Context, args: WebArgs) -> Result<(), CliError> {
     let client = cx.client()?;
     if args.share {
-        return share(&client).await;
+        return share(&client, args.acknowledge).await;
     }
     if let Some(addr) = client.page().await? {
         println!("http://{addr}/");
@@ -72,8 +75,13 @@ pub async fn run(cx: &Context, args: WebArgs) -> Result<(), CliError> {
 }
 
 /// Prints a link for a browser on another machine.
-async fn share(client: &Client) -> Result<(), CliError> {
-    let made: Invitation = client.command(Method::POST, "/v1/invitations", None::<&()>, TIMEOUT).await?;
+async fn share(client: &Client, acknowledge: bool) -> Result<(), CliError> {
+    // A gateway without this route would ignore the parameter.
+    if acknowledge && client.get_if_known::<serde_json::Value>("/v1/rules/effective", TIMEOUT).await?.is_none() {
+        return Err(CliError::failed("this gateway's version only makes links that read").hint("upgrade it"));
+    }
+    let path = format!("/v1/invitations?acknowledge={acknowledge}");
+    let made: Invitation = client.command(Method::POST, &path, None::<&()>, TIMEOUT).await?;
     let api = made.api.ok_or_else(|| {
         CliError::failed("this gateway has no address for others").hint("set `api` in [node] of its configuration")
     })?;
@@ -93,7 +101,10 @@ async fn share(client: &Client) -> Result<(), CliError> {
         "it works once, until {}. The browser warns of the gateway's own certificate",
         time::minute_at(until)
     ));
-    say("it is then let in to read for 30 days; `sensorctl token ls` lists such browsers, and `token rm` removes one");
+    let may = if acknowledge { "read and acknowledge alarms" } else { "read" };
+    say(&format!(
+        "it may then {may} for 30 days; `sensorctl token ls` lists such browsers, and `token rm` removes one"
+    ));
     Ok(())
 }
 

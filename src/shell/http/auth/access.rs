@@ -119,6 +119,13 @@ impl Access {
         self.local.contains(&Role::Admin) && !(self.dir.is_some() && roster.is_admin_for_owner())
     }
 
+    /// Whether the request has the cookie of a session that may acknowledge alarms.
+    pub fn may_acknowledge(&self, connection: Connection, headers: &HeaderMap, now: Wall) -> bool {
+        connection.secured.is_some()
+            && session_of(headers, &self.cookie)
+                .is_some_and(|token| self.keyring.roster().may_acknowledge(&token.id(), now))
+    }
+
     /// Who used the open API within a day, and would be refused if it were closed.
     pub fn callers(&self, now: Mono) -> Vec<(IpAddr, Duration, u64)> {
         self.callers.lock().unwrap_or_else(PoisonError::into_inner).recent(now)

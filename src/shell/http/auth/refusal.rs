@@ -64,8 +64,7 @@ impl Refusal {
                 "wait a minute, and send a token that is valid",
             ),
             Self::TooSmall { has, needs } => {
-                let what = if needs == Role::Write { "put" } else { "this" };
-                (forbidden, format!("this token may {}; {what} needs {}", may(has), name(needs)), another)
+                (forbidden, format!("this token may {}; this needs {}", may(has), name(needs)), another)
             }
         };
         let kind = match status {

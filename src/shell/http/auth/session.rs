@@ -17,26 +17,35 @@ pub const LINK_VALID: Duration = Duration::from_secs(5 * 60);
 /// Links that work at a time.
 pub const LINKS_MAX: usize = 1000;
 
+/// What the session of a link may do.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Permission {
+    Read,
+    /// Read, and acknowledge alarms.
+    Acknowledge,
+}
+
 /// Links that nobody has used yet: hashes of their secrets, and until when they work.
 #[derive(Debug, Default)]
-pub(crate) struct Links(Mutex<BTreeMap<Hash, Mono>>);
+pub(crate) struct Links(Mutex<BTreeMap<Hash, (Mono, Permission)>>);
 
 impl Links {
     /// Adds a link; false if too many links are open.
-    pub fn add(&self, link: Hash, now: Mono) -> bool {
+    pub fn add(&self, link: Hash, permission: Permission, now: Mono) -> bool {
         let mut links = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        links.retain(|_, until| now < *until);
+        links.retain(|_, (until, _)| now < *until);
         let has_room = links.len() < LINKS_MAX;
         if has_room {
-            links.insert(link, now + LINK_VALID);
+            links.insert(link, (now + LINK_VALID, permission));
         }
         has_room
     }
 
-    /// True once for each link that works.
-    pub fn take(&self, link: &Hash, now: Mono) -> bool {
+    /// Uses a link up. `None` if it does not work.
+    pub fn take(&self, link: &Hash, now: Mono) -> Option<Permission> {
         let mut links = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        links.remove(link).is_some_and(|until| now < until)
+        let (until, permission) = links.remove(link)?;
+        (now < until).then_some(permission)
     }
 }
 

@@ -6,8 +6,8 @@
 
 use std::time::Duration;
 
-use axum::extract::State;
-use axum::extract::rejection::JsonRejection;
+use axum::extract::rejection::{JsonRejection, QueryRejection};
+use axum::extract::{Query, State};
 use axum::http::StatusCode;
 use axum::http::header::SET_COOKIE;
 use axum::response::{IntoResponse, Response};
@@ -17,13 +17,13 @@ use serde::Deserialize;
 
 use crate::api::model::Invitation;
 use crate::http::auth::access::Caller;
-use crate::http::auth::session::{LINK_VALID, LINKS_MAX, cookie_of};
+use crate::http::auth::session::{LINK_VALID, LINKS_MAX, Permission, cookie_of};
 use crate::http::error::Failure;
 use crate::http::routes::commands::run;
 use crate::http::routes::tokens::free_name;
 use crate::http::state::Api;
 use sensorctl_core::event::Command;
-use sensorctl_core::roster::{Grant, Role};
+use sensorctl_core::roster::{Grant, Role, Roster};
 use sensorctl_runtime::access::{Kind, Secret, Token};
 
 /// How long a browser may come back.
@@ -39,8 +39,20 @@ pub(super) struct Opened {
     secret: Secret,
 }
 
+#[derive(Deserialize, JsonSchema)]
+pub(super) struct LinkQuery {
+    /// The session may also acknowledge alarms.
+    #[serde(default)]
+    acknowledge: bool,
+}
+
 /// Makes a link. In an open cluster it is the page's address: nobody has to log in there.
-pub(super) async fn make(State(api): State<Api>) -> Result<Json<Invitation>, Failure> {
+pub(super) async fn make(
+    State(api): State<Api>,
+    query: Result<Query<LinkQuery>, QueryRejection>,
+) -> Result<Json<Invitation>, Failure> {
+    let Query(query) = query.map_err(|error| Failure::bad_request(error.body_text()))?;
+    let permission = if query.acknowledge { Permission::Acknowledge } else { Permission::Read };
     let made = |path, until_ms| {
         let api = api.node.params().api.as_ref().map(ToString::to_string);
         Json(Invitation { schema: "sensorctl/invitation/v1".into(), api, path, until_ms })
@@ -49,7 +61,7 @@ pub(super) async fn make(State(api): State<Api>) -> Result<Json<Invitation>, Fai
         return Ok(made("/".to_owned(), None));
     }
     let (now, secret) = (api.node.clock().now(), Token::new(Kind::Client, &api.keyring.key(), []).secret());
-    if !api.links.add(secret.id(), now.mono) {
+    if !api.links.add(secret.id(), permission, now.mono) {
         let why = format!("{LINKS_MAX} links wait to be opened, which is the most");
         return Err(Failure::new(StatusCode::TOO_MANY_REQUESTS, "too_many", why).hint("wait five minutes"));
     }
@@ -69,15 +81,23 @@ pub(super) async fn enter(
         let why = "a browser keeps a session only over HTTPS";
         return Err(Failure::new(StatusCode::FORBIDDEN, "forbidden", why).hint("open the link as it was printed"));
     }
-    if !api.links.take(&secret.id(), now.mono) {
+    let Some(permission) = api.links.take(&secret.id(), now.mono) else {
         let (status, kind, why) = match caller.may_try_again() {
             true => (StatusCode::FORBIDDEN, "forbidden", "this link was used already, or is older than five minutes"),
             false => (StatusCode::TOO_MANY_REQUESTS, "too_many", "too many wrong links came from this address"),
         };
         return Err(Failure::new(status, kind, why).hint(another));
-    }
+    };
     let token = Token::new(Kind::Client, &api.keyring.key(), []);
-    let name = free_name(&api.keyring.roster(), "browser", now.wall);
+    let stem = match permission {
+        Permission::Read => "browser",
+        Permission::Acknowledge => {
+            let (note, grant) = Roster::acknowledge_note(&token.id());
+            let _ = run(&api, Command::Grant { token: note, grant }, TIMEOUT).await?;
+            "browser-ack"
+        }
+    };
+    let name = free_name(&api.keyring.roster(), stem, now.wall);
     let grant = Grant::Client { name, role: Role::Read, until: Some(now.wall + SESSION_VALID) };
     let _ = run(&api, Command::Grant { token: token.id(), grant }, TIMEOUT).await?;
     let (name, age) = (cookie_of(&api.node.params().cluster), SESSION_VALID.as_secs());
@@ -99,20 +119,21 @@ mod tests {
     #[test]
     fn a_link_works_once_within_five_minutes() {
         let (links, link) = (Links::default(), Hash::of(b"link"));
-        assert!(!links.take(&link, Mono::ZERO));
-        assert!(links.add(link, Mono::ZERO));
-        assert!(links.take(&link, Mono::ZERO + (LINK_VALID - Duration::from_micros(1))));
-        assert!(!links.take(&link, Mono::ZERO));
-        assert!(links.add(link, Mono::ZERO));
-        assert!(!links.take(&link, Mono::ZERO + LINK_VALID));
+        assert_eq!(links.take(&link, Mono::ZERO), None);
+        assert!(links.add(link, Permission::Read, Mono::ZERO));
+        assert_eq!(links.take(&link, Mono::ZERO + (LINK_VALID - Duration::from_micros(1))), Some(Permission::Read));
+        assert_eq!(links.take(&link, Mono::ZERO), None);
+        assert!(links.add(link, Permission::Read, Mono::ZERO));
+        assert_eq!(links.take(&link, Mono::ZERO + LINK_VALID), None);
     }
 
     #[test]
     fn links_that_nobody_opens_do_not_fill_the_memory() {
         let links = Links::default();
-        let added = (0..LINKS_MAX + 5).filter(|number| links.add(Hash::of(&number.to_le_bytes()), Mono::ZERO));
+        let added = (0..LINKS_MAX + 5)
+            .filter(|number| links.add(Hash::of(&number.to_le_bytes()), Permission::Read, Mono::ZERO));
         assert_eq!(added.count(), LINKS_MAX);
-        assert!(links.add(Hash::of(b"later"), Mono::ZERO + LINK_VALID));
+        assert!(links.add(Hash::of(b"later"), Permission::Read, Mono::ZERO + LINK_VALID));
     }
 
     #[test]
