@@ -87,7 +87,7 @@ pub async fn set_sensor_keys(
 ) -> Result<(), CliError> {
     let Some(keys) = tables.next() else { return Ok(()) };
     agreed(client).await?;
-    let edit = EditRule { table: SENSOR.to_owned(), keys, more: tables.collect(), create: false };
+    let edit = EditRule { table: SENSOR.to_owned(), keys, more: tables.collect(), create: false, remove: false };
     let applied = change(client, Method::PATCH, &edit).await?;
     wait_until_in_use(client, &applied).await
 }

@@ -22,6 +22,9 @@ pub struct Event {
     /// The group of sensors.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub room: Option<String>,
+    /// The quantity of that group, if an alarm is about one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub quantity: Option<String>,
     /// The gateway.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gateway: Option<String>,
@@ -33,6 +36,14 @@ pub struct Event {
     pub alarm: Option<String>,
     /// What happened, for people.
     pub text: String,
+}
+
+impl Event {
+    /// Whether it is about keys, tokens or who may administer.
+    pub(crate) fn is_about_access(&self) -> bool {
+        ["token_made", "token_removed", "gateway_joined", "gateway_removed", "admin", "access"]
+            .contains(&self.kind.as_str())
+    }
 }
 
 /// Its answer.

@@ -7,6 +7,8 @@ pub mod calibrations;
 pub mod baselines;
 #[doc(hidden)]
 pub mod corrections;
+#[doc(hidden)]
+pub mod effective_rules;
 pub mod events;
 #[doc(hidden)]
 pub mod fleet;

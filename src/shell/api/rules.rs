@@ -79,6 +79,9 @@ pub struct EditRule {
     /// Refuse the change if there is a rule of that name.
     #[serde(default)]
     pub create: bool,
+    /// Remove the agreed alarm or group instead.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub remove: bool,
 }
 
 /// The answer to a change of rules or silences.

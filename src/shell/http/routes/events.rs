@@ -24,6 +24,12 @@ pub(super) struct EventsQuery {
     from: Option<String>,
     to: Option<String>,
     limit: Option<usize>,
+    /// Only events about this group.
+    room: Option<String>,
+    /// Only events about sensors with this channel.
+    channel: Option<String>,
+    /// False leaves out the events about keys and tokens.
+    access: Option<bool>,
 }
 
 pub(super) async fn events(
@@ -42,6 +48,9 @@ pub(super) async fn events(
     let is_meant = |event: &Event| {
         let at = moment(&event.time, now);
         query.since.is_none_or(|since| event.id > since)
+            && (query.room.is_none() || query.room == event.room)
+            && (query.channel.is_none() || query.channel == event.channel)
+            && (query.access != Some(false) || !event.is_about_access())
             && from.is_none_or(|from| at >= Some(from))
             && to.is_none_or(|to| at < Some(to))
     };

@@ -11,6 +11,7 @@ mod commands;
 mod config;
 mod corrections;
 mod disk;
+mod effective_rules;
 mod events;
 mod fuse;
 mod fuse_history;
@@ -42,7 +43,7 @@ use axum::Json;
 use axum::http::Method;
 use serde_json::Value;
 
-use crate::http::router::Routes;
+use crate::http::router::{ACKNOWLEDGE, Routes};
 
 /// The API's routes.
 pub(super) fn all() -> Routes {
@@ -82,6 +83,8 @@ pub(super) fn all() -> Routes {
         .read("/v1/documents/{hash}", checkpoints::document)
         .read("/v1/alarms", alarms::list)
         .read("/v1/rules", rules::show)
+        .read("/v1/rules/effective", effective_rules::list)
+        .read("/v1/rules/members", effective_rules::members)
         .read("/v1/probes", probes::targets)
         .write("/v1/readings", readings::push)
         .open("/ping", influx::ping)
@@ -101,7 +104,7 @@ pub(super) fn all() -> Routes {
         .admin(Method::POST, "/v1/tokens", tokens::make)
         .admin(Method::DELETE, "/v1/tokens/{*name}", tokens::remove)
         .admin(Method::DELETE, "/v1/gateways/{node}", tokens::keep_out)
-        .write("/v1/alarms/{id}/seen", alarms::seen)
+        .write(ACKNOWLEDGE, alarms::seen)
         .admin(Method::PUT, "/v1/rules", rules::replace)
         .admin(Method::PATCH, "/v1/rules", rules::edit)
         .admin(Method::POST, "/v1/rules/undo", rules::undo)

@@ -13,14 +13,12 @@ use crate::config::did_you_mean;
 use crate::http::auth::access::Caller;
 use crate::http::error::Failure;
 use crate::http::remote;
+use crate::http::routes::effective_rules::alarm_configs;
 use crate::http::state::Api;
-use sensorctl_core::alarm::post::AlarmConfig;
 use sensorctl_core::event::Command;
 use sensorctl_core::id::NodeId;
-use sensorctl_core::node::Node;
 use sensorctl_core::roster::Role;
 use sensorctl_core::spelling::encode;
-use sensorctl_core::system;
 
 const TIMEOUT: Duration = Duration::from_secs(40);
 const ANSWER_BYTES_MAX: usize = 64 * 1024;
@@ -32,11 +30,7 @@ pub(super) async fn test(
     Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
 ) -> Result<Json<ReceiverTests>, Failure> {
-    let said = |node: &Node, _| -> Vec<(NodeId, AlarmConfig)> {
-        let entries = node.replica().of_channel(system::ALARMS);
-        entries.filter_map(|(node, entry)| Some((node.clone(), entry.value.read().ok()?))).collect()
-    };
-    let (said, me) = (api.node.inspect(said).await?, &api.node.params().node);
+    let (said, me) = (api.node.inspect(|node, _| alarm_configs(node)).await?, &api.node.params().node);
     let others = said.iter().filter(|(node, said)| node != me && said.sends.contains(&name) && caller.asker.is_none());
     let others = join_all(others.take(OTHERS_MAX).map(|(node, _)| test_on(&api, node, &name)));
     let (own, others) = tokio::join!(test_here(&api, &name), others);

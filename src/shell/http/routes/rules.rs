@@ -155,10 +155,13 @@ pub(super) async fn edit(
     body: Result<Json<EditRule>, JsonRejection>,
 ) -> Result<Json<RulesApplied>, Failure> {
     let Query(query) = query.map_err(|error| Failure::bad_request(error.body_text()))?;
-    let Json(EditRule { table: kind, keys, more, create }) =
+    let Json(EditRule { table: kind, keys, more, create, remove }) =
         body.map_err(|error| Failure::bad_request(error.body_text()))?;
     if ![GROUP, SENSOR, ALARM].contains(&kind.as_str()) {
         return Err(Failure::bad_request(format!("`table` is {kind:?}; it must be {GROUP}, {SENSOR} or {ALARM}")));
+    }
+    if remove && (create || kind == SENSOR) {
+        return Err(Failure::bad_request(format!("`remove` takes an {ALARM} or a {GROUP}, and excludes `create`")));
     }
     if more.len() > EDITS_MAX {
         return Err(Failure::bad_request(format!("`more` has {} rules; at most {EDITS_MAX} fit", more.len())));
@@ -171,6 +174,12 @@ pub(super) async fn edit(
         let is_named = |(of, keys): &(&str, Map<String, Value>)| *of == kind && keys.get(key) == wanted.keys.get(key);
         let place = all.iter().position(|it| is_named(it) && it.1.get("regions") == wanted.keys.get("regions"));
         let in_effect = in_effect(&api, &wanted).await?;
+        if remove {
+            let why = format!("there is no agreed {kind} {:?}", wanted.name());
+            let hint = "a rule in a gateway's file is removed by editing that file";
+            all.remove(place.ok_or_else(|| Failure::not_found(why).hint(hint))?);
+            continue;
+        }
         if create && (in_effect.is_some() || all.iter().any(is_named)) {
             let why = format!("there is a {kind} {:?} already; choose another name", wanted.name());
             return Err(Failure::new(StatusCode::CONFLICT, "refused", why));

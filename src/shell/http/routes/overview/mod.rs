@@ -16,6 +16,7 @@ use axum::extract::{Query, State};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
+use crate::api::events::Event;
 use crate::api::model::ClusterRef;
 use crate::api::rfc3339;
 use crate::config::Span;
@@ -57,6 +58,8 @@ pub(super) struct OverviewQuery {
     /// Only what this gateway holds, without asking other regions for their rooms.
     #[serde(default)]
     here: bool,
+    /// False leaves out the events about keys and tokens.
+    access: Option<bool>,
 }
 
 pub(super) async fn overview(
@@ -72,6 +75,7 @@ pub(super) async fn overview(
         None => None,
     };
     let until = at.unwrap_or(now.wall);
+    let is_listed = |event: &Event| query.access != Some(false) || !event.is_about_access();
     let mut missing = BTreeSet::new();
     let (shown, reasons, saved, events) = match at {
         None => {
@@ -81,7 +85,7 @@ pub(super) async fn overview(
                 shown,
                 reasons::all(&api.node, &api.keyring.roster(), &api.health, &view, now),
                 saved,
-                api.events.newest(EVENTS, |_| true),
+                api.events.newest(EVENTS, is_listed),
             )
         }
         Some(at) => {
@@ -90,13 +94,14 @@ pub(super) async fn overview(
             let then = rfc3339(at);
             events.retain(|event| event.time <= then);
             let reasons = standing(events.iter()).into_iter().map(|event| event.text.clone()).collect();
-            let newest = events.into_iter().rev().take(EVENTS).collect();
+            let newest = events.into_iter().rev().filter(is_listed).take(EVENTS).collect();
             let estimates;
             (estimates, missing) = then::estimates(&api, at).await?;
             (estimates, reasons, then::saved(&api, &view, at)?, newest)
         }
     };
-    let (rooms, more_rooms) = rooms::fitting(shown);
+    let alarmed = api.node.inspect(|node, _| alarmed_groups(node)).await?;
+    let (rooms, more_rooms) = rooms::fitting(shown, &alarmed);
     let window = Window::new(span, until);
     if has_history {
         let subjects: Vec<&Subject> = rooms.iter().map(|room| &room.estimate.subject).collect();
@@ -131,7 +136,7 @@ pub(super) async fn overview(
         events,
     };
     if !query.here {
-        add_other_regions(&api, &mut overview, span, at).await?;
+        add_other_regions(&api, &mut overview, &alarmed, span, at).await?;
     }
     overview.regions.sort_by_key(|region| region.state == "ok");
     Ok(Json(overview))
@@ -141,6 +146,7 @@ pub(super) async fn overview(
 async fn add_other_regions(
     api: &Api,
     overview: &mut Overview,
+    alarmed: &BTreeSet<String>,
     span: Duration,
     at: Option<Wall>,
 ) -> Result<(), Failure> {
@@ -166,7 +172,9 @@ async fn add_other_regions(
         }
     }
     if overview.rooms.len() > rooms::ROOMS_MAX {
-        overview.rooms.sort_by_key(|room| room.status != "inconsistent");
+        overview.rooms.sort_by_key(|room| {
+            (!alarmed.contains(&room.group), room.status != "inconsistent", room.rejected.is_empty() && room.stale == 0)
+        });
         overview.more_rooms += overview.rooms.split_off(rooms::ROOMS_MAX).len() as u64;
     }
     Ok(())
@@ -187,6 +195,11 @@ fn span(text: Option<&str>) -> Result<Duration, Failure> {
     let Some(text) = text else { return Ok(SPAN) };
     let span = text.parse::<Span>().ok().map(|span| span.0).filter(|span| SPANS.contains(span));
     span.ok_or_else(|| Failure::bad_request(format!("span={text:?}: write a time between 90s and 366d, as 15m or 7d")))
+}
+
+/// The groups of this region that have an alarm.
+fn alarmed_groups(node: &Node) -> BTreeSet<String> {
+    node.alarms().iter().flat_map(|all| &all.alarms).filter_map(|alarm| alarm.about.group.clone()).collect()
 }
 
 /// How many sensors each gateway has, by the readings that are held here.

@@ -4,7 +4,7 @@
 //! gateways of a region that have the same channel, may mix what no rule has told apart.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::api::overview::{DoubtedRow, LimitRow, Line, PartRow, RoomRow};
 use crate::fusion::EstimateView;
@@ -21,12 +21,18 @@ pub(super) const ROOMS_MAX: usize = 200;
 /// Sensors that are named of each.
 const SENSORS_MAX: usize = 12;
 
-/// What of these rooms an answer has room for, by region and group, and how many there are beyond. Where sensors
-/// contradict each other is never left out for what is well.
-pub(super) fn fitting(mut rooms: Vec<EstimateView>) -> (Vec<EstimateView>, u64) {
+/// What of these rooms an answer has room for, by region and group, and how many there are beyond. Rooms in
+/// trouble are left out last.
+pub(super) fn fitting(mut rooms: Vec<EstimateView>, alarmed: &BTreeSet<String>) -> (Vec<EstimateView>, u64) {
     let more = rooms.len().saturating_sub(ROOMS_MAX) as u64;
     if more > 0 {
-        let is_well = |shown: &EstimateView| shown.estimate.status != Status::Inconsistent;
+        let is_well = |EstimateView { estimate, .. }: &EstimateView| {
+            (
+                !alarmed.contains(&estimate.subject.group),
+                estimate.status != Status::Inconsistent,
+                estimate.rejected.is_empty() && estimate.stale == 0,
+            )
+        };
         rooms.sort_by(|a, b| (is_well(a), order(a)).cmp(&(is_well(b), order(b))));
         rooms.truncate(ROOMS_MAX);
     }
@@ -133,7 +139,7 @@ mod tests {
         let all = names_of(worthy(groups.subjects().into_iter().map(explain).collect(), false));
         let worthy = worthy(candidates(&groups).into_iter().map(explain).collect(), false);
         assert_eq!(names_of(worthy.clone()), all, "nothing is left out that is worth a look");
-        let (rooms, _) = fitting(worthy);
+        let (rooms, _) = fitting(worthy, &BTreeSet::new());
         rooms.into_iter().map(|room| row(room, None, NOW)).collect()
     }
 

@@ -1,0 +1,139 @@
+//! `GET /v1/rules/effective` lists the rules in effect, and `GET /v1/rules/members` the sensors that groups match.
+
+use std::sync::Arc;
+
+use axum::Json;
+use axum::extract::rejection::QueryRejection;
+use axum::extract::{Query, State};
+use axum::http::Uri;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::api::effective_rules::{EffectiveRule, EffectiveRules, GroupMember, GroupMembers, ReceiverStatus};
+use crate::config::rules::keys_of;
+use crate::http::error::Failure;
+use crate::http::routes::readings;
+use crate::http::state::Api;
+use crate::status::rules::Reports;
+use sensorctl_core::alarm::post::AlarmConfig;
+use sensorctl_core::fusion::params::{FusionParams, GroupRule, Rules};
+use sensorctl_core::id::{Channel, NodeId};
+use sensorctl_core::ledger::rules::{ALARM, GROUP, RuleSet, Table};
+use sensorctl_core::ledger::rules_report::RulesReport;
+use sensorctl_core::node::Node;
+use sensorctl_core::spelling::encode;
+use sensorctl_core::system;
+use sensorctl_core::view::{Liveness, View};
+
+/// Longest list of patterns that is tried.
+const PATTERNS_BYTES_MAX: usize = 4096;
+
+pub(super) async fn list(State(api): State<Api>) -> Result<Json<EffectiveRules>, Failure> {
+    let (set, view, mut configs) =
+        api.node.inspect(|node, now| (node.newest_rules().clone(), node.view(now), alarm_configs(node))).await?;
+    let receivers = configs.iter().flat_map(|(gateway, config)| receivers(&view, gateway, config)).collect();
+    // Where files differ, the rule in use comes first, then the newest.
+    let in_use = api.node.inspect(|node, _| node.alarm_rules()).await?;
+    configs.sort_by_key(|(_, config)| std::cmp::Reverse(config.since));
+    let mut alarms: Vec<_> = configs.iter().flat_map(|(_, config)| &config.rules).collect();
+    alarms.sort_by_key(|rule| !in_use.iter().any(|used| used.rule() == *rule));
+    let findings = Reports::of(&view).findings();
+    Ok(Json(EffectiveRules {
+        schema: "sensorctl/effective-rules/v1".into(),
+        alarms: merge(&set, ALARM, &alarms),
+        groups: merge(&set, GROUP, &api.node.params().fusion.params().groups),
+        receivers,
+        problems: [findings.reasons, findings.notes].concat(),
+    }))
+}
+
+/// The alarms and receivers in the file of each gateway.
+pub(super) fn alarm_configs(node: &Node) -> Vec<(NodeId, AlarmConfig)> {
+    let entries = node.replica().of_channel(system::ALARMS);
+    entries.filter_map(|(node, entry)| Some((node.clone(), entry.value.read().ok()?))).collect()
+}
+
+fn receivers(view: &View, gateway: &NodeId, config: &AlarmConfig) -> Vec<ReceiverStatus> {
+    let report: RulesReport = view.rules_reports.get(gateway).and_then(|value| value.read().ok()).unwrap_or_default();
+    let status = |name: &String| ReceiverStatus {
+        name: name.clone(),
+        gateway: gateway.to_string(),
+        online: view.members.iter().any(|member| member.node == *gateway && member.liveness == Liveness::Alive),
+        failed: report.receivers.failing.get(name).map(|failure| failure.why.clone()),
+    };
+    config.sends.iter().map(status).collect()
+}
+
+/// The agreed rules of a kind, then those of files that they do not replace everywhere.
+fn merge(set: &RuleSet, kind: &str, of_files: &[impl Serialize]) -> Vec<EffectiveRule> {
+    let keys = of_files.iter().filter_map(|rule| serde_json::to_value(rule).ok()?.as_object().cloned());
+    let of_files: Vec<Table> =
+        keys.map(|keys| Table { kind: kind.to_owned(), regions: Default::default(), keys, saved: None }).collect();
+    let mut tables: Vec<&Table> = set.tables.iter().filter(|table| table.kind == kind).collect();
+    let agreed = tables.len();
+    for table in &of_files {
+        if !tables.iter().any(|other| other.name() == table.name() && (kind == GROUP || other.regions.is_empty())) {
+            tables.push(table);
+        }
+    }
+    let rule = |(index, table): (usize, &Table)| EffectiveRule {
+        keys: keys_of(table),
+        agreed: index < agreed,
+        in_file: of_files.iter().any(|other| other.name() == table.name()),
+    };
+    tables.into_iter().enumerate().map(rule).collect()
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct MembersQuery {
+    /// Only these sensors.
+    pattern: Option<String>,
+    /// Try a group with these channels, separated by commas, in place of the groups in effect.
+    channels: Option<String>,
+    /// The gateways of that group, separated by commas.
+    #[serde(default)]
+    nodes: String,
+}
+
+pub(super) async fn members(
+    State(api): State<Api>,
+    query: Result<Query<MembersQuery>, QueryRejection>,
+) -> Result<Json<GroupMembers>, Failure> {
+    let Query(query) = query.map_err(|error| Failure::bad_request(error.body_text()))?;
+    let mut rules = api.node.rules().get();
+    if let Some(channels) = &query.channels {
+        rules = Arc::new(trial_group(&rules, channels, &query.nodes)?);
+    }
+    let uri = format!("/?pattern={}", encode(query.pattern.as_deref().unwrap_or("**")));
+    let uri: Uri = uri.parse().map_err(|_| Failure::bad_request("the pattern is too long"))?;
+    let Json(latest) = readings::list(State(api), Query::try_from_uri(&uri)).await?;
+    let mut members = Vec::new();
+    for row in &latest.readings {
+        let (Ok(node), Ok(channel)) = (NodeId::new(&row.node), Channel::new(&row.channel)) else { continue };
+        if rules.excludes(&channel) {
+            continue;
+        }
+        members.extend(rules.groups_of(&node, &channel).map(|(group, rule)| GroupMember {
+            rule: rule.name.clone(),
+            group: group.into_owned(),
+            region: row.region.clone(),
+            node: row.node.clone(),
+            channel: row.channel.clone(),
+        }));
+    }
+    let silent = latest.forwarded.into_iter().filter(|region| region.node.is_none()).map(|it| it.region).collect();
+    Ok(Json(GroupMembers { schema: "sensorctl/group-members/v1".into(), members, silent }))
+}
+
+fn trial_group(rules: &Rules, channels: &str, nodes: &str) -> Result<Rules, Failure> {
+    if channels.len() + nodes.len() > PATTERNS_BYTES_MAX {
+        return Err(Failure::bad_request(format!("at most {PATTERNS_BYTES_MAX} bytes of patterns can be tried")));
+    }
+    let split = |list: &str| list.split(',').map(str::trim).filter(|it| !it.is_empty()).map(str::to_owned).collect();
+    let group =
+        GroupRule { name: "trial".into(), channels: split(channels), nodes: split(nodes), ..GroupRule::default() };
+    let params =
+        FusionParams { groups: vec![group], exclude: rules.params().exclude.clone(), ..FusionParams::default() };
+    Rules::new(params).map_err(|error| Failure::bad_request(error.why))
+}
