@@ -2,6 +2,7 @@
 
 use crate::client::home::{LocalCluster, LocalNode};
 use crate::error::{CliError, Kind};
+use crate::local::node_file;
 use sensorctl_runtime::file::create_private_dir;
 use sensorctl_shell::config::ClusterConfig;
 use std::path::Path;
@@ -30,5 +31,6 @@ pub fn local_node(config: &ClusterConfig, i: usize, root: &Path) -> LocalNode {
 pub fn write_node(config: &ClusterConfig, i: usize, node: &LocalNode) -> Result<(), CliError> {
     let failed = |error: std::io::Error| CliError::because(format!("cannot write {}", node.dir.display()), &error);
     create_private_dir(&node.dir).map_err(failed)?;
-    std::fs::write(node.config_file(), config.node_toml(i, &node.dir.join("data"))).map_err(failed)
+    std::fs::write(node.config_file(), node_file::readable(&config.node_toml(i, &node.dir.join("data"))))
+        .map_err(failed)
 }

@@ -3,5 +3,6 @@
 pub(crate) mod edit;
 pub mod files;
 pub mod keys;
+mod node_file;
 pub mod process;
 pub(crate) mod restore;

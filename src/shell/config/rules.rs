@@ -42,6 +42,12 @@ pub fn load(path: &Path) -> Result<RulesFile, ConfigError> {
     parse(&text::read(path)?, &path.display().to_string())
 }
 
+/// Whether a file has rules, and none of the other sections of a gateway's file.
+pub fn is_rules_file(path: &Path) -> bool {
+    let table = text::read(path).ok().and_then(|text| text.parse::<toml::Table>().ok()).unwrap_or_default();
+    !table.is_empty() && table.keys().all(|key| key == ALARM || key == "fusion")
+}
+
 /// Checks a text of rules, which messages call `file`.
 ///
 /// # Errors

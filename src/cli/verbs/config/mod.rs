@@ -29,7 +29,7 @@ pub struct ConfigArgs {
 
 #[derive(Subcommand)]
 enum ConfigVerb {
-    /// Say what is wrong with the file of a gateway or a cluster
+    /// Say what is wrong with the file of a gateway or a cluster, or with a file of rules
     Check {
         #[arg(required = true, value_name = "FILE")]
         files: Vec<PathBuf>,
@@ -69,7 +69,7 @@ struct Report {
 struct Checked {
     file: String,
     ok: bool,
-    /// `node` or `cluster`; null if the file is wrong.
+    /// `node`, `cluster` or `rules`; null if the file is wrong.
     kind: Option<&'static str>,
     /// Warnings about settings that are probably not meant.
     doubts: Vec<String>,
@@ -124,6 +124,8 @@ fn check(cx: &Context, files: &[PathBuf]) -> Result<(), CliError> {
         let Some(kind) = kind else { continue };
         doubts.iter().for_each(|doubt| say(doubt));
         match doubts.is_empty() {
+            true if *kind == "rules" => say(&format!("{file}: valid rules")),
+            false if *kind == "rules" => say(&format!("{file}: valid rules, but look at the lines above")),
             true => say(&format!("{file}: a valid {kind}")),
             false => say(&format!("{file}: this {kind} can start, but look at the lines above")),
         }
@@ -133,12 +135,14 @@ fn check(cx: &Context, files: &[PathBuf]) -> Result<(), CliError> {
 
 fn checked(path: &Path) -> Checked {
     let file = path.display().to_string();
-    match config::check(path) {
-        Ok((kind, doubts)) => {
-            let kind = if matches!(kind, ConfigKind::Node) { "node" } else { "cluster" };
-            let doubts = doubts.iter().map(ToString::to_string).collect();
-            Checked { file, ok: true, kind: Some(kind), doubts, error: None }
-        }
+    let outcome = match config::check(path) {
+        Ok((ConfigKind::Node, doubts)) => Ok(("node", doubts)),
+        Ok((ConfigKind::Cluster, doubts)) => Ok(("cluster", doubts)),
+        Err(_) if config::rules::is_rules_file(path) => config::rules::load(path).map(|rules| ("rules", rules.doubts)),
+        Err(error) => Err(error),
+    };
+    match outcome {
+        Ok((kind, doubts)) => Checked { file, ok: true, kind: Some(kind), doubts, error: None },
         Err(error) => Checked { file, ok: false, kind: None, doubts: Vec::new(), error: Some(error.to_string()) },
     }
 }
