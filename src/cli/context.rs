@@ -19,6 +19,9 @@ pub struct Global {
     /// Format of the result
     #[arg(short, long, global = true, value_enum, default_value_t, env = "SENSORCTL_OUTPUT", help_heading = FOR_ALL)]
     output: Format,
+    /// The same as -o json
+    #[arg(long, global = true, help_heading = FOR_ALL)]
+    json: bool,
     /// Gateway to ask: its name in the current cluster, or HOST:PORT of its API
     #[arg(long, global = true, value_name = "NODE", env = "SENSORCTL_NODE", help_heading = FOR_ALL)]
     #[arg(add = ArgValueCompleter::new(complete::gateways))]
@@ -48,7 +51,8 @@ impl Context {
         if global.utc {
             time::show_utc();
         }
-        Ok(Self { format: global.output, home: Home::find()?, node: global.node, context: global.context })
+        let format = if global.json { Format::Json } else { global.output };
+        Ok(Self { format, home: Home::find()?, node: global.node, context: global.context })
     }
 
     /// A client for whoever is meant.

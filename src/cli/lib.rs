@@ -2,6 +2,10 @@
 //!
 //! `tests/floors.rs` lists the order in which the modules may import each other.
 
+// Unlike those of `std`, these macros do not panic on a closed pipe.
+#[macro_use(eprint, eprintln, println)]
+extern crate anstream;
+
 pub mod backup_file;
 pub mod client;
 pub mod complete;

@@ -1,6 +1,10 @@
 //! The laboratory: commands that measure clusters, put load on them, simulate them and cause faults in them. A gateway
 //! does not need it (cargo feature `lab`).
 
+// Unlike those of `std`, these macros do not panic on a closed pipe.
+#[macro_use(eprintln, println)]
+extern crate anstream;
+
 mod bench;
 mod chaos;
 mod figure;

@@ -53,13 +53,19 @@ fn script(shell: &str) -> Result<Vec<u8>, CliError> {
     Ok(script)
 }
 
-/// Adds to "unrecognized subcommand" the verb below `cluster` that has this name, if there is one.
+/// Adds to "unrecognized subcommand" the verb below `cluster` that has this name, or the usual command for that word.
 pub fn with_cluster_verbs(mut error: clap::Error) -> clap::Error {
     if let Some(ContextValue::String(name)) = error.get(ContextKind::InvalidSubcommand) {
         let all = Cli::command();
         let known = all.find_subcommand("cluster").and_then(|cluster| cluster.find_subcommand(name));
-        if let Some(known) = known.map(|verb| format!("cluster {}", verb.get_name())) {
-            error.insert(ContextKind::SuggestedSubcommand, ContextValue::Strings(vec![known]));
+        let known = match name.as_str() {
+            "demo" => vec!["cluster start --demo".to_owned()],
+            "version" => vec!["--version".to_owned()],
+            "ls" | "list" => ["get", "sensors", "cluster list"].map(str::to_owned).into(),
+            _ => known.iter().map(|verb| format!("cluster {}", verb.get_name())).collect(),
+        };
+        if !known.is_empty() {
+            error.insert(ContextKind::SuggestedSubcommand, ContextValue::Strings(known));
         }
     }
     error

@@ -1,6 +1,7 @@
 //! The program `sensorctl`: joins the commands of `sensorctl-cli` and `sensorctl-lab` into one command line.
 
 mod help;
+mod lists;
 mod overview;
 
 use std::process::ExitCode;
@@ -58,7 +59,7 @@ pub fn main() -> ExitCode {
 
 /// The command line with its help.
 fn command() -> Command {
-    overview::arranged(Cli::command())
+    overview::arranged(lists::with_both_spellings(Cli::command()))
 }
 
 fn dispatch(cli: Cli) -> Result<(), CliError> {

@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 
 use crate::alone::Alone;
 use crate::harness::{Cluster, free_row};
+use crate::readme;
 
 const TUTORIAL: &str = include_str!("../../src/docs/tutorial.md");
 
@@ -25,7 +26,7 @@ fn temperature(c: &Cluster, group: &str) -> Option<Value> {
 }
 
 #[test]
-fn the_demo_has_a_day_of_history_and_names_its_drifting_sensor() {
+fn the_demo_has_a_day_of_history_and_prints_what_the_readme_shows() {
     let (c, greeting) = demo();
     assert!(greeting.contains("simulated") && greeting.contains("the page is at"), "{greeting}");
     c.until("each hour of a day has readings", || {
@@ -39,6 +40,31 @@ fn the_demo_has_a_day_of_history_and_names_its_drifting_sensor() {
     let table = c.ok(&["fuse"]);
     assert!(table.contains("cold-room") && !table.contains("office/desk/temp"), "{table}");
     assert!(c.ok(&["fuse", "-o", "wide"]).contains("office/desk/temp"));
+
+    prints_as_in_the_readme(&c, "fuse greenhouse");
+    c.ok(&["cluster", "kill", "gw-2"]);
+    prints_as_in_the_readme(&c, "status");
+
+    // The tutorial begins where the README ends.
+    let first = c.json(&["status"])["nodes"][0]["addr"].take();
+    let port = first.as_str().unwrap().rsplit(':').next().unwrap().parse::<u16>().unwrap() - 1;
+    let again = c.ok(&["cluster", "start", "--demo", "--detach", "--name", "test", "--base-port", &port.to_string()]);
+    assert!(again.contains("is healthy: 3 gateways"), "{again}");
+}
+
+fn prints_as_in_the_readme(c: &Cluster, command: &str) {
+    let expected = readme::wording(readme::output_of(command));
+    let mut last = None;
+    c.until(&format!("`{command}` prints {expected:#?}"), || {
+        let output = c.run(&command.split(' ').collect::<Vec<_>>());
+        let mut found = readme::wording(&String::from_utf8([output.stdout, output.stderr].concat()).unwrap());
+        // The demo's alarm comes and goes.
+        found.retain(|line| !line.contains("`sensorctl alarms"));
+        if last.replace(found.clone()).as_ref() != Some(&found) {
+            println!("{command}: {found:#?}");
+        }
+        (found == expected).then_some(())
+    });
 }
 
 #[test]

@@ -124,7 +124,7 @@ pub fn print_rows<T: Serialize>(
     match format {
         Format::Csv => {
             let mut out = io::stdout().lock();
-            flat::write_rows(&mut out, fields, items).map_err(io::Error::from)?;
+            flat::write_rows(&mut out, fields, items).map_err(csv_error)?;
             Ok(out.flush()?)
         }
         _ => print_with(format, whole, items, people),
@@ -154,9 +154,17 @@ pub fn print_with<T: Serialize>(
                 writeln!(out, "{}", escape::json(&json))?;
             }
         }
-        Format::Csv => flat::write_csv(&mut out, items).map_err(io::Error::from)?,
+        Format::Csv => flat::write_csv(&mut out, items).map_err(csv_error)?,
     }
     Ok(out.flush()?)
+}
+
+/// Keeps the kind of an I/O error, by which a closed pipe is recognized.
+fn csv_error(error: csv::Error) -> io::Error {
+    match error.kind() {
+        csv::ErrorKind::Io(cause) => io::Error::new(cause.kind(), error),
+        _ => error.into(),
+    }
 }
 
 /// Tells the user something besides the result. A terminal that has been closed is no failure.

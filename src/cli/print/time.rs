@@ -60,13 +60,14 @@ pub fn minute_at(ms: u64) -> String {
     time.to_zoned(zone().clone()).strftime(format).to_string()
 }
 
-/// Reads a time as people say it: `1h` or `7d` ago, `yesterday`, `noon`, `14:30`, or a date, by this machine's clock.
+/// Reads a time as people say it: `1h` or `1mo` ago, `yesterday`, `noon`, `14:30`, a month or a date, in local time.
 ///
 /// # Errors
 /// What may be written.
 pub fn moment(text: &str) -> Result<Timestamp, String> {
-    moment_at(text, &Timestamp::now().to_zoned(zone().clone()))
-        .ok_or_else(|| format!("{text:?} is no time; write 1h, yesterday, noon, 14:30, 2026-01-31 or 2026-01-31T14:30"))
+    moment_at(text, &Timestamp::now().to_zoned(zone().clone())).ok_or_else(|| {
+        format!("{text:?} is no time; write 1h, 1mo, yesterday, noon, 14:30, 2026-01, 2026-01-31 or 2026-01-31T14:30")
+    })
 }
 
 /// A time that was asked for, and the calendar in which it was.
@@ -119,6 +120,16 @@ fn moment_at(text: &str, now: &Zoned) -> Option<Timestamp> {
     if let Ok(ago) = text.parse::<Span>() {
         return now.timestamp().checked_sub(ago.0).ok();
     }
+    if let Ok(ago) = text.parse::<jiff::Span>()
+        && ago.is_positive()
+    {
+        return Some(now.checked_sub(ago).ok()?.timestamp());
+    }
+    if text.len() == "2026-01".len()
+        && let Ok(first_day) = format!("{text}-01").parse()
+    {
+        return at(first_day);
+    }
     match text {
         "now" => return Some(now.timestamp()),
         "today" | "midnight" => return at(today.at(0, 0, 0, 0)),
@@ -146,6 +157,15 @@ fn written(time: Timestamp, zone: &TimeZone, format: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn months_follow_the_local_calendar() {
+        let now: Zoned = "2026-03-31T12:00+02:00[+02:00]".parse().unwrap();
+        let read = |text| moment_at(text, &now).map(|time| time.to_string());
+        assert_eq!(read("1mo").unwrap(), "2026-02-28T10:00:00Z");
+        assert_eq!(read("2025-11").unwrap(), "2025-10-31T22:00:00Z");
+        assert_eq!(["2025-13", "-1mo", "19998y"].map(read), [None, None, None]);
+    }
 
     #[test]
     fn an_axis_has_dates_unless_it_is_of_today() {

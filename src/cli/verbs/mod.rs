@@ -28,6 +28,7 @@ mod restore;
 #[doc(hidden)]
 pub mod rules;
 pub mod secure;
+mod selection;
 pub mod sensors;
 pub mod setup;
 pub mod source;

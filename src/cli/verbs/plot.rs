@@ -23,7 +23,9 @@ use crate::print::{output, time};
 use crate::values::seconds;
 use crate::verbs::fuse::history;
 use crate::verbs::fuse::history::BandArgs;
+use crate::verbs::fuse::subject::Subject;
 use crate::verbs::get::history::{Pages, PastArgs};
+use crate::verbs::selection::{Selection, suggestions};
 use crate::verbs::watch::{Events, WatchEvent};
 use sensorctl_core::fusion::units::Conversion;
 use sensorctl_core::pattern::Pattern;
@@ -48,7 +50,7 @@ const SIZE: (u16, u16) = (100, 24);
 
 #[derive(Args)]
 pub struct PlotArgs {
-    /// Readings to draw: [[REGION/]NODE:]CHANNEL, with * and ** for any text
+    /// Readings to draw: a room, a word, or [[REGION/]NODE:]CHANNEL with * and ** for any text
     #[arg(add = ArgValueCompleter::new(complete::channels))]
     pattern: String,
     /// Begin with the readings of this many newest checkpoints, as far as they are kept
@@ -89,22 +91,27 @@ type Lines = BTreeMap<(String, String), Series>;
 pub async fn run(cx: &Context, args: PlotArgs) -> Result<(), CliError> {
     let client = cx.client()?;
     let mut lines = Lines::new();
+    let selection = if args.fused {
+        Selection::literal(&args.pattern)
+    } else {
+        Selection::resolve(&client, &args.pattern, args.past.begin.map(|since| since.time)).await?
+    };
     match args.past.begin {
         Some(since) if args.fused => fused(&client, &args, since, &mut lines).await?,
-        Some(since) => past(&client, &args, &args.pattern, since.time, &mut lines).await?,
-        None => history(&client, &args, &mut lines).await?,
+        Some(since) => past(&client, &args, &selection, &selection.pattern, since.time, &mut lines).await?,
+        None => history(&client, &args, &selection, &mut lines).await?,
     }
     if let Some(seconds) = args.follow {
         if !(0.0..=86_400.0).contains(&seconds) {
             return Err(CliError::usage(format!("--follow {seconds} is not between 0 and 86400 seconds")));
         }
-        follow(cx, &client, &args.pattern, Duration::from_secs_f64(seconds), &mut lines).await?;
+        follow(cx, &client, &selection, Duration::from_secs_f64(seconds), &mut lines).await?;
         if cx.format.is_for_people() && std::io::stdout().is_terminal() {
             return Ok(());
         }
     }
     if lines.is_empty() && cx.format.is_for_people() {
-        eprintln!("no reading matches {}", args.pattern);
+        say(&format!("no reading matches {}{}", args.pattern, suggestions(&client, &selection.pattern).await));
         return Ok(());
     }
     if cx.format.is_for_people() {
@@ -119,6 +126,7 @@ pub async fn run(cx: &Context, args: PlotArgs) -> Result<(), CliError> {
 async fn past(
     client: &Client,
     args: &PlotArgs,
+    selection: &Selection,
     pattern: &str,
     since: Timestamp,
     lines: &mut Lines,
@@ -128,7 +136,7 @@ async fn past(
     let every = args.past.every.clone().or_else(|| (each_ms > 1000).then(|| format!("{}s", each_ms / 1000)));
     let mut pages = Pages::new(client, pattern, &PastArgs { every, ..args.past.clone() }, since);
     while let Some(page) = pages.next().await? {
-        for row in &page.rows {
+        for row in page.rows.iter().filter(|row| selection.includes(&row.region, &row.node, &row.channel)) {
             let value = row.value.filter(|_| row.count.is_some() || row.quality == "good");
             add_point(lines, &row.node, &row.channel, &row.unit, value, &row.time);
         }
@@ -146,7 +154,7 @@ fn answered(silent: &[String]) -> Result<(), CliError> {
 /// Estimates since a time, each with a line above and one below.
 async fn fused(client: &Client, args: &PlotArgs, since: time::Since, lines: &mut Lines) -> Result<(), CliError> {
     let PastArgs { until, every, .. } = args.past.clone();
-    let query = format!("quantity={}", encode(&args.pattern));
+    let query = Subject { quantity: Some(args.pattern.clone()), group: None }.resolve(client).await?.query();
     let found = history::ask(client, &query, since, &BandArgs { since: None, until, every }).await?;
     for PastEstimate { time, estimate } in &found.estimates {
         let (Some(value), sigma) = (estimate.value, estimate.sigma.unwrap_or(0.0)) else { continue };
@@ -159,23 +167,23 @@ async fn fused(client: &Client, args: &PlotArgs, since: time::Since, lines: &mut
 }
 
 /// What the newest checkpoints hold, oldest first, and what is held now.
-async fn history(client: &Client, args: &PlotArgs, lines: &mut Lines) -> Result<(), CliError> {
-    let pattern = encode(&args.pattern);
+async fn history(client: &Client, args: &PlotArgs, selection: &Selection, lines: &mut Lines) -> Result<(), CliError> {
+    let pattern = encode(&selection.pattern);
     let places = kept(client, args.history).await?;
     for CheckpointRow { index, .. } in places.iter().rev() {
         let path = format!("/v1/readings?pattern={pattern}&as_of={index}");
         // Retention may drop a body between the listing and the question.
         if let Ok(readings) = client.get::<Readings>(&path, TIMEOUT).await {
-            readings.readings.iter().for_each(|row| add(lines, row));
+            readings.readings.iter().filter(|row| selection.includes_reading(row)).for_each(|row| add(lines, row));
         }
     }
     let now: Readings = client.get(&format!("/v1/readings?pattern={pattern}"), TIMEOUT).await?;
     // A region's checkpoints hold no readings of other regions. Their history covers the same time.
     let oldest = places.last().and_then(|oldest| Some((&oldest.group, oldest.taken_at.parse::<Timestamp>().ok()?)));
-    if let (Some((own, since)), Ok(pattern)) = (oldest, Pattern::parse(&args.pattern)) {
+    if let (Some((own, since)), Ok(pattern)) = (oldest, Pattern::parse(&selection.pattern)) {
         let regions: BTreeSet<&String> = now.readings.iter().map(|row| &row.region).collect();
         for region in regions.into_iter().filter(|region| *region != own.trim_start_matches("region:")) {
-            match past(client, args, &pattern.for_region(region), since, lines).await {
+            match past(client, args, selection, &pattern.for_region(region), since, lines).await {
                 Err(error) if error.kind == Kind::Failed => {
                     say(&format!("only the present of {region}: {}", error.message))
                 }
@@ -183,7 +191,7 @@ async fn history(client: &Client, args: &PlotArgs, lines: &mut Lines) -> Result<
             }
         }
     }
-    now.readings.iter().for_each(|row| add(lines, row));
+    now.readings.iter().filter(|row| selection.includes_reading(row)).for_each(|row| add(lines, row));
     let missing = now.forwarded.into_iter().filter(|way| way.node.is_none());
     answered(&missing.map(|way| format!("region {}", way.region)).collect::<Vec<_>>())
 }
@@ -213,23 +221,23 @@ async fn kept(client: &Client, count: usize) -> Result<Vec<CheckpointRow>, CliEr
 async fn follow(
     cx: &Context,
     client: &Client,
-    pattern: &str,
+    selection: &Selection,
     time: Duration,
     lines: &mut Lines,
 ) -> Result<(), CliError> {
     let live = cx.format.is_for_people() && std::io::stdout().is_terminal();
-    let mut events = Events::open(client, pattern, false).await?;
+    let mut events = Events::open(client, &selection.pattern, false).await?;
     let end = tokio::time::Instant::now() + time;
     let mut frames = tokio::time::interval(FRAME);
     loop {
         tokio::select! {
             event = events.next() => match event? {
-                WatchEvent::Reading(row) => add(lines, &row),
+                WatchEvent::Reading(row) if selection.includes_reading(&row) => add(lines, &row),
                 WatchEvent::Unreachable(region) => return answered(&[format!("region {region}")]),
                 _ => {}
             },
             _ = frames.tick(), if live && !lines.is_empty() => {
-                print!("\x1b[H\x1b[J");
+                write!(std::io::stdout(), "\x1b[H\x1b[J")?;
                 draw(lines)?;
             }
             () = tokio::time::sleep_until(end) => return Ok(()),

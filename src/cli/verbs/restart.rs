@@ -3,8 +3,10 @@
 use std::time::Duration;
 
 use clap::Args;
+use clap_complete::engine::ArgValueCompleter;
 use reqwest::Method;
 
+use crate::complete;
 use crate::context::Context;
 use crate::error::CliError;
 use crate::print::output::say;
@@ -21,17 +23,19 @@ const READY_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Args)]
 pub struct RestartArgs {
+    /// Gateway to restart: its name or HOST:PORT; the same as --node
+    #[arg(add = ArgValueCompleter::new(complete::gateways))]
+    gateway: Option<String>,
     /// Wait until the others of its region can do without it: they restart one after another, whoever is asked when
     #[arg(long)]
     in_turn: bool,
 }
 
 pub async fn run(cx: &Context, args: RestartArgs) -> Result<(), CliError> {
-    let client = cx.client()?;
+    let client = cx.client_for(args.gateway.as_deref().or(cx.node.as_deref()))?;
     if client.target.addrs.len() > 1 {
-        return Err(CliError::usage("which gateway is to restart?").hint(
-            "name it: sensorctl restart --node NAME; on one machine, `sensorctl cluster restart --all` does all",
-        ));
+        return Err(CliError::usage("which gateway is to restart?")
+            .hint("name it: sensorctl restart NAME; on one machine, `sensorctl cluster restart --all` does all"));
     }
     let (path, timeout) = match args.in_turn {
         true => ("/v1/restart?in_turn=true", TURN_TIMEOUT),

@@ -15,6 +15,7 @@ use crate::context::Context;
 use crate::error::{CliError, Kind};
 use crate::print::output::{Format, json_line, or_dash, printable, say, value_text};
 use crate::print::{flat, time};
+use crate::verbs::selection::{Selection, suggestions};
 use sensorctl_core::spelling::encode;
 use sensorctl_shell::api::model::{ReadingRow, Readings};
 
@@ -25,7 +26,7 @@ const SILENT_MAX: Duration = Duration::from_secs(20);
 
 #[derive(Args)]
 pub struct WatchArgs {
-    /// Readings to show: [[REGION/]NODE:]CHANNEL, with * and ** for any text
+    /// Readings to show: a room, a word, or [[REGION/]NODE:]CHANNEL with * and ** for any text
     #[arg(add = ArgValueCompleter::new(complete::channels))]
     #[arg(default_value = "**")]
     pattern: String,
@@ -39,14 +40,15 @@ pub struct WatchArgs {
 
 pub async fn run(cx: &Context, args: WatchArgs) -> Result<(), CliError> {
     let client = cx.client()?;
+    let selection = Selection::resolve(&client, &args.pattern, None).await?;
     let mut left = args.count.unwrap_or(u64::MAX);
-    let mut events = Events::open(&client, &args.pattern, args.initial).await?;
+    let mut events = Events::open(&client, &selection.pattern, args.initial).await?;
     let mut shown = SeenStamps::default();
     // Asked only once the stream is open, so that nothing changes unseen between the two.
-    let held = held(&client, &args.pattern).await?;
+    let held = held(&client, &selection.pattern).await?;
     if cx.format.is_for_people() && held.is_empty() {
         // A pattern that is wrong would be silent for ever.
-        say(&format!("no reading matches {} yet{}", args.pattern, deeper(&args.pattern).unwrap_or_default()));
+        say(&format!("no reading matches {} yet{}", args.pattern, suggestions(&client, &args.pattern).await));
     }
     for row in &held {
         shown.note(row);
@@ -59,7 +61,7 @@ pub async fn run(cx: &Context, args: WatchArgs) -> Result<(), CliError> {
     while left > 0 {
         match events.next().await {
             Ok(WatchEvent::Reading(row)) => {
-                if !shown.note(&row) && shown.is_again {
+                if !selection.includes_reading(&row) || (!shown.note(&row) && shown.is_again) {
                     continue;
                 }
                 write!(out, "{}", line(cx.format, &row))?;
@@ -73,7 +75,7 @@ pub async fn run(cx: &Context, args: WatchArgs) -> Result<(), CliError> {
             }
             Err(error) if is_away(&error) => {
                 // With all readings that are there: some have changed meanwhile.
-                let open = async || Events::open(&client, &args.pattern, true).await;
+                let open = async || Events::open(&client, &selection.pattern, true).await;
                 events = Patience::default().until_back(&error, open).await?;
                 shown.is_again = true;
             }
@@ -113,13 +115,6 @@ impl SeenStamps {
 fn stamp(text: &str) -> Option<(u64, u32)> {
     let (millis, counter) = text.split_once('.')?;
     Some((millis.parse().ok()?, counter.parse().ok()?))
-}
-
-/// A pattern that also matches the channels of rooms, for one that does not.
-fn deeper(pattern: &str) -> Option<String> {
-    let channel = pattern.rsplit(':').next().unwrap_or(pattern);
-    let deeper = !channel.is_empty() && !channel.contains(['/', '*']);
-    deeper.then(|| format!("; '**/{channel}' also matches channels such as lobby/{channel}"))
 }
 
 /// Columns of `-o csv`: a stream cannot wait for what its rows will have.
@@ -241,12 +236,6 @@ mod tests {
         let new =
             ["900.7", "900.7", "900.10", "1000.0", "900.11", "later", "later"].map(|stamp| shown.note(&row(stamp)));
         assert_eq!(new, [true, false, true, true, false, true, true]);
-    }
-
-    #[test]
-    fn a_pattern_that_misses_rooms_is_explained() {
-        assert!(deeper("*:temp").unwrap().contains("'**/temp'"));
-        assert_eq!((deeper("**/temp"), deeper("gw-1:*"), deeper("lobby/temp")), (None, None, None));
     }
 
     #[test]

@@ -6,6 +6,7 @@ use clap::Args;
 use jiff::Timestamp;
 use reqwest::Method;
 
+use crate::client::Client;
 use crate::context::Context;
 use crate::error::{CliError, Kind};
 use crate::print::output::{Column, NONE, duration_ms, or_dash, say, text, value_text, wide};
@@ -15,13 +16,14 @@ use sensorctl_core::alarm::judge::{Ending, State};
 use sensorctl_core::spelling::encode;
 use sensorctl_shell::api::alarms::{AlarmList, AlarmRow, ToldRow};
 use sensorctl_shell::api::rules::SilenceRow;
+use sensorctl_shell::config::did_you_mean;
 
 const TIMEOUT: Duration = Duration::from_secs(15);
 
 #[derive(Args)]
 pub struct SeenArgs {
-    /// The alarm's number, as `sensorctl alarms` shows it
-    #[arg(value_name = "NUMBER")]
+    /// The alarm's number, as `sensorctl alarms` shows it, or a name for all that ring under it
+    #[arg(value_name = "ALARM")]
     id: String,
 }
 
@@ -58,9 +60,40 @@ pub async fn run(cx: &Context) -> Result<(), CliError> {
 }
 
 pub async fn seen(cx: &Context, args: SeenArgs) -> Result<(), CliError> {
-    let path = format!("/v1/alarms/{}/seen", encode(&args.id).replace('/', "%2F"));
-    let _: serde_json::Value = cx.client()?.command(Method::POST, &path, None::<&()>, TIMEOUT).await?;
-    say(&format!("nobody is told of alarm {} again until it is over or has another cause", args.id));
+    let client = cx.client()?;
+    if is_number(&args.id) {
+        return acknowledge(&client, &args.id).await;
+    }
+    let list: AlarmList = client.get("/v1/alarms", TIMEOUT).await?;
+    let ringing = || list.alarms.iter().filter(|alarm| alarm.state == State::Ringing);
+    let ids: Vec<&str> =
+        ringing().filter(|alarm| alarm.name == args.id).filter_map(|alarm| alarm.id.as_deref()).collect();
+    for id in &ids {
+        acknowledge(&client, id).await?;
+    }
+    if !list.silent.is_empty() {
+        return Err(CliError::unreachable(format!(
+            "no answer from {}: alarms there are not acknowledged",
+            list.silent.join(", ")
+        )));
+    }
+    if ids.is_empty() {
+        let names: Vec<&str> = ringing().map(|alarm| alarm.name.as_str()).collect();
+        let why = format!("no alarm called {:?} is ringing{}", args.id, did_you_mean(&args.id, &names));
+        return Err(CliError::usage(why).hint("`sensorctl alarms` lists names and numbers"));
+    }
+    Ok(())
+}
+
+/// Whether the text has the form `17` or `hamburg:17`.
+pub(super) fn is_number(text: &str) -> bool {
+    text.rsplit(':').next().is_some_and(|number| number.parse::<u64>().is_ok())
+}
+
+async fn acknowledge(client: &Client, id: &str) -> Result<(), CliError> {
+    let path = format!("/v1/alarms/{}/seen", encode(id).replace('/', "%2F"));
+    let _: serde_json::Value = client.command(Method::POST, &path, None::<&()>, TIMEOUT).await?;
+    say(&format!("nobody is told of alarm {id} again until it is over or has another cause"));
     Ok(())
 }
 

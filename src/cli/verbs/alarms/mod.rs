@@ -21,6 +21,7 @@ pub struct AlarmsArgs {
 #[derive(Subcommand)]
 enum AlarmsVerb {
     /// Say that you have seen an alarm: nobody is told of it again until it is over or has another cause
+    #[command(visible_alias = "ack")]
     Seen(list::SeenArgs),
     /// Try the alarms of a file on what was measured: when would they have rung?
     Try(past::TryArgs),

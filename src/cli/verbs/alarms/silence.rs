@@ -6,10 +6,14 @@ use clap::Args;
 use jiff::Timestamp;
 use reqwest::Method;
 
+use crate::client::Client;
 use crate::context::Context;
 use crate::error::CliError;
 use crate::print::output::{self, say};
 use crate::print::time;
+use crate::verbs::alarms::list::is_number;
+use sensorctl_core::spelling::written;
+use sensorctl_shell::api::alarms::AlarmList;
 use sensorctl_shell::api::rules::{NewSilence, RulesApplied};
 use sensorctl_shell::config::Span;
 
@@ -17,7 +21,7 @@ const TIMEOUT: Duration = Duration::from_secs(45);
 
 #[derive(Args)]
 pub struct SilenceArgs {
-    /// The name of the alarm's rule; '*' is all of them
+    /// The name of the alarm's rule, '*' for all, or the number of one alarm
     #[arg(value_name = "ALARM")]
     alarm: String,
     /// How long the silence lasts
@@ -39,14 +43,16 @@ pub struct SilenceArgs {
 
 #[derive(Args)]
 pub struct UnsilenceArgs {
-    /// The silence's number, as `sensorctl alarms` shows it
-    #[arg(value_name = "NUMBER")]
-    id: u64,
+    /// The silence's number, as `sensorctl alarms` shows it, or the name of the silenced alarm
+    #[arg(value_name = "SILENCE")]
+    id: String,
 }
 
 /// Elsewhere a duration means a time that long ago, which nobody means here.
 fn start(text: &str) -> Result<Timestamp, String> {
-    let time = Some(text).filter(|text| text.parse::<Span>().is_err()).and_then(|text| time::moment(text).ok());
+    let time = Some(text)
+        .filter(|text| text.parse::<Span>().is_err() && text.parse::<jiff::Span>().is_err())
+        .and_then(|text| time::moment(text).ok());
     time.ok_or_else(|| format!("{text:?} is no time; write 14:30, 2026-01-31 or 2026-01-31T14:30"))
 }
 
@@ -54,15 +60,49 @@ pub async fn begin(cx: &Context, args: SilenceArgs) -> Result<(), CliError> {
     let SilenceArgs { alarm, duration, from, about, region, comment } = args;
     let (from, for_ms) = (from.map(|from| from.to_string()), u64::try_from(duration.0.as_millis()).unwrap_or(u64::MAX));
     let wanted = NewSilence { alarm, about, region, from, for_ms, comment: comment.unwrap_or_default() };
-    let applied: RulesApplied = cx.client()?.command(Method::POST, "/v1/silences", Some(&wanted), TIMEOUT).await?;
+    let client = cx.client()?;
+    let applied: RulesApplied = match client.try_command(Method::POST, "/v1/silences", Some(&wanted), TIMEOUT).await {
+        // A rule may have a number as its name, and then that is meant.
+        Err(error) if error.is("not_found") && is_number(&wanted.alarm) => {
+            let wanted = for_number(&client, wanted).await?;
+            client.command(Method::POST, "/v1/silences", Some(&wanted), TIMEOUT).await?
+        }
+        outcome => outcome?,
+    };
     let id = applied.number;
     report(cx, &applied, &format!("silence {id} lasts {duration}; `sensorctl alarms unsilence {id}` ends it"))
 }
 
+/// Narrows a silence to the rule, subject and region of the alarm whose number it has.
+async fn for_number(client: &Client, wanted: NewSilence) -> Result<NewSilence, CliError> {
+    let list: AlarmList = client.get("/v1/alarms", TIMEOUT).await?;
+    let Some(alarm) = list.alarms.into_iter().find(|alarm| alarm.id.as_ref() == Some(&wanted.alarm)) else {
+        return Err(CliError::failed(format!("no alarm {} is listed", wanted.alarm)).hint("see `sensorctl alarms`"));
+    };
+    let about = alarm.about;
+    let subject = about.group.or(about.sensor).or(about.gateway).or(about.other_region);
+    let about = wanted.about.or(subject.map(|subject| written(&subject).into_owned()));
+    Ok(NewSilence { alarm: alarm.name, about, region: wanted.region.or(Some(alarm.region)), ..wanted })
+}
+
 pub async fn end(cx: &Context, args: UnsilenceArgs) -> Result<(), CliError> {
-    let path = format!("/v1/silences/{}", args.id);
-    let applied = cx.client()?.command(Method::DELETE, &path, None::<&()>, TIMEOUT).await?;
-    report(cx, &applied, &format!("silence {} has ended; what still rings is sent now", args.id))
+    let client = cx.client()?;
+    let ids: Vec<u64> = match args.id.parse() {
+        Ok(id) => vec![id],
+        Err(_) => {
+            let list: AlarmList = client.get("/v1/alarms?here=true", TIMEOUT).await?;
+            list.silences.iter().filter(|silence| silence.alarm == args.id).map(|silence| silence.id).collect()
+        }
+    };
+    let mut last = None;
+    for id in &ids {
+        last = Some(client.command(Method::DELETE, &format!("/v1/silences/{id}"), None::<&()>, TIMEOUT).await?);
+    }
+    let missing =
+        || CliError::usage(format!("there is no silence of {:?}", args.id)).hint("`sensorctl alarms` lists them");
+    let lines: Vec<String> =
+        ids.iter().map(|id| format!("silence {id} has ended; what still rings is sent now")).collect();
+    report(cx, &last.ok_or_else(missing)?, &lines.join("\n"))
 }
 
 fn report(cx: &Context, applied: &RulesApplied, words: &str) -> Result<(), CliError> {

@@ -1,5 +1,6 @@
 //! `fuse --since`: estimates over time.
 
+use std::io::{Write as _, stdout};
 use std::time::Duration;
 
 use clap::Args;
@@ -18,7 +19,7 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 
 #[derive(Args, Clone)]
 pub struct BandArgs {
-    /// Show estimates since then: 1h, 7d, yesterday, noon, 14:30, or a date
+    /// Show estimates since then: 1h, 7d, 1mo, yesterday, noon, 14:30, 2026-11, or a date
     #[arg(long, value_name = "TIME", value_parser = Since::parse, conflicts_with_all = ["at", "explain", "watch"])]
     pub since: Option<Since>,
     /// End there [default: now]
@@ -42,9 +43,9 @@ pub async fn run(format: Format, client: &Client, query: &str, since: Since, arg
     match format {
         Format::Csv => {
             let columns = [&["time"], fields::ESTIMATE].concat();
-            println!("{}", columns.join(","));
+            writeln!(stdout(), "{}", columns.join(","))?;
             for row in &found.estimates {
-                print!("{}", flat::csv_row(&columns, row));
+                write!(stdout(), "{}", flat::csv_row(&columns, row))?;
             }
         }
         _ => output::print(format, &found, &found.estimates, COLUMNS)?,

@@ -2,6 +2,7 @@
 
 mod diagnosis;
 pub mod history;
+pub(super) mod subject;
 
 use std::io::{Write as _, stdout};
 use std::time::Duration;
@@ -20,6 +21,7 @@ use crate::print::output::{
 };
 use crate::print::{fields, flat, output};
 use crate::verbs::fuse::history::BandArgs;
+use crate::verbs::fuse::subject::Subject;
 use sensorctl_core::spelling::encode;
 use sensorctl_shell::api::model::{ContributionRow, EstimateRow, Estimates};
 
@@ -27,7 +29,7 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Args)]
 pub struct FuseArgs {
-    /// What is measured: a channel, the last part of one, or a pattern; for instance lobby/temp, temp or 'lobby/*'
+    /// A room, or what is measured: a channel, the last part of one, or a pattern; for instance lobby/temp, temp or 'lobby/*'
     #[arg(add = ArgValueCompleter::new(complete::channels))]
     quantity: Option<String>,
     /// Use only the sensors of this region
@@ -51,13 +53,22 @@ pub struct FuseArgs {
 
 pub async fn run(cx: &Context, args: FuseArgs) -> Result<(), CliError> {
     let client = cx.client()?;
-    if args.watch {
-        return watch(cx, &client, &args).await;
+    let subject = Subject { quantity: args.quantity.clone(), group: args.group.clone() };
+    if args.watch || args.past.since.is_some() {
+        let query = query(&args, &subject.resolve(&client).await?);
+        return match args.past.since {
+            Some(since) => history::run(cx.format, &client, &query, since, &args.past).await,
+            None => watch(cx, &client, &query).await,
+        };
     }
-    if let Some(since) = args.past.since {
-        return history::run(cx.format, &client, &query(&args), since, &args.past).await;
+    let path = |subject: &Subject| format!("/v1/fuse?{}", query(&args, subject));
+    let mut estimates: Estimates = client.get(&path(&subject), TIMEOUT).await?;
+    if estimates.estimates.is_empty() {
+        let resolved = subject.resolve(&client).await?;
+        if resolved != subject {
+            estimates = client.get(&path(&resolved), TIMEOUT).await?;
+        }
     }
-    let mut estimates: Estimates = client.get(&format!("/v1/fuse?{}", query(&args)), TIMEOUT).await?;
     if args.explain && args.at.is_none() && cx.format != Format::Csv {
         diagnosis::add(&client, &mut estimates).await;
     }
@@ -69,7 +80,10 @@ pub async fn run(cx: &Context, args: FuseArgs) -> Result<(), CliError> {
         let regions = estimates.silent.join(", ");
         return Err(CliError::unreachable(format!("missing, because nobody answers there: estimates of {regions}")));
     }
-    if cx.format.is_for_people() {
+    if cx.format.is_for_people() && estimates.estimates.is_empty() {
+        let hint = subject.suggestions(&client).await;
+        output::say(&format!("no sensors match{}", hint.as_deref().unwrap_or("; `sensorctl get` lists all readings")));
+    } else if cx.format.is_for_people() {
         hint(&estimates.estimates);
     }
     let contradicts = estimates.estimates.iter().any(|row| row.status == INCONSISTENT);
@@ -121,9 +135,7 @@ fn print(cx: &Context, args: &FuseArgs, estimates: &Estimates) -> Result<(), Cli
 
 /// What to do where nothing was fused.
 fn hint(estimates: &[EstimateRow]) {
-    if estimates.is_empty() {
-        eprintln!("no sensors match; `sensorctl get` lists all readings");
-    } else if estimates.len() > 1 && estimates.iter().all(|row| row.n + row.stale < 2) {
+    if estimates.len() > 1 && estimates.iter().all(|row| row.n + row.stale < 2) {
         eprintln!(
             "each of these is one sensor: only gateways that have the same channel are fused unasked. To fuse others, write \
              a [[fusion.group]] with their channels"
@@ -144,16 +156,15 @@ fn is_uncalibrated(row: &EstimateRow) -> bool {
 
 const INCONSISTENT: &str = "inconsistent";
 
-fn query(args: &FuseArgs) -> String {
+fn query(args: &FuseArgs, subject: &Subject) -> String {
     let part = |name: &str, value: &Option<String>| value.as_ref().map(|value| format!("{name}={}", encode(value)));
     let parts = [
-        part("quantity", &args.quantity),
+        Some(subject.query()),
         part("region", &args.region),
-        part("group", &args.group),
         part("at", &args.at),
         args.explain.then(|| "explain=true".to_owned()),
     ];
-    parts.into_iter().flatten().collect::<Vec<_>>().join("&")
+    parts.into_iter().flatten().filter(|part| !part.is_empty()).collect::<Vec<_>>().join("&")
 }
 
 /// Columns of `--watch -o csv`.
@@ -175,8 +186,8 @@ const FIELDS: &[&str] = &[
     "smoothed_sigma",
 ];
 
-async fn watch(cx: &Context, client: &Client, args: &FuseArgs) -> Result<(), CliError> {
-    let response = client.stream(&format!("/v1/fuse/watch?{}", query(args))).await?;
+async fn watch(cx: &Context, client: &Client, query: &str) -> Result<(), CliError> {
+    let response = client.stream(&format!("/v1/fuse/watch?{query}")).await?;
     if cx.format == Format::Csv {
         writeln!(stdout(), "{}", FIELDS.join(","))?;
     }

@@ -13,6 +13,7 @@ use crate::error::{CliError, Kind};
 use crate::print::output::{Column, Format, number, or_dash, say, text, value_text, wide};
 use crate::print::time::Since;
 use crate::print::{output, time};
+use crate::verbs::selection::{Selection, suggestions};
 use sensorctl_core::spelling::encode;
 use sensorctl_shell::api::history_csv;
 use sensorctl_shell::api::model::{HistoryPage, HistoryRow};
@@ -22,7 +23,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 /// Which part of the past.
 #[derive(Args, Clone)]
 pub struct PastArgs {
-    /// Show what was measured since then: 1h, 7d, yesterday, noon, 14:30, or a date
+    /// Show what was measured since then: 1h, 7d, 1mo, yesterday, noon, 14:30, 2026-11, or a date
     #[arg(long = "since", id = "since", value_name = "TIME", value_parser = Since::parse)]
     pub begin: Option<Since>,
     /// End there [default: now]
@@ -79,20 +80,21 @@ impl<'a> Pages<'a> {
 }
 
 /// Prints the readings since a time.
-pub async fn run(
+pub(super) async fn run(
     cx: &Context,
     client: &Client,
-    pattern: &str,
+    selection: &Selection,
     past: &PastArgs,
     since: Timestamp,
 ) -> Result<(), CliError> {
-    let mut pages = Pages::new(client, pattern, past, since);
+    let mut pages = Pages::new(client, &selection.pattern, past, since);
     let mut whole: Option<HistoryPage> = None;
     let mut any = false;
     let mut has_rows = false;
     let mut columns = Vec::new();
     let zone = past.every.as_ref().map(|_| past.begin.unwrap_or(since.into()).zone());
-    while let Some(page) = pages.next().await? {
+    while let Some(mut page) = pages.next().await? {
+        page.rows.retain(|row| selection.includes(&row.region, &row.node, &row.channel));
         let mut out = std::io::stdout().lock();
         has_rows |= !page.rows.is_empty();
         match cx.format {
@@ -130,9 +132,15 @@ pub async fn run(
         };
         output::print(cx.format, &page, &page.rows, COLUMNS)?;
     }
+    conclude(&pages, &selection.pattern, !has_rows && cx.format.is_for_people()).await
+}
+
+/// Reports an empty or incomplete result.
+pub(super) async fn conclude(pages: &Pages<'_>, pattern: &str, is_empty: bool) -> Result<(), CliError> {
     if pages.silent.is_empty() {
-        if !has_rows && cx.format.is_for_people() {
-            eprintln!("nothing that matches {pattern} was measured in that time");
+        if is_empty {
+            let hint = suggestions(pages.client, pattern).await;
+            say(&format!("nothing that matches {pattern} was measured in that time{hint}"));
         }
         return Ok(());
     }

@@ -1,6 +1,7 @@
 //! `sensorctl get`: the latest readings, those of a committed checkpoint, or what was measured in a time.
 
 pub mod history;
+mod pivot;
 
 use std::time::Duration;
 
@@ -14,6 +15,7 @@ use crate::print::order::natural;
 use crate::print::output::{Column, duration_ms, number, or_dash, say, text, value_text, wide};
 use crate::print::{fields, output, time};
 use crate::verbs::get::history::PastArgs;
+use crate::verbs::selection::{Selection, suggestions};
 use sensorctl_shell::api::model::{ReadingRow, Readings};
 
 /// Other regions that are listed with the number of their readings.
@@ -22,7 +24,7 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Args)]
 pub struct GetArgs {
-    /// Readings to show: [[REGION/]NODE:]CHANNEL, with * and ** for any text
+    /// Readings to show: a room, a word, or [[REGION/]NODE:]CHANNEL with * and ** for any text
     #[arg(add = ArgValueCompleter::new(complete::channels))]
     #[arg(default_value = "**")]
     pattern: String,
@@ -35,16 +37,30 @@ pub struct GetArgs {
     as_of: Option<String>,
     #[command(flatten)]
     past: PastArgs,
+    /// Print CSV with a row for each time and a column for each sensor; best with --every
+    #[arg(long, requires = "since")]
+    pivot: bool,
 }
 
 pub async fn run(cx: &Context, args: GetArgs) -> Result<(), CliError> {
     let client = cx.client_for(args.from.as_deref().or(cx.node.as_deref()))?;
-    if let Some(since) = args.past.begin.map(|since| since.time) {
-        return history::run(cx, &client, &args.pattern, &args.past, since).await;
+    if let Some(since) = args.past.begin {
+        let selection = Selection::resolve(&client, &args.pattern, Some(since.time)).await?;
+        if args.pivot {
+            return pivot::run(cx, &client, &selection, &args.past, since).await;
+        }
+        return history::run(cx, &client, &selection, &args.past, since.time).await;
     }
     let as_of = args.as_of.map(|index| format!("&as_of={index}")).unwrap_or_default();
-    let path = format!("/v1/readings?pattern={}{as_of}", encode(&args.pattern));
-    let readings: Readings = client.get(&path, TIMEOUT).await?;
+    let path = |pattern: &str| format!("/v1/readings?pattern={}{as_of}", encode(pattern));
+    let mut readings: Readings = client.get(&path(&args.pattern), TIMEOUT).await?;
+    if readings.readings.is_empty() {
+        let selection = Selection::resolve(&client, &args.pattern, None).await?;
+        if selection.pattern != args.pattern {
+            readings = client.get(&path(&selection.pattern), TIMEOUT).await?;
+            readings.readings.retain(|row| selection.includes_reading(row));
+        }
+    }
     let rows = &readings.readings;
     output::print_rows(cx.format, &readings, (fields::READING, rows), |wide| {
         let mut rows: Vec<&ReadingRow> = rows.iter().collect();
@@ -67,7 +83,7 @@ pub async fn run(cx: &Context, args: GetArgs) -> Result<(), CliError> {
         return Err(CliError::silent(Kind::Unreachable));
     }
     if readings.readings.is_empty() && cx.format.is_for_people() {
-        eprintln!("no reading matches {}", args.pattern);
+        say(&format!("no reading matches {}{}", args.pattern, suggestions(&client, &args.pattern).await));
     }
     Ok(())
 }

@@ -22,6 +22,7 @@ use crate::client::retry::{Patience, is_away};
 use crate::context::Context;
 use crate::error::{CliError, Kind, chain};
 use crate::print::output;
+use crate::verbs::put::duplicates::Duplicates;
 use sensorctl_core::event::RefusedCommand;
 use sensorctl_core::time::Wall;
 use sensorctl_runtime::runner::AskError;
@@ -78,7 +79,17 @@ pub(super) async fn run(cx: &Context, query: &str, timeout: Duration) -> Result<
         };
         Some((read, (stdin, buffer)))
     });
-    send(cx, query, timeout, input).await
+    let mut duplicates = Duplicates::load(&cx.client()?, "**").await;
+    let mut lines = Lines::default();
+    let input = input.inspect(|read: &io::Result<Vec<u8>>| {
+        lines.add(read.as_deref().unwrap_or_default());
+        lines.by_ref().for_each(|line| duplicates.check_line(&line));
+    });
+    let outcome = send(cx, query, timeout, input).await;
+    if let Some(last) = lines.end() {
+        duplicates.check_line(&last);
+    }
+    outcome
 }
 
 /// Sends lines of any origin. The gateway may take so long to acknowledge them.

@@ -1,6 +1,7 @@
 //! `sensorctl put`: write a reading and wait until it is as safe as `--ack` says; with `--lines`, write the readings of
 //! standard input.
 
+mod duplicates;
 pub mod lines;
 
 use std::time::Duration;
@@ -16,6 +17,7 @@ use crate::error::CliError;
 use crate::print::output;
 use crate::print::output::{printable, value_text};
 use crate::values::{Measured, measured, number, seconds};
+use crate::verbs::put::duplicates::Duplicates;
 use sensorctl_core::spelling::encode;
 use sensorctl_shell::api::model::PutReply;
 use sensorctl_shell::formats::json::{Given, PushReading};
@@ -84,6 +86,7 @@ pub async fn run(cx: &Context, args: PutArgs) -> Result<(), CliError> {
     let unit = own_unit.or(unit);
     let value = value.map(Into::into);
     let reading = PushReading { channel, value, unit, sigma, quality, note, time: None, device, recorded: false };
+    let mut duplicates = Duplicates::load(&client, &reading.channel).await;
     let answer_timeout = timeout + Duration::from_secs(2);
     let reply = client.try_command::<PutReply>(Method::POST, &path, Some(&reading), answer_timeout).await;
     let again = "write it again if you like, that does no harm; `sensorctl status` shows what is wrong";
@@ -100,6 +103,7 @@ pub async fn run(cx: &Context, args: PutArgs) -> Result<(), CliError> {
         error if error.is("timeout") => CliError::from(error).hint(again),
         error => error.into(),
     })?;
+    duplicates.check(&reply.node, &reading.channel);
     output::print_with(cx.format, &reply, std::slice::from_ref(&reply), |_| confirmation(&reading, &reply))
 }
 

@@ -51,7 +51,7 @@ pub async fn run(cx: &Context, args: StatusArgs) -> Result<(), CliError> {
         let shown = ask_at(&client, WITH_REJECTED).await;
         if cx.format.is_for_people() && std::io::stdout().is_terminal() {
             // Home, then clear to the end: less flicker than clearing first.
-            print!("\x1b[H\x1b[J");
+            std::io::Write::write_all(&mut std::io::stdout(), b"\x1b[H\x1b[J")?;
         }
         match shown {
             Ok(status) => print(cx.format, &status)?,

@@ -18,6 +18,7 @@ use crate::complete;
 use crate::context::Context;
 use crate::error::CliError;
 use crate::values::seconds;
+use crate::verbs::selection::Selection;
 use crate::verbs::top::readings::Readings;
 use crate::verbs::watch::{Events, WatchEvent};
 use crate::verbs::{fuse, status};
@@ -55,9 +56,10 @@ pub async fn run(cx: &Context, args: TopArgs) -> Result<(), CliError> {
     let client = cx.client()?;
     // What is wrong with the question is said before the screen is taken.
     let first = status::ask(&client).await?;
-    let events = Events::open(&client, &args.pattern, true).await?;
+    let selection = Selection::resolve(&client, &args.pattern, None).await?;
+    let events = Events::open(&client, &selection.pattern, true).await?;
     let mut screen = ratatui::init();
-    let done = show(&mut screen, &client, &args, Top::new(first), events).await;
+    let done = show(&mut screen, &client, &args, &selection, Top::new(first), events).await;
     ratatui::restore();
     done
 }
@@ -66,6 +68,7 @@ async fn show(
     screen: &mut ratatui::DefaultTerminal,
     client: &Client,
     args: &TopArgs,
+    selection: &Selection,
     mut top: Top,
     events: Events,
 ) -> Result<(), CliError> {
@@ -81,7 +84,8 @@ async fn show(
                 _ => return Ok(()),
             },
             event = next(&mut events) => match event {
-                Ok(WatchEvent::Reading(row)) => top.on_reading(*row),
+                Ok(WatchEvent::Reading(row)) if selection.includes_reading(&row) => top.on_reading(*row),
+                Ok(WatchEvent::Reading(_)) => {}
                 // The status on the same screen names the region.
                 Ok(WatchEvent::Unreachable(_)) => {}
                 Ok(WatchEvent::Missed(missed)) => top.arrived += missed,
@@ -92,7 +96,7 @@ async fn show(
                 top.on_status(status);
                 top.on_estimates(estimates.map_or_else(|_| Vec::new(), |all: Estimates| all.estimates));
                 if events.is_none() {
-                    events = Events::open(client, &args.pattern, true).await.ok();
+                    events = Events::open(client, &selection.pattern, true).await.ok();
                 }
             }
             _ = seconds.tick() => top.on_second(),

@@ -6,8 +6,11 @@ use reqwest::Method;
 use serde_json::{Value, json};
 
 use crate::client::home::LocalCluster;
+use crate::context::Context;
 use crate::error::CliError;
-use crate::verbs::cluster::start::client;
+use crate::local::process;
+use crate::print::output::say;
+use crate::verbs::cluster::start::{client, show, wait};
 use sensorctl_core::id::NodeId;
 use sensorctl_core::time::Wall;
 use sensorctl_runtime::clock::Clock;
@@ -23,6 +26,19 @@ const CALM_PERIOD: Span = Span::secs(4 * 3600);
 /// How much of its amplitude such a source has in its history.
 const CALM_SHARE: f64 = 0.3;
 const TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Greets again for a demo that is running, after starting those of its gateways that were killed.
+pub async fn resume(cx: &Context, cluster: &LocalCluster) -> Result<(), CliError> {
+    say(&format!("cluster {} is running already", cluster.name));
+    let running = process::running(cluster);
+    for node in &cluster.nodes {
+        if !cluster.in_process && running.iter().all(|(other, _)| other.id != node.id) {
+            process::run_node(node, &[]).await?;
+        }
+    }
+    cx.home.make_current(&cluster.name)?;
+    show::welcome(cluster, &wait::healthy(cluster, || None).await?, true)
+}
 
 /// Writes a day of readings for each simulated source to its gateway.
 pub async fn add_history(cluster: &LocalCluster, config: &ClusterConfig) -> Result<(), CliError> {

@@ -17,6 +17,8 @@ use crate::client::home::LocalCluster;
 use crate::client::{Client, Target};
 use crate::context::Context;
 use crate::error::CliError;
+use crate::local::process;
+use crate::signals::wait_for;
 use crate::values;
 use sensorctl_shell::api::model::Status;
 
@@ -65,6 +67,12 @@ pub fn run(cx: &Context, args: StartArgs) -> Result<(), CliError> {
     }
     let config = choose::configuration(cx, &args)?;
     let is_new = !cx.home.clusters().contains(&config.name);
+    if args.demo && !is_new {
+        let known = cx.home.cluster(&config.name)?;
+        if known.config == config.to_toml() && !process::running(&known).is_empty() {
+            return wait_for(demo::resume(cx, &known));
+        }
+    }
     let cluster = prepare::prepare(cx, &config, &args)?;
     let ready = async |status: &Status| {
         if args.demo && is_new {

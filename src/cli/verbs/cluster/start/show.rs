@@ -54,12 +54,9 @@ pub fn welcome(cluster: &LocalCluster, status: &Status, is_demo: bool) -> Result
     };
     let fuse = ("fuse", "one estimate from each group of sensors");
     let next = match is_demo {
-        true => vec![
-            fuse,
-            ("plot 'greenhouse/*/temp' --since 24h", "a day of readings"),
-            ("alarms", "the alarms that ring"),
-            last,
-        ],
+        true => {
+            vec![fuse, ("plot greenhouse --since 24h", "a day of readings"), ("alarms", "the alarms that ring"), last]
+        }
         false => vec![
             ("status", "all gateways, and whether anything is wrong"),
             ("get", "the latest readings"),

@@ -1,0 +1,65 @@
+//! Warns when a write makes a second sensor of a channel that another gateway has, as after a failover.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use serde::Deserialize;
+
+use crate::client::Client;
+use crate::print::output::say;
+use sensorctl_core::spelling::{encode, written};
+use sensorctl_shell::api::model::Readings;
+use sensorctl_shell::formats::lines::Line;
+
+/// The check delays the write by at most this long for each address.
+const TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The gateways that had each channel before the write.
+pub(super) struct Duplicates {
+    /// `None` if they could not be listed.
+    owners: Option<BTreeMap<String, Vec<String>>>,
+    /// Whether the write may go to one of several gateways.
+    may_fail_over: bool,
+    gateway: String,
+}
+
+impl Duplicates {
+    pub async fn load(client: &Client, pattern: &str) -> Self {
+        let may_fail_over = client.target.addrs.len() > 1;
+        let path = format!("/v1/readings?pattern={}&here=true", encode(pattern));
+        let Ok(latest) = client.get::<Readings>(&path, TIMEOUT).await else {
+            return Self { owners: None, may_fail_over, gateway: String::new() };
+        };
+        let mut owners: BTreeMap<String, Vec<String>> = BTreeMap::new();
+        for row in latest.readings {
+            owners.entry(row.channel).or_default().push(row.node);
+        }
+        Self { owners: Some(owners), may_fail_over, gateway: latest.answered_by }
+    }
+
+    /// Warns once if the channel is new on this gateway and known on another.
+    pub fn check(&mut self, gateway: &str, channel: &str) {
+        if self.owners.is_none() && self.may_fail_over {
+            say("warning: could not check whether another gateway has the same channel; --node chooses the gateway");
+        }
+        let Some(owners) = self.owners.get_or_insert_default().remove(&*written(channel)) else { return };
+        if owners.iter().all(|owner| owner != gateway) {
+            let other = &owners[0];
+            say(&format!(
+                "warning: {gateway}:{channel} is a new sensor beside {other}:{channel}. If they are the same one, always \
+                 use the same --node or --device, and run `sensorctl forget` on the other"
+            ));
+        }
+    }
+
+    /// The same for a line of `put --lines`.
+    pub fn check_line(&mut self, line: &Line) {
+        #[derive(Deserialize)]
+        struct Named {
+            channel: String,
+        }
+        if let Some(Named { channel }) = line.text.as_ref().ok().and_then(|text| serde_json::from_slice(text).ok()) {
+            self.check(&self.gateway.clone(), &channel);
+        }
+    }
+}

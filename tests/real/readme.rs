@@ -1,0 +1,19 @@
+//! Compares the outputs in the README with those of the program, apart from numbers and the order of lines.
+
+use std::collections::BTreeSet;
+
+const README: &str = include_str!("../../README.md");
+
+/// What the README shows below the command that begins with these words.
+pub fn output_of(command: &str) -> &'static str {
+    let (_, rest) = README.split_once(&format!("$ sensorctl {command}")).expect("the README has the command");
+    rest.split_once('\n').unwrap().1.split("```").next().unwrap()
+}
+
+/// The words of each line, without those that differ from run to run.
+pub fn wording(text: &str) -> BTreeSet<String> {
+    const VARYING: [&str; 8] = ["-", "here", "µs", "ms", "s", "min", "leader", "follower"];
+    let is_fixed = |word: &&str| !word.contains(|c: char| c.is_ascii_digit()) && !VARYING.contains(word);
+    let lines = text.lines().map(|line| line.split_whitespace().filter(is_fixed).collect::<Vec<_>>().join(" "));
+    lines.filter(|line| !line.is_empty()).collect()
+}
