@@ -13,7 +13,9 @@ const [host, gatewayPort] = gateway.split(':');
 async function file(path, answer) {
   const name = path.startsWith('/page/') ? basename(path) : 'index.html';
   try {
-    const text = await readFile(new URL(name, FOLDER));
+    const read = name => readFile(new URL(name, FOLDER), 'utf8');
+    const before = name === 'page.css' ? await read('vendor/uPlot.min.css') : '';
+    const text = name === 'uplot.js' ? `${await read('vendor/uPlot.iife.min.js')}export default uPlot;` : before + await read(name);
     answer.writeHead(200, { 'Content-Type': KINDS[extname(name)], 'Cache-Control': 'no-store' }).end(text);
   } catch {
     answer.writeHead(404).end();
@@ -32,6 +34,6 @@ function passOn(asked, answer) {
 
 createServer((asked, answer) => {
   const { pathname } = new URL(asked.url, 'http://localhost');
-  if (pathname.startsWith('/v1/')) passOn(asked, answer);
+  if (/^\/(v1|via)\//.test(pathname)) passOn(asked, answer);
   else file(pathname, answer);
 }).listen(port, '127.0.0.1', () => console.log(`http://127.0.0.1:${port}/ shows ${gateway}`));

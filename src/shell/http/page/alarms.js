@@ -1,13 +1,13 @@
 // Alarms that ring: what is wrong, since when, and a button for whoever has seen it.
 
-import { ask, refusal } from './ask.js';
-import { make } from './dom.js';
+import { button } from './actions.js';
+import { ask } from './ask.js';
 import { regionName } from './names.js';
-import { roomLink } from './place.js';
+import { link, roomLink } from './place.js';
 import { clock, number, span, sure, unit } from './words.js';
 
 /** The newest answer about alarms. Gateways that are cut off are waited for, so it may come later than the rest. */
-let known = { rules: 0, alarms: [], silent: [] };
+let known = { rules: 0, alarms: [], unavailable: 'Loading the active alarms…' };
 let isAsked = false;
 
 /** What is known by now; at first it is waited for, but no longer than `patience` milliseconds. */
@@ -21,8 +21,8 @@ async function fetchAlarms() {
   isAsked = true;
   try {
     known = await ask('v1/alarms');
-  } catch {
-    // Gateways of earlier versions know no alarms, and one that is silent is told of by the page.
+  } catch (error) {
+    known = { ...known, unavailable: `The list of active alarms may be out of date: ${error.message}` };
   } finally {
     isAsked = false;
   }
@@ -40,10 +40,12 @@ export function ring(alarm, overview) {
   const region = id => id && regionName(overview, id);
   const group = overview.rooms.find(row => row.group === alarm.group)?.label ?? alarm.group;
   const about = alarm.gateway ?? alarm.sensor ?? region(alarm.other_region) ?? [(overview.regions.length > 1 || !group) && region(alarm.region), alarm.group === alarm.region ? null : group].filter(Boolean).join(', ');
-  const button = !alarm.seen && make('button', { 'data-seen': alarm.id, 'aria-label': `Mark as seen: ${alarm.name}` }, 'Seen');
+  const act = alarm.id && !alarm.seen && button('Acknowledge', { method: 'POST', path: `v1/alarms/${encodeURIComponent(alarm.id)}/seen`, done: `Acknowledged “${alarm.name}”.`,
+    failed: 'Not acknowledged', help: 'It needs a link from “sensorctl web --share --acknowledge”, or a token from “sensorctl token write”.' });
+  const screen = ['sensor', 'gateway'].find(name => alarm[name]);
   const room = overview.rooms.find(row => ringingIn(row, { alarms: [alarm] }).length > 0);
   const since = Date.parse(alarm.since);
-  return { key: `alarm ${alarm.id}`, title: [alarm.name, about].filter(Boolean).join(', '), more: `${what(alarm)} Since ${clock(since)}, ${span(Math.max(now - since, 2000))}.`, act: button, to: room && roomLink(room) };
+  return { key: `alarm ${alarm.id}`, title: [alarm.name, about].filter(Boolean).join(', '), more: `${what(alarm)} Since ${clock(since)}, ${span(Math.max(now - since, 2000))}.`, act, to: room ? roomLink(room) : screen && link({ screen, of: [alarm[screen]] }) };
 }
 
 function what(alarm) {
@@ -52,12 +54,4 @@ function what(alarm) {
     disagree: 'The sensors contradict each other.', lost: 'Offline.', 'cannot-tell': 'There is no reliable value.', overflow: `${alarm.value} more are not listed.`,
     unhealthy: `The gateway reports: ${alarm.detail}.` };
   return told[alarm.cause] ?? 'It is over by now.';
-}
-
-/** Tells the gateway that somebody has seen the alarm. Returns why not, if that was refused. */
-export async function see(id) {
-  const answer = await fetch(`v1/alarms/${encodeURIComponent(id)}/seen`, { method: 'POST' });
-  if (!answer.ok) return (await refusal(answer)).message;
-  await fetchAlarms();
-  return null;
 }

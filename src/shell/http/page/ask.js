@@ -25,6 +25,14 @@ export async function refusal(answer) {
 }
 
 /** What all screens need, as of now or of another time. */
-export function askOverview({ at, span }) {
-  return ask(`v1/overview?${new URLSearchParams({ span, ...(at && { at: new Date(at).toISOString() }) })}`);
+export async function askOverview({ at, span }) {
+  const request = hasFilter => ask(`v1/overview?${new URLSearchParams({ span, ...(hasFilter && { access: false }), ...(at && { at: new Date(at).toISOString() }) })}`);
+  // `sensorctl web` may be asking a gateway of an older version, which knows no filter.
+  return request(true).catch(error => (error.status === 400 ? request(false) : Promise.reject(error)));
+}
+
+/** Whether there are readings from more than an hour ago. The lines of an overview may not be computed yet. */
+export async function hasOlderReadings({ rooms, answered_by: gateway }) {
+  if (rooms.some(({ past }) => past?.values.slice(0, -Math.ceil(3600e3 / past.step_ms) - 1).some(value => value != null))) return true;
+  return ask(`v1/history?${new URLSearchParams({ pattern: `${gateway}:**`, since: '24h', until: '1h', limit: 1 })}`).then(({ rows }) => rows.length > 0, () => true);
 }

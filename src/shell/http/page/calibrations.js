@@ -13,6 +13,7 @@ export async function askCalibrations(keys) {
 
 /** @param {Calibration[]} records */
 export function calibrations(records) {
+  if (!records.length) return make('p', { class: 'soft' }, 'Not calibrated: estimates use the raw values. See “sensorctl calibrate --help”.');
   return records.map(({ node, channel, unit, offset, gain, date, origin, holds, note }) => {
     const line = `${gain} × value ${offset < 0 ? '−' : '+'} ${Math.abs(offset)}${unit ? ` ${unit}` : ''}`;
     const made = [date, origin].filter(Boolean).join(', ');

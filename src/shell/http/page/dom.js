@@ -13,6 +13,9 @@ export function make(tag, attributes = {}, ...children) {
   return element;
 }
 
+/** A sensor's name, which may wrap after each of its parts. */
+export const breakable = name => name.split(/(?<=[/:_])/).map(part => [part, make('wbr')]);
+
 /** Gives `element` these children, and keeps those that are the same: focus, selection and scrolling survive. */
 export function show(element, ...children) {
   const fresh = document.createElement('div');
@@ -30,7 +33,9 @@ function adopt(old, fresh) {
       if (present.data !== child.data) present.data = child.data;
     } else {
       copyAttributes(present, child);
-      adopt(present, child);
+      // A chart draws its own children.
+      if (child.spec) present.update(child.spec);
+      else adopt(present, child);
     }
   });
   before.slice(after.length).forEach(child => child.remove());
@@ -42,7 +47,11 @@ function isSame(a, b) {
 
 function copyAttributes(old, fresh) {
   for (const { name, value } of fresh.attributes) {
-    if (old.getAttribute(name) !== value) old.setAttribute(name, value);
+    if (old.getAttribute(name) === value) continue;
+    // Setting the value of a field would disturb whoever is typing in it.
+    if (name === 'value' && old === document.activeElement) continue;
+    old.setAttribute(name, value);
+    if (name === 'value' && old.value !== value) old.value = value;
   }
   for (const name of old.getAttributeNames()) {
     // Whoever reads opens and closes details.

@@ -3,7 +3,7 @@
 import { ask } from './ask.js';
 import { make } from './dom.js';
 import { mark } from './marks.js';
-import { SPANS, spanMs } from './place.js';
+import { SPANS, link, spanMs } from './place.js';
 import { clock, day } from './words.js';
 
 /** A list of the newest `most` events. */
@@ -15,10 +15,11 @@ export function happened(events, most) {
 
 const EVENTS_MAX = 1000;
 
-export async function askEvents({ at, span }) {
+export async function askEvents({ at, span, of }) {
   const until = at ?? Date.now();
   const times = new URLSearchParams({ from: new Date(until - spanMs(span)).toISOString(), to: new Date(until + 1).toISOString() });
-  return ask(`v1/events?${times}`);
+  const request = filter => ask(`v1/events?${times}&limit=${EVENTS_MAX}${filter}`);
+  return request(of.length ? '' : '&access=false').catch(error => (error.status === 400 ? request('') : Promise.reject(error)));
 }
 
 export function events({ answer, place }) {
@@ -26,6 +27,8 @@ export function events({ answer, place }) {
   return [
     make('h1', {}, 'What happened'),
     make('p', { class: 'sum' }, `The last ${SPANS[place.span].replace('an ', '')}, newest first. The time bar below goes further back.`),
+    make('div', { class: 'spans' }, [['Sensors, alarms and gateways', []], ['Also keys and tokens', ['all']]].map(([name, of]) =>
+      make('a', { href: link({ of }), 'aria-current': of.length === place.of.length && 'true' }, name))),
     !days.size && make('p', {}, 'No events.'),
     [...days].map(([date, list]) => make('section', { 'data-key': date }, make('h2', {}, date), happened(list, EVENTS_MAX))),
   ];

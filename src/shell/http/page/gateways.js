@@ -2,11 +2,12 @@
 
 import { make } from './dom.js';
 import { spare } from './needs.js';
+import { link } from './place.js';
 import { cell, head } from './table.js';
 import { topology } from './topology.js';
 import { Count, clock, span } from './words.js';
 
-const STATES = { alive: ['up', 'good'], suspect: ['suspect', 'warn'], dead: ['offline', 'bad'], left: ['stopped', 'soft'] };
+export const STATES = { alive: ['up', 'good'], suspect: ['suspect', 'warn'], dead: ['offline', 'bad'], left: ['stopped', 'soft'] };
 
 /** With more regions than this, each is one line until it is opened. */
 const REGIONS_IN_FULL = 8;
@@ -24,7 +25,7 @@ export function gateways({ overview, width }) {
       const rows = own.map(gateway => {
         const [state, level] = STATES[gateway.liveness] ?? [gateway.liveness, ''];
         const heard = gateway.id === by ? 'here' : gateway.last_heard_ms == null ? '–' : span(gateway.last_heard_ms);
-        return make('tr', { 'data-key': gateway.id }, cell([gateway.id, gateway.id === region.leader && make('span', { class: 'soft' }, ' leads')], 'name'),
+        return make('tr', { 'data-key': gateway.id }, cell([make('a', { href: link({ screen: 'gateway', of: [gateway.id] }) }, gateway.id), gateway.id === region.leader && make('span', { class: 'soft' }, ' leads')], 'name'),
           cell(state, level), cell(heard, 'right soft'), cell(String(gateway.sensors), 'right'), cell(gateway.version, 'wide soft'));
       });
       const table = make('table', { class: 'gateways' }, head([['Gateway'], ['State'], ['Heard', 'right'], ['Sensors', 'right'], ['Version', 'wide']]), make('tbody', {}, rows));

@@ -1,4 +1,4 @@
-// Values over time as the path of a drawn line. Where nothing was measured, nothing is drawn.
+// Values over time as the path of a sparkline. Where nothing was measured, nothing is drawn.
 
 import { make } from './dom.js';
 
@@ -25,7 +25,7 @@ const point = (place, value, x, y) => `${round(x(place))} ${round(y(value))}`;
 const round = number => Number(number.toFixed(1));
 
 /** The places that have values, divided where there are none. */
-function runs(values) {
+export function runs(values) {
   const places = values.flatMap((value, place) => (value == null ? [] : [place]));
   // The distances on one side tell what is usual: a sensor may have been read at several rates.
   const usual = (...indexes) => {

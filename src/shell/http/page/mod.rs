@@ -35,6 +35,7 @@ static POLICY: LazyLock<String> = LazyLock::new(|| {
 });
 
 const HTML: &str = "text/html; charset=utf-8";
+const SCRIPT: &str = "text/javascript; charset=utf-8";
 
 /// One file of the page.
 #[derive(Debug)]
@@ -45,7 +46,15 @@ struct File {
 }
 
 const INDEX: &str = include_str!("index.html");
-const STYLE: &str = include_str!("page.css");
+const STYLE: &str = concat!(include_str!("vendor/uPlot.min.css"), include_str!("page.css"));
+/// The chart library as a module, with its licence. The page loads it when it first shows a chart.
+const UPLOT: &str = concat!(
+    "/*\n",
+    include_str!("vendor/LICENSE"),
+    "*/\n",
+    include_str!("vendor/uPlot.iife.min.js"),
+    "export default uPlot;\n"
+);
 /// Where the style stands in [`INDEX`]. It is sent inside of the page, which saves the browser a question.
 const STYLE_LINK: &str = "<link rel=\"stylesheet\" href=\"page/page.css\">";
 
@@ -55,18 +64,21 @@ macro_rules! modules {
 
 /// All scripts. The browser gets them as one.
 const MODULES: &[(&str, &str)] = modules! {
-    "alarms.js" "ask.js" "baselines.js" "calibrations.js" "chart.js" "closed.js" "dom.js" "dots.js" "events.js" "gateways.js" "history.js"
-    "limit.js" "line.js" "login.js" "marks.js" "names.js" "needs.js" "now.js" "page.js" "period.js" "place.js"
-    "room.js" "rules.js" "sensor.js" "sensors.js" "spark.js" "table.js" "time.js" "top.js" "topology.js" "words.js"
+    "actions.js" "alarm_form.js" "alarm_list.js" "alarms.js" "annotations.js" "ask.js" "baselines.js" "calibrations.js"
+    "chart.js" "closed.js" "dom.js" "dots.js" "events.js" "form.js" "gateway.js" "gateways.js" "history.js" "limit.js"
+    "line.js" "login.js" "marks.js" "names.js" "needs.js" "now.js" "page.js" "period.js" "place.js" "room.js"
+    "room_form.js" "room_list.js" "rules.js" "sensor.js" "sensor_rooms.js" "sensors.js" "spark.js" "table.js" "time.js"
+    "top.js" "topology.js" "words.js"
 };
 
-static FILES: LazyLock<[File; 3]> = LazyLock::new(|| {
+static FILES: LazyLock<[File; 4]> = LazyLock::new(|| {
     let script = bundle::bundle(MODULES, "page.js");
     let index = INDEX.replace(STYLE_LINK, &format!("<style>{STYLE}</style>"));
     [
         File { path: "/", kind: HTML, text: index.clone() },
         File { path: "/login", kind: HTML, text: index },
-        File { path: "/page/page.js", kind: "text/javascript; charset=utf-8", text: script },
+        File { path: "/page/page.js", kind: SCRIPT, text: script },
+        File { path: "/page/uplot.js", kind: SCRIPT, text: UPLOT.to_owned() },
     ]
 });
 

@@ -33,3 +33,9 @@ export function spotOf(row) {
     return parts.slice(begin, Math.max(begin + 1, parts.length - end)).join('/') || (begin === parts.length ? node : channel);
   };
 }
+
+const REASONS = { outlier: 'too far from the others', range: 'more or less than it can measure', failed: 'gives no value', stale: 'no recent reading',
+  copy: 'another gateway has a newer reading of the same device' };
+
+/** Why a sensor is rejected. */
+export const rejection = reason => REASONS[reason] ?? reason;

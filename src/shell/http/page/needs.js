@@ -39,8 +39,8 @@ function silentRegions(silent) {
 
 function lostGateway(gateway, regions) {
   const region = regions.find(region => region.id === gateway.region);
-  const more = `${count(gateway.sensors, 'sensor')} with it. ${spare(region)} Look at its power and its network.`;
-  return { key: `gateway ${gateway.id}`, title: `Gateway ${gateway.id} is offline`, more, to: link({ screen: 'gateways' }) };
+  const more = `Its ${count(gateway.sensors, 'sensor is', 'sensors are')} offline. ${spare(region)} Look at its power and its network.`;
+  return { key: `gateway ${gateway.id}`, title: `Gateway ${gateway.id} is offline`, more, to: link({ screen: 'gateway', of: [gateway.id] }) };
 }
 
 /** How many more gateways a region can lose. Only those that vote count. */

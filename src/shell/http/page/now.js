@@ -1,19 +1,21 @@
 // The first screen: whether anything needs you, what to do then, and what is measured.
 
 import { ringingIn } from './alarms.js';
+import { fromEvents, isAboutRoom } from './annotations.js';
+import { boundsOf, chart, sketch } from './chart.js';
 import { make } from './dom.js';
 import { dots, offline, rejected, verdict } from './dots.js';
 import { happened } from './events.js';
 import { mark } from './marks.js';
 import { isAutomatic, nameOf } from './names.js';
-import { SPANS, link, roomLink } from './place.js';
+import { SPANS, link, roomLink, roomOf } from './place.js';
 import { spark } from './spark.js';
 import { Count, clock, count, number, quantity, sure, unit } from './words.js';
 
 export function now({ overview, alarms, wanted, place }) {
   return [
     make('h1', {}, place.at && make('span', { class: 'then' }, `${clock(overview.time)} `), headline(wanted.length, overview, alarms, place.at)),
-    make('p', { class: 'sum' }, summary(overview, place.at), !alarms.rules && !place.at && ' No alarm is set up.'),
+    make('p', { class: 'sum' }, summary(overview, place.at), !alarms.rules && !alarms.unavailable && !place.at && ' No alarm is set up.'),
     make('div', { class: 'columns' },
       make('div', {},
         wanted.length > 0 && make('ul', { class: 'needs' }, wanted.map(need)),
@@ -24,8 +26,9 @@ export function now({ overview, alarms, wanted, place }) {
       make('aside', {},
         make('h2', {}, 'What happened'), happened(overview.events ?? [], 9),
         make('p', {}, make('a', { class: 'plain', href: link({ screen: 'events' }) }, 'All events →')),
-        overview.rooms.length > 0 && make('p', { class: 'key' }, `Lines show ${SPANS[place.span]}, with the highest and lowest value. `
-          + 'Shaded: where the truth is, 19 times in 20. Each dot is one sensor; a red mark is one that is rejected.'))),
+        overview.rooms.length > 0 && make('p', { class: 'key' }, `Lines show ${SPANS[place.span]}. `
+          + 'Shaded: where the truth is, 19 times in 20. '
+          + (overview.rooms.length > CARDS_MAX ? 'Each dot is one sensor; a red mark is one that is rejected.' : 'The latest alarms are red, and rejections yellow. Drag to zoom.')))),
   ];
 }
 
@@ -66,16 +69,26 @@ const nothing = overview => make('p', {}, overview.gateways.some(gateway => gate
 
 /* Rooms by region. */
 
-function rooms({ rooms, regions, gateways }, alarms) {
-  const places = [...regions.map(region => region.id), null];
-  return places.map(id => {
-    const rows = rooms.filter(row => (regions.some(region => region.id === row.region) ? row.region : null) === id).sort(byName);
-    if (!rows.length) return null;
-    const region = regions.find(region => region.id === id);
-    const title = region ? region.label ?? (regions.length > 1 ? id : 'Measured') : 'Everywhere';
-    return make('section', { class: 'rooms', 'data-key': `region ${id}` },
+/** Up to this many rooms have a chart each. */
+const CARDS_MAX = 6;
+/** A region with more rooms folds away those that are fine. */
+const ROWS_MAX = 14;
+
+function rooms({ rooms, regions, gateways, events }, alarms) {
+  const urgency = row => (ringingIn(row, alarms).length ? 3 : { bad: 2, warn: 1 }[verdict(row, gateways)[1]] ?? 0);
+  const sorted = rooms.toSorted((a, b) => urgency(b) - urgency(a) || byName(a, b));
+  const sections = [...regions, null].map(region => ({ region, rows: sorted.filter(row => (regions.find(({ id }) => id === row.region) ?? null) === region) }));
+  return sections.filter(({ rows }) => rows.length).sort((a, b) => urgency(b.rows[0]) - urgency(a.rows[0])).map(({ region, rows }) => {
+    const title = region ? region.label ?? (regions.length > 1 ? region.id : 'Measured') : 'Everywhere';
+    const line = (row, before) => room(row, before, region?.state === 'unreachable', gateways, alarms);
+    const lines = some => some.map((row, index) => line(row, some[index - 1]));
+    const card = row => make('div', { class: 'card', 'data-key': roomLink(row) }, line(row), row.past && chart(sketch(row), { unit: row.unit, sigma: row.sigma,
+      bounds: boundsOf(row), annotations: fromEvents(events.filter(event => isAboutRoom(event, row))), isSmall: true, zoomTo: { screen: 'room', of: roomOf(row) } }));
+    const shown = Math.max(ROWS_MAX, rows.filter(urgency).length);
+    return make('section', { class: 'rooms', 'data-key': `region ${region?.id}` },
       make('div', { class: 'head' }, make('h2', {}, title), region && state(region, gateways)),
-      rows.map((row, place) => room(row, rows[place - 1], region?.state === 'unreachable', gateways, alarms)));
+      rooms.length <= CARDS_MAX ? make('div', { class: 'cards' }, rows.map(card)) : lines(rows.slice(0, shown)),
+      rows.length > shown && make('details', {}, make('summary', {}, count(rows.length - shown, 'more room')), lines(rows.slice(shown))));
   });
 }
 

@@ -1,19 +1,26 @@
 // Asks the gateway again and again, and shows what it says.
 
-import { askAlarms, see } from './alarms.js';
-import { Refused, askOverview } from './ask.js';
+import { listenToActions } from './actions.js';
+import { alarmForm, askAlarmForm } from './alarm_form.js';
+import { alarmList } from './alarm_list.js';
+import { askAlarms } from './alarms.js';
+import { Refused, askOverview, hasOlderReadings } from './ask.js';
 import { closed, unknown, unopened } from './closed.js';
 import { make, show } from './dom.js';
 import { askEvents, events } from './events.js';
+import { listenToForms } from './form.js';
+import { askGateway, gateway } from './gateway.js';
 import { gateways } from './gateways.js';
 import { login } from './login.js';
 import { icon } from './marks.js';
 import { needs } from './needs.js';
 import { now } from './now.js';
 import { listenToPeriod } from './period.js';
-import { read } from './place.js';
+import { hasPast, read, setDefaultSpan } from './place.js';
 import { askPast, find, room } from './room.js';
-import { save } from './rules.js';
+import { roomForm } from './room_form.js';
+import { askRooms, roomList } from './room_list.js';
+import { askRules } from './rules.js';
 import { askSensor, sensor } from './sensor.js';
 import { askSensors, sensors } from './sensors.js';
 import { timeBar } from './time.js';
@@ -33,10 +40,16 @@ const SENSORS_MS = 5000;
 /** What a screen shows, and what it asks for besides the overview. An early one is drawn before that has come. */
 const SCREENS = {
   now: { draw: now },
-  room: { draw: room, ask: (place, overview) => find(overview, place.of) && askPast(find(overview, place.of), place), every: PAST_MS, isEarly: true },
+  room: { draw: room, ask: (place, overview) => find(overview, place.of) && askPast(find(overview, place.of), place, overview), every: PAST_MS, isEarly: true },
   sensor: { draw: sensor, ask: askSensor, every: SENSORS_MS, isEarly: true },
   sensors: { draw: sensors, ask: askSensors, every: SENSORS_MS },
   gateways: { draw: gateways },
+  gateway: { draw: gateway, ask: askGateway, every: SENSORS_MS, isEarly: true },
+  alarms: { draw: alarmList, ask: askRules },
+  'new-alarm': { draw: alarmForm, ask: askAlarmForm, every: PAST_MS },
+  'edit-alarm': { draw: alarmForm, ask: askAlarmForm, every: PAST_MS },
+  rooms: { draw: roomList, ask: askRooms, every: SENSORS_MS },
+  'edit-room': { draw: roomForm, ask: askRules, every: PAST_MS },
   events: { draw: events, ask: askEvents },
 };
 
@@ -44,6 +57,9 @@ const at = id => document.getElementById(id);
 
 /** The newest answers, what was asked for them, and when they came; the reasons in the overview before; why there is no answer. */
 const held = { overview: null, alarms: { rules: 1, alarms: [] }, of: null, came: 0, before: null, answer: null, answerOf: null, answered: 0, trouble: null };
+
+/** The page opens on a day, or on an hour if the cluster has no older readings. */
+let isSpanChosen = location.hash.includes('span=');
 
 async function look() {
   const place = read();
@@ -54,6 +70,13 @@ async function look() {
       const alarms = place.at == null ? askAlarms(held.overview ? 0 : ALARMS_MS) : { rules: 1, alarms: [] };
       const overview = await askOverview(place);
       held.alarms = await alarms;
+      if (!isSpanChosen) {
+        isSpanChosen = true;
+        if (!(await hasOlderReadings(overview))) {
+          setDefaultSpan('1h');
+          return await look();
+        }
+      }
       held.before = place.at == null && held.of === of ? held.overview?.reasons : null;
       Object.assign(held, { overview, of, came: Date.now() });
     }
@@ -95,10 +118,11 @@ function draw() {
   top(at('top'), { cluster: name, place }, go);
   show(at('lost'));
   const isEmpty = trouble && !answer && !screen.isEarly;
-  show(at('main'), isEmpty ? unknown(trouble) : screen.draw({ overview, alarms: held.alarms, answer, trouble, place, wanted, width: at('main').clientWidth }));
+  show(at('main'), isEmpty ? unknown(trouble) : screen.draw({ overview, alarms: held.alarms, answer, trouble, place, wanted, redraw: draw, width: at('main').clientWidth }));
   show(at('foot'), make('span', {}, `${overview.answered_by} answered at ${new Date(overview.time).toLocaleTimeString([], { hour12: false })}`),
     make('span', {}, 'Keys: / find, j k move, Enter open, Esc back'),
     make('span', {}, '± is the standard uncertainty: two of three times the truth is this close'));
+  at('time').hidden = !hasPast(place.screen);
   timeBar(at('time'), { overview, events: overview.events ?? [], place, now: place.at == null ? Date.parse(overview.time) : Date.now() }, go);
   document.title = (wanted.length ? `(${wanted.length}) ` : '') + name;
   at('icon').href = icon(wanted.length ? 'bad' : 'good');
@@ -153,21 +177,19 @@ if (location.pathname.endsWith('/login')) {
   login().catch(error => show(at('main'), unopened(error)));
 } else {
   document.addEventListener('visibilitychange', () => document.hidden || look());
-  addEventListener('hashchange', () => {
-    scrollTo(0, 0);
+  listenToForms(draw);
+  addEventListener('hashchange', ({ oldURL, newURL }) => {
+    if (oldURL.split('?')[0] !== newURL.split('?')[0]) scrollTo(0, 0);
     if (document.activeElement?.id !== 'find') at('main').focus({ preventScroll: true });
     draw();
     look();
   });
   addEventListener('resize', draw);
   document.addEventListener('input', event => event.target.closest('.try') && draw());
-  document.addEventListener('click', async event => {
-    const { seen: id, save: change } = event.target.dataset ?? {};
-    if (change) save(change).then(draw).then(look);
-    if (!id) return;
-    const why = await see(id);
-    if (why) event.target.replaceWith(make('small', { class: 'bad' }, why));
-    else look();
+  listenToActions(async () => {
+    held.answered = 0;
+    await askAlarms(ALARMS_MS);
+    look();
   });
   document.addEventListener('submit', event => event.preventDefault());
   document.querySelector('.skip').addEventListener('click', event => {

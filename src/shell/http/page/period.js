@@ -1,5 +1,6 @@
 // The period of a chart: one of the usual lengths, or any two dates. Its readings can be downloaded.
 
+import { notify } from './actions.js';
 import { make } from './dom.js';
 import { download } from './history.js';
 import { SPANS, link, read, spanMs } from './place.js';
@@ -30,8 +31,9 @@ export function periodBar(place, sensors) {
     make('input', { type: 'datetime-local', name, value: local(place[name]), 'data-key': `${name} ${isUsual}` }));
   return make('div', { class: 'spans', role: 'group', 'aria-label': 'Period' },
     Object.entries(SPANS).map(([span, name]) => make('a', { href: link({ span, from: null, to: null }), 'aria-current': isUsual && span === place.span && 'true' }, name)),
-    date('from', 'From'), date('to', 'to'),
-    make('button', { 'data-download': JSON.stringify(sensors) }, 'Download CSV'),
+    make('details', { class: 'dates' }, make('summary', {}, 'Dates and download'), date('from', 'From'), date('to', 'to'),
+      make('button', { 'data-download': JSON.stringify(sensors) }, 'Download CSV')),
+    !isUsual && make('a', { class: 'button', href: link({ from: null, to: null }) }, 'Reset zoom'),
     make('span', { class: 'soft', role: 'status' }, status.hash === location.hash && status.text));
 }
 
@@ -57,6 +59,7 @@ export function listenToPeriod(go, draw) {
       draw();
     };
     report('Downloading…');
-    await download(JSON.parse(sensors), periodOf(read())).then(() => report(''), error => report(`No download. ${error.message}`));
+    await download(JSON.parse(sensors), periodOf(read())).catch(error => notify('download', 'bad', `No download. ${error.message}`));
+    report('');
   });
 }

@@ -1,16 +1,16 @@
 // One room: its value, what that proves, its past, and who says what.
 
 import { ring, ringingIn } from './alarms.js';
+import { askEventsOf, fromEstimates, fromEvents, isAboutRoom } from './annotations.js';
 import { ask } from './ask.js';
-import { chart } from './chart.js';
-import { make } from './dom.js';
+import { boundsOf, chart, sketch } from './chart.js';
+import { breakable, make } from './dom.js';
 import { askHistory, onGrid } from './history.js';
 import { rings, trial, typed } from './limit.js';
-import { nameOf, regionName, spotOf } from './names.js';
+import { isAutomatic, nameOf, regionName, rejection, spotOf } from './names.js';
 import { need, value } from './now.js';
 import { periodBar, periodOf } from './period.js';
-import { link, roomOf } from './place.js';
-import { keyOf, sensorLink } from './sensor.js';
+import { keyOf, link, roomOf, sensorLink } from './place.js';
 import { cell, head } from './table.js';
 import { count, number, quantity, unit, zone } from './words.js';
 
@@ -20,12 +20,12 @@ const DRAWN = 8;
 export const find = (overview, of) => overview.rooms.find(row => roomOf(row).every((part, place) => part === of[place]));
 
 /** The past of a room as the chart wants it. */
-export async function askPast(row, place) {
+export async function askPast(row, place, overview) {
   const { from, to } = periodOf(place);
   if (from >= to) throw new Error('the period ends before it begins');
   const times = { since: new Date(from).toISOString(), until: new Date(to).toISOString() };
   const of = { quantity: row.quantity, group: row.group, ...(row.region && { region: row.region }) };
-  const fused = await ask(`v1/fuse/history?${new URLSearchParams({ ...of, ...times })}`);
+  const [fused, events] = await Promise.all([ask(`v1/fuse/history?${new URLSearchParams({ ...of, ...times })}`), askEventsOf({ room: row.group }, row.region, overview)]);
   const step = fused.every_ms;
   const grid = { from: Math.floor(Date.parse(fused.since) / step) * step, to: Date.parse(fused.until), step };
   const isOwn = one => (one.unit ?? '') === (row.unit ?? '');
@@ -37,14 +37,8 @@ export async function askPast(row, place) {
     return { name: spotOf(row)(sensor), isPartial, isWrong: sensor.isWrong, values: onGrid(grid, rows.filter(isOwn), one => one.value) };
   }));
   const isPartial = fused.silent?.length > 0 || drawn.some(sensor => sensor.isPartial);
-  return { ...grid, isPartial, values: edge(0), low: edge(-1), high: edge(1), sensors: drawn };
-}
-
-/** The coarse line that came with the overview. It is shown until the exact one is there. */
-function sketch({ past }, place) {
-  if (!past || place.from != null || place.to != null) return null;
-  const from = Date.parse(past.from);
-  return { ...past, from, to: from + past.step_ms * past.values.length, step: past.step_ms, sensors: [] };
+  const annotations = [...fromEvents(events?.filter(event => isAboutRoom(event, row)) ?? []), ...fromEstimates(own, step)];
+  return { ...grid, isPartial, annotations, lacksEvents: !events, values: edge(0), low: edge(-1), high: edge(1), sensors: drawn };
 }
 
 function limitText({ name, above, below }, row) {
@@ -52,25 +46,29 @@ function limitText({ name, above, below }, row) {
   return `The alarm “${name}” rings ${sides.filter(Boolean).join(' or ')}. `;
 }
 
-export function room({ overview, alarms, answer, trouble, place, width }) {
+export function room({ overview, alarms, answer, trouble, place }) {
   const row = find(overview, place.of);
   const back = make('p', {}, make('a', { class: 'plain back', href: link({ screen: 'now' }) }, '← Now'));
   if (!row) return [back, make('h1', {}, 'There is no such room.'), make('p', { class: 'sum' }, 'It may have had another name, or be grouped in another way.')];
-  const [wish, past, limits] = [typed(), answer ?? sketch(row, place), row.limits ?? []];
+  const [wish, past, limits] = [typed(), answer ?? (row.past && place.from == null && place.to == null ? sketch(row) : null), row.limits ?? []];
   const [listed, all] = [[...row.rejected, ...row.sensors], row.n + row.stale];
   const ringing = ringingIn(row, alarms).map(alarm => ring(alarm, overview));
-  const bounds = [wish?.above, ...limits.flatMap(({ above, below }) => [above, below])].filter(limit => limit != null);
+  const bounds = [...(wish ? [wish.above] : []), ...boundsOf(row)];
+  const tried = wish && past ? rings(past, wish).map(([from, to]) => ({ kind: 'alarm', label: 'would have rung', from, to })) : [];
   const region = overview.regions.length > 1 && row.region && row.region !== row.group ? `, ${regionName(overview, row.region)}` : '';
   const kind = nameOf(row) === quantity(row.quantity) ? '' : `, ${quantity(row.quantity)}`;
   return [
     back,
-    make('h1', {}, `${nameOf(row)}${kind}${region}`),
+    make('div', { class: 'title' }, make('h1', {}, `${nameOf(row)}${kind}${region}`), make('div', { class: 'buttons' },
+      make('a', { class: 'button', href: link({ screen: 'new-alarm', of: ['group', row.group, row.quantity] }) }, 'Add an alarm'),
+      !isAutomatic(row) && make('a', { class: 'button', href: link({ screen: 'edit-room', of: [row.group] }) }, 'Edit the room'))),
     make('div', { class: 'big' }, value(row), make('p', {}, proof(row))),
     make('div', {}, ringing.length > 0 && make('ul', { class: 'needs' }, ringing.map(need))),
     periodBar(place, listed.map(keyOf)),
     make('p', { class: 'warn' }, answer?.isPartial && 'Readings may be missing: a gateway that keeps them is offline. ',
+      answer?.lacksEvents && 'Marks of alarms may be missing. ',
       listed.length < all && `The download has only the sensors that are listed below: ${listed.length} of ${all}.`),
-    past ? chart(past, { width, sigma: row.sigma, bounds, rings: wish ? rings(past, wish) : [] }) : make('p', { class: 'chart soft' }, !trouble && 'Loading the history…'),
+    past ? chart(past, { unit: row.unit, sigma: row.sigma, bounds, annotations: [...(past.annotations ?? []), ...tried] }) : make('p', { class: 'chart soft' }, !trouble && 'Loading the history…'),
     make('p', { class: 'key' }, trouble && `The full history is not available: ${trouble.message}. `, limits.map(limit => limitText(limit, row)),
       row.unit && `Values in ${row.unit}, `, zone()),
     answer && row.kind === 'amount' && trial(row, answer, wish),
@@ -99,14 +97,11 @@ const PARTS = 10;
 /** For each sensor that may be wrong there must be more than so many in all. */
 const LEAST_FOR_ONE = 3;
 
-/** Words for what gateways say in one. */
-const REASONS = { outlier: 'too far from the others', range: 'more or less than it can measure', failed: 'gives no value' };
-
 function table(row) {
   const signed = off => `${off > 0 ? '+' : ''}${number(off, row.sigma)}`;
-  const [spot, verdict] = [spotOf(row), reason => (reason ? `rejected: ${REASONS[reason] ?? reason}` : 'used')];
+  const [spot, verdict] = [spotOf(row), reason => (reason ? `rejected: ${rejection(reason)}` : 'used')];
   const line = ({ node, channel, value: says, weight, off, reason }) => make('tr', { 'data-key': `${node}:${channel}`, title: channel },
-    cell([make('a', { href: sensorLink({ node, channel }) }, spot({ node, channel })), make('small', {}, node), reason && make('small', { class: 'warn' }, verdict(reason))], 'name'), cell(node, 'wide soft'), cell(says == null ? '–' : number(says, row.sigma) + unit(row), 'right'),
+    cell([make('a', { href: sensorLink({ node, channel }) }, breakable(spot({ node, channel }))), make('small', {}, node), reason && make('small', { class: 'warn' }, verdict(reason))], 'name'), cell(node, 'wide soft'), cell(says == null ? '–' : number(says, row.sigma) + unit(row), 'right'),
     cell(off == null && (says == null || row.value == null) ? '–' : signed(off ?? says - row.value), 'right'),
     cell(reason ? '–' : `${Math.round(weight * 100)} %`, 'right'), cell(verdict(reason), `wide ${reason ? 'warn' : 'soft'}`));
   const rows = [...row.rejected, ...row.sensors];

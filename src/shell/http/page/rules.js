@@ -1,52 +1,24 @@
-// Saves a room or an alarm among the rules that the cluster agrees on.
+// Reads the rules in effect, and makes the buttons that save and delete one.
 
-import { refusal } from './ask.js';
+/** @import { Rule, RuleKeys, Rules } from './types.js' */
+import { button } from './actions.js';
+import { ask } from './ask.js';
 import { make } from './dom.js';
 
-/**
- * What has come of the last change, and at which address of the page it was made.
- * @type {{ hash: string, text: string, isRefused: boolean } | null}
- */
-let last = null;
-/** Whether the gateway has refused a change for lack of the role `admin`. The session of a browser may only read. */
-let needsToken = false;
+/** @type {() => Promise<Rules>} */
+export const askRules = () => ask('v1/rules/effective');
 
-/** @param {string} id */
-const typed = id => /** @type {HTMLInputElement | null} */ (document.getElementById(id))?.value.trim() ?? '';
+/** @type {(label: string, body: { table: string, keys: RuleKeys, create?: boolean }, next?: string) => Element} */
+export const saveButton = (label, body, next) =>
+  button(label, { method: 'PATCH', path: 'v1/rules', body, next, done: `Saved “${body.keys.name}”.`, failed: 'Not saved' }, { type: 'submit', class: 'primary' });
 
-/**
- * A button that sends a change to `PATCH /v1/rules`, and what has come of it.
- * @param {string} label
- * @param {{ table: string, keys: object, create?: boolean } | null} change Null until enough is typed.
- */
-export function saveButton(label, change) {
-  const outcome = last?.hash === location.hash ? last : null;
-  return make('p', {}, make('button', { type: 'button', 'data-save': change && JSON.stringify(change), disabled: !change }, label), ' ',
-    make('span', { 'aria-live': 'polite', class: outcome?.isRefused ? 'bad' : 'soft' }, outcome?.text), ' ',
-    needsToken && isSecureContext && make('label', {}, 'Admin token ', make('input', { id: 'admin-token', type: 'password', autocomplete: 'off' })));
+/** @type {(table: string, rule: Rule<RuleKeys>, consequence?: string) => Element | null} */
+export function deleteButton(table, { keys: { name, regions }, agreed, in_file: isInFile }, consequence = '') {
+  if (!agreed) return null;
+  const request = { method: 'PATCH', path: 'v1/rules', body: { table, keys: { name, regions }, remove: true } };
+  if (isInFile) return button('Revert', { ...request, question: `Go back to “${name}” as the gateways' files have it?`, done: `Reverted “${name}”.`, failed: 'Not reverted' });
+  return button('Delete', { ...request, question: `Delete “${name}”? ${consequence}`, done: `Deleted “${name}”.`, failed: 'Not deleted' });
 }
 
-/** @param {string} body The change of a button. */
-export async function save(body) {
-  const { hash } = location;
-  try {
-    const token = typed('admin-token');
-    const headers = { 'content-type': 'application/json', ...(token && { authorization: `Bearer ${encodeURI(token)}` }) };
-    const answer = await fetch('v1/rules', { method: 'PATCH', headers, body });
-    const [isRefused, isDenied] = [!answer.ok, [401, 403].includes(answer.status)];
-    needsToken ||= isDenied;
-    const why = async () => (isDenied && !token ? `it needs a token of “sensorctl token admin”${isSecureContext ? '' : ', and https'}.` : (await refusal(answer)).message);
-    last = { hash, isRefused, text: isRefused ? `Not saved: ${await why()}` : `Saved as rules ${(await answer.json()).number}.` };
-  } catch {
-    last = { hash, isRefused: true, text: 'The gateway does not answer. It may have saved the change.' };
-  }
-}
-
-/** A form that makes a room of some channels. */
-export function newRoom() {
-  const [name, channels] = [typed('room-name'), typed('room-channels').split(',').map(text => text.trim()).filter(Boolean)];
-  return make('details', {}, make('summary', {}, 'Make a room'), make('form', { class: 'try' },
-    make('p', { class: 'fields' }, make('label', {}, 'Name ', make('input', { id: 'room-name', placeholder: 'cold-store' })), ' ',
-      make('label', {}, 'Sensors ', make('input', { id: 'room-channels', placeholder: 'cold/*/temp, probe/temp' }))),
-    saveButton('Save the room', name && channels.length > 0 ? { table: 'fusion.group', keys: { name, channels }, create: true } : null)));
-}
+/** @param {Rule<RuleKeys>} rule */
+export const origin = rule => rule.in_file && make('small', {}, "From the gateways' configuration files. To delete it, remove it there.");

@@ -4,10 +4,11 @@ import { ask } from './ask.js';
 import { askBaselines, baselines } from './baselines.js';
 import { askCalibrations, calibrations } from './calibrations.js';
 import { chart } from './chart.js';
-import { make } from './dom.js';
+import { breakable, make } from './dom.js';
 import { askHistory, onGrid } from './history.js';
 import { periodBar, periodOf } from './period.js';
-import { link } from './place.js';
+import { keyOf, link } from './place.js';
+import { askSensorRooms, sensorRooms } from './sensor_rooms.js';
 import { cell, head } from './table.js';
 import { number, span, sure, unit, zone } from './words.js';
 
@@ -23,33 +24,34 @@ const STEPS = [1, 5, 10, 30, 60, 300, 900, 1800, 3600, 3 * 3600, 6 * 3600, 86400
 /** Sensors that are offered for comparison. */
 const OFFERED_MAX = 500;
 
-/** @param {{ node: string, channel: string }} row */
-export const keyOf = row => `${row.node}:${row.channel}`;
-/** @param {{ node: string, channel: string }} row */
-export const sensorLink = row => link({ screen: 'sensor', of: [keyOf(row)] });
-
-/** @param {Place} place */
-export async function askSensor(place) {
+/**
+ * @param {Place} place
+ * @param {import('./types.js').Overview} overview
+ */
+export async function askSensor(place, overview) {
   const { from, to } = periodOf(place);
   const step = 1000 * (STEPS.find(seconds => seconds * 1000 * POINTS >= to - from) ?? 7 * 86400);
   const grid = { from: Math.floor(from / step) * step, to, step };
   const histories = from < to ? place.of.slice(0, COMPARED_MAX).map(key => askHistory(key, grid, step)) : [];
   const keys = place.of.slice(0, COMPARED_MAX);
+  const rooms = Promise.all(keys.map(key => askSensorRooms(key, grid, overview).catch(() => null)));
   const [{ readings }, records, diagnoses, ...past] = await Promise.all([ask('v1/readings'), askCalibrations(keys), askBaselines(keys), ...histories]);
   /** @type {(Row & { age_ms: number, liveness?: string })[]} */
   const latest = readings;
-  return { grid, latest, records, diagnoses, past };
+  return { grid, latest, records, diagnoses, past, rooms: await rooms };
 }
 
-/** @param {{ answer?: Answer, trouble?: Error, place: Place, width: number }} view */
-export function sensor({ answer, trouble, place, width }) {
+/** @param {{ answer?: Answer, trouble?: Error, place: Place }} view */
+export function sensor({ answer, trouble, place }) {
   const keys = place.of.slice(0, COMPARED_MAX);
   const waiting = trouble ? `The history is not available: ${trouble.message}` : 'Loading the history…';
   return [
     make('p', {}, make('a', { class: 'plain back', href: link({ screen: 'sensors' }) }, '← Sensors')),
-    make('h1', {}, keys.length === 1 ? keys[0] : `${keys.length} sensors compared`),
+    make('div', { class: 'title' }, make('h1', {}, keys.length === 1 ? breakable(keys[0]) : `${keys.length} sensors compared`),
+      keys.length === 1 && make('a', { class: 'button', href: link({ screen: 'new-alarm', of: ['sensor', keys[0]] }) }, 'Add an alarm')),
+    make('div', {}, answer?.rooms.map((rooms, index) => make('p', {}, keys.length > 1 && `${keys[index]}: `, place.at != null && 'Now: ', sensorRooms(rooms)))),
     periodBar(place, keys),
-    make('div', {}, answer ? charts(answer, width) : make('p', { class: 'chart soft' }, waiting)),
+    make('div', {}, answer ? charts(answer, keys) : make('p', { class: 'chart soft' }, waiting)),
     answer && table(keys, answer),
     answer && baselines(answer.diagnoses),
     answer && calibrations(answer.records),
@@ -57,33 +59,38 @@ export function sensor({ answer, trouble, place, width }) {
   ];
 }
 
-/** @type {(answer: Answer, width: number) => unknown} */
-function charts({ grid, past }, width) {
+/** @type {(answer: Answer, keys: string[]) => unknown} */
+function charts({ grid, past, rooms }, keys) {
   if (grid.from >= grid.to) return make('p', { class: 'chart warn' }, 'The period ends before it begins.');
   const units = [...new Set(past.flatMap(({ rows }) => rows.filter(row => row.value != null).map(row => row.unit ?? '')))];
   /** @param {string} name */
   const lines = name => past.map(({ rows }, index) => ({
-    kind: `series series-${index}`,
+    name: keys[index],
+    colour: index ? `s${index}` : 'link',
+    sigma: rows.at(-1)?.sigma,
     values: onGrid(grid, rows.filter(row => (row.unit ?? '') === name), row => row.value),
-  }));
+    annotations: rooms[index]?.annotations ?? [],
+  })).filter(line => line.values.some(value => value != null));
   return [
     past.some(({ isPartial }) => isPartial) && make('p', { class: 'warn' }, 'Readings may be missing: a gateway that keeps them is offline.'),
+    rooms.some(found => !found || found.isPartial) && make('p', { class: 'warn' }, 'Marks of alarms and rejections may be missing.'),
     units.length === 0 && make('p', { class: 'chart soft' }, 'There are no readings in this period.'),
     units.map(name => [make('p', { class: 'key' }, name && `${name}, `, zone()),
-      chart({ ...grid, values: [], low: [], high: [], sensors: lines(name) }, { width, sigma: 0, isNamed: false })]),
+      chart({ ...grid, values: [], low: [], high: [], sensors: lines(name) }, { unit: name, annotations: lines(name).flatMap(line => line.annotations) })]),
   ];
 }
 
 /** @type {(keys: string[], answer: Answer) => Element} */
-function table(keys, { latest }) {
+function table(keys, { latest, rooms }) {
   const rows = keys.map((key, index) => {
     const row = latest.find(row => keyOf(row) === key);
-    const state = !row ? 'no latest reading' : row.liveness === 'dead' ? 'gateway offline' : row.note ?? row.quality;
+    const isRejected = rooms[index]?.rooms.some(({ part }) => part.reason);
+    const state = !row ? 'no latest reading' : row.liveness === 'dead' ? 'gateway offline' : row.note ?? (isRejected ? 'rejected' : row.quality);
     const remove = keys.length > 1 && make('a', { href: link({ of: keys.filter(other => other !== key) }), 'aria-label': `Remove ${key}` }, 'remove');
-    return make('tr', { 'data-key': key }, cell([make('span', { class: `swatch series-${index}` }), key, ' ', remove], 'name'),
+    return make('tr', { 'data-key': key }, cell([make('span', { class: `swatch series-${index}` }), breakable(key), ' ', remove], 'name'),
       cell(row ? number(row.value, row.sigma) + sure(row) + unit(row) : '–', 'right'), cell(row ? span(row.age_ms) : '–', 'right soft'), cell(state, 'wide soft'));
   });
-  return make('table', {}, head([['Sensor'], ['Latest', 'right'], ['Age', 'right'], ['Quality', 'wide']]), make('tbody', {}, rows));
+  return make('table', {}, head([['Sensor'], ['Latest', 'right'], ['Age', 'right'], ['State', 'wide']]), make('tbody', {}, rows));
 }
 
 /** @type {(keys: string[], answer: Answer) => Element} */

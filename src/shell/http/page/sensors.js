@@ -1,10 +1,8 @@
 // All sensors: those with a fault first.
 
 import { ask } from './ask.js';
-import { make } from './dom.js';
-import { link } from './place.js';
-import { newRoom } from './rules.js';
-import { sensorLink } from './sensor.js';
+import { breakable, make } from './dom.js';
+import { link, sensorLink } from './place.js';
 import { cell, head } from './table.js';
 import { clock, count, number, span, sure, unit } from './words.js';
 
@@ -42,7 +40,7 @@ export function sensors({ answer: readings, overview, place }) {
   const fault = row => (row.liveness === 'dead' ? 'gateway offline' : isFaulty(row) ? row.note ?? (row.quality === 'good' ? 'rejected' : row.quality) : '');
   const isPast = place.at != null;
   const rows = found.slice(0, SENSORS_MAX).map(row => make('tr', { 'data-key': `${row.node}:${row.channel}` },
-    cell([make('a', { href: sensorLink(row) }, row.channel), make('small', {}, row.node), make('small', { class: 'warn' }, fault(row))], 'name'), cell(row.node, 'wide soft'),
+    cell([make('a', { href: sensorLink(row) }, breakable(row.channel)), make('small', {}, row.node), make('small', { class: 'warn' }, fault(row))], 'name'), cell(row.node, 'wide soft'),
     cell(row.value == null ? '–' : [number(row.value, row.sigma), make('span', { class: 'wide soft' }, sure(row)), make('span', { class: 'soft' }, unit(row))], 'right'),
     !isPast && cell(span(row.age_ms), 'right soft'), cell(fault(row), 'wide warn')));
   const more = found.length - rows.length;
@@ -51,7 +49,6 @@ export function sensors({ answer: readings, overview, place }) {
     make('h1', {}, isPast && make('span', { class: 'then' }, `${clock(place.at)} `), count(found.length, 'sensor'), place.find && ` with “${place.find}”`),
     make('p', { class: 'sum' }, isPast && 'The latest readings at that time. ', faults),
     place.find && make('p', {}, make('a', { href: link({ find: '' }) }, 'All sensors')),
-    !isPast && newRoom(),
     rows.length > 0 && make('table', { class: 'sensors' },
       head([['Sensor'], ['Gateway', 'wide'], ['Value', 'right'], !isPast && ['Age', 'right'], ['Fault', 'wide']].filter(Boolean)), make('tbody', {}, rows)),
     more > 0 && make('p', { class: 'soft' }, `and ${more} more: search, or run sensorctl get`),

@@ -3,11 +3,11 @@
 import { make, show } from './dom.js';
 import { link } from './place.js';
 
-const SCREENS = { now: 'Now', sensors: 'Sensors', gateways: 'Gateways', events: 'Events' };
+const SCREENS = { now: 'Now', alarms: 'Alarms', rooms: 'Rooms', sensors: 'Sensors', gateways: 'Gateways', events: 'Events' };
 
 /** `go` is called with the address to go to. */
 export function top(element, { cluster, place }, go) {
-  const isHere = screen => screen === ({ room: 'now', sensor: 'sensors' }[place.screen] ?? place.screen);
+  const isHere = screen => screen === ({ room: 'now', sensor: 'sensors', gateway: 'gateways', 'new-alarm': 'alarms', 'edit-alarm': 'alarms', 'edit-room': 'rooms' }[place.screen] ?? place.screen);
   show(element, make('a', { class: 'cluster', href: link({ screen: 'now', at: null }) }, cluster),
     make('nav', { 'aria-label': 'Screens' }, Object.entries(SCREENS).map(([screen, name]) =>
       make('a', { href: link({ screen }), 'aria-current': isHere(screen) && 'page' }, name))),
@@ -20,6 +20,8 @@ export function listen(go) {
   addEventListener('keydown', event => {
     const isTyping = event.target.matches('input:not([type=range]), select');
     if (event.key === 'Escape') {
+      // In a form it closes a list of suggestions, and must not discard what was typed.
+      if (event.target.closest('form')) return;
       if (isTyping) event.target.blur();
       if (event.target.id === 'find') event.target.value = '';
       return go(link({ screen: 'now' }));
@@ -34,7 +36,7 @@ export function listen(go) {
 }
 
 function step(way) {
-  const lines = [...document.querySelectorAll('main .needs a, main .room, main tbody a')];
+  const lines = [...document.querySelectorAll('main .needs a, main .room, main tbody a')].filter(line => !line.closest('details:not([open])'));
   const here = lines.indexOf(document.activeElement);
   lines[Math.max(0, Math.min(lines.length - 1, here + way))]?.focus();
 }

@@ -34,7 +34,7 @@ export function span(ms) {
   return `${Math.round(ms / 86400e3)} days`;
 }
 
-export const clock = time => new Date(time).toLocaleTimeString([], { hour: '2-digit', minute: '2-digit', hour12: false });
+export const clock = time => new Date(time).toLocaleTimeString([], { hour: '2-digit', minute: '2-digit', hourCycle: 'h23' });
 
 export const day = time => new Date(time).toLocaleDateString([], { weekday: 'long', day: 'numeric', month: 'long' });
 export const date = time => new Date(time).toLocaleDateString([], { day: 'numeric', month: 'short' });

@@ -1,0 +1,75 @@
+// The Alarms screen: active alarms, their rules, silences and receivers.
+
+/** @import { Alarm, AlarmKeys, Alarms, Overview, Receiver, Rule, Rules, Silence } from './types.js' */
+import { button } from './actions.js';
+import { ring } from './alarms.js';
+import { make } from './dom.js';
+import { link } from './place.js';
+import { deleteButton, origin } from './rules.js';
+import { entries, entry } from './table.js';
+import { Count, clock, list, moment, sentence, unit } from './words.js';
+
+const SILENCE_HOURS = { '1 hour': 1, '8 hours': 8, '1 day': 24, '7 days': 168 };
+/** @type {Record<string, string>} */
+const CONDITIONS = { silent: 'offline', lost: 'offline', disagree: 'the sensors disagree', unhealthy: 'reports a problem' };
+
+/** @param {{ answer: Rules, alarms: Alarms, overview: Overview }} view */
+export function alarmList({ answer: rules, alarms, overview }) {
+  const active = alarms.alarms.filter(alarm => ['ringing', 'waiting'].includes(alarm.state));
+  const ringing = active.filter(alarm => alarm.state === 'ringing').length;
+  const missing = alarms.unavailable ?? (alarms.silent?.length ? `No answer from ${list(alarms.silent)}: alarms there are not listed.` : null);
+  const problems = [missing, alarms.omitted && `${alarms.omitted} more alarms are not listed.`, ...rules.problems.map(sentence)].filter(Boolean);
+  const names = [...new Set(rules.receivers.map(receiver => receiver.name))];
+  return [
+    make('div', { class: 'title' }, make('h1', {}, ringing || !missing ? `${Count(ringing, 'alarm is', 'alarms are')} ringing.` : 'Alarms'),
+      make('a', { class: 'button primary', href: link({ screen: 'new-alarm' }) }, 'Add an alarm')),
+    make('div', {}, problems.map(text => make('p', { class: 'warn' }, text))),
+    make('div', {}, active.length > 0 && entries('Active', active.map(alarm => activeAlarm(alarm, overview)), '')),
+    entries('Rules', rules.alarms.map(rule => alarmRule(rule, alarms)), 'No alarm is set up, so nobody is notified when something goes wrong.'),
+    make('div', {}, alarms.silences && entries('Silences', alarms.silences.map(silence), '')),
+    entries('Receivers', names.map(name => receiver(name, rules.receivers.filter(other => other.name === name))),
+      "There are none, so alarms are only shown here. Add a [[send]] to a gateway's file, and run “sensorctl reload”."),
+  ];
+}
+
+/** @type {(alarm: Alarm, overview: Overview) => Element} */
+function activeAlarm(alarm, overview) {
+  const { key, title, more, act, to } = ring(alarm, overview);
+  const state = alarm.seen ? `acknowledged at ${clock(alarm.seen)}` : alarm.silenced ? 'silenced' : alarm.state;
+  const deliveries = alarm.told.map(({ to, at, failed }) => `${to}: ${failed ?? (at ? `sent at ${clock(at)}` : 'not sent yet')}`);
+  return entry(key, to ? make('a', { href: to }, title) : title, [state, state === 'ringing' ? 'bad' : 'warn'], [more, ...deliveries], act);
+}
+
+/** @param {AlarmKeys} keys */
+function describe(keys) {
+  const target = keys.group ? `Room ${keys.group}` : keys.sensor ? `Sensor ${keys.sensor}` : keys.gateway ? `Gateway ${keys.gateway}` : `Region ${keys.region}`;
+  const limits = [keys.above != null && `above ${keys.above}`, keys.below != null && `below ${keys.below}`].filter(Boolean).join(' or ');
+  return [target, keys.quantity && `, ${keys.quantity}`, keys.regions && ` in ${list(keys.regions)}`, ': ', keys.when ? CONDITIONS[keys.when] : limits + unit(keys),
+    keys.for && ` for ${keys.for}`, keys.until != null && `, clears at ${keys.until}`, keys.send && `. Notifies ${list(keys.send)}`, '.'].filter(Boolean).join('');
+}
+
+/** @type {(rule: Rule<AlarmKeys>, alarms: Alarms) => Element} */
+function alarmRule(rule, { alarms }) {
+  const { name, regions = [], severity } = rule.keys;
+  const isRinging = alarms.some(alarm => alarm.name === name && alarm.state === 'ringing' && (!regions.length || regions.includes(alarm.region)));
+  const silences = (regions.length ? regions : [undefined]).flatMap(region => Object.entries(SILENCE_HOURS).map(([length, hours]) =>
+    button(region ? `${length} in ${region}` : length, { method: 'POST', path: 'v1/silences', done: `Silenced “${name}” for ${length}.`, failed: 'Not silenced',
+      body: { alarm: name.replace(/[[*?]/g, '[$&]'), region, for_ms: hours * 3600e3 } })));
+  return entry([name, ...regions].join(), name, isRinging ? ['ringing', 'bad'] : [severity, 'soft'], [describe(rule.keys), origin(rule)],
+    make('details', { class: 'menu' }, make('summary', { class: 'button' }, 'Silence'), make('div', {}, silences)),
+    make('a', { class: 'button', href: link({ screen: 'edit-alarm', of: [name, ...regions] }) }, 'Edit'), deleteButton('alarm', rule));
+}
+
+/** @param {Silence} silence */
+function silence({ id, alarm, about, region, from, until, comment, by }) {
+  return entry(id, [alarm, about, region].filter(Boolean).join(', '), ['', ''], [`From ${moment(from)} until ${moment(until)}, by ${by}.`, comment],
+    button('End', { method: 'DELETE', path: `v1/silences/${id}`, done: 'The silence has ended.', failed: 'Not ended' }));
+}
+
+/** @type {(name: string, senders: Receiver[]) => Element} */
+function receiver(name, senders) {
+  const failures = senders.filter(sender => sender.failed).map(sender => `${sender.gateway}: ${sender.failed}`);
+  const state = !senders.some(sender => sender.online) ? ['offline', 'bad'] : failures.length ? ['failing', 'bad'] : ['no failure', 'good'];
+  return entry(name, name, [state[0], state[1]], [`Sent by ${list(senders.map(sender => sender.gateway + (sender.online ? '' : ' (offline)')))}.`, ...failures],
+    button('Send a test', { method: 'POST', path: `v1/receivers/${encodeURIComponent(name)}/test`, done: `Sent a test to “${name}”.`, failed: 'The test failed' }));
+}

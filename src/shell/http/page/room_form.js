@@ -1,0 +1,57 @@
+// Adds or edits a room, and lists the sensors that match while its patterns are typed.
+
+/** @import { Member, Place, Rules } from './types.js' */
+import { ask } from './ask.js';
+import { make } from './dom.js';
+import { draft, field } from './form.js';
+import { link } from './place.js';
+import { saveButton } from './rules.js';
+import { Count, list } from './words.js';
+
+const TYPING_PAUSE_MS = 200;
+const LISTED_MAX = 40;
+
+/** @type {{ query?: string, members?: Member[], silent?: string[], error?: string }} */
+let preview = {};
+addEventListener('hashchange', () => (preview = {}));
+
+/** @type {(query: string, redraw: () => void) => unknown} */
+function matches(query, redraw) {
+  if (preview.query !== query) {
+    const current = (preview = { query });
+    setTimeout(async () => {
+      if (preview !== current) return;
+      Object.assign(current, await ask(`v1/rules/members?${query}`).catch(error => ({ error: error.message })));
+      redraw();
+    }, TYPING_PAUSE_MS);
+  }
+  const { members, silent = [], error } = preview;
+  if (!members) return make('p', { class: error ? 'bad' : 'soft' }, error ?? 'Searching…');
+  return [
+    make('p', { class: members.length ? 'good' : 'warn' }, `${Count(members.length, 'sensor matches', 'sensors match')}.`, silent.length > 0 && ` No answer from ${list(silent)}.`),
+    make('ul', {}, members.slice(0, LISTED_MAX).map(({ node, channel }) => make('li', {}, channel, make('span', { class: 'soft' }, ` on ${node}`))),
+      members.length > LISTED_MAX && make('li', {}, `and ${members.length - LISTED_MAX} more`)),
+  ];
+}
+
+/** @param {{ answer: Rules, place: Place, redraw: () => void }} view */
+export function roomForm({ answer: rules, place, redraw }) {
+  const saved = rules.groups.find(({ keys }) => keys.name === place.of[0])?.keys;
+  const back = link({ screen: 'rooms' });
+  if (place.of.length && !saved) return [make('h1', {}, 'This room has no rule of its own.'), make('p', {}, make('a', { href: back }, 'See the rules of all rooms'))];
+  const values = draft({ name: saved?.name, label: saved?.label, channels: saved?.channels.join(', '), nodes: saved?.nodes?.join(', ') });
+  const [channels, nodes] = [values.channels, values.nodes].map(text => text.split(',').map(part => part.trim()).filter(Boolean));
+  const keys = { name: saved?.name ?? values.name.trim(), regions: saved?.regions, label: values.label.trim() || null, channels, nodes };
+  const query = new URLSearchParams({ channels: channels.join(), nodes: nodes.join() });
+  return [
+    make('h1', {}, saved ? `Edit “${saved.name}”` : 'Add a room'),
+    make('form', { class: 'editor', 'data-key': place.hash },
+      make('div', { class: 'row' }, !saved && field('Name', 'name', values, { required: true }), field('Label (optional)', 'label', values)),
+      field('Sensors', 'channels', values, { required: true, placeholder: 'cold/*/temp, probe/temp' }),
+      make('p', { class: 'soft' }, 'Channels, separated by commas. * is any text between two slashes, and ** is any number of such parts.',
+        saved?.regions && ` Only sensors in ${list(saved.regions)} count.`),
+      make('div', { class: 'matches', role: 'status', tabindex: 0 }, channels.length > 0 && matches(String(query), redraw)),
+      field('Only on these gateways (optional)', 'nodes', values),
+      make('div', { class: 'buttons' }, saveButton('Save', { table: 'fusion.group', keys, create: !saved }, back), make('a', { class: 'button', href: back }, 'Cancel'))),
+  ];
+}

@@ -1,0 +1,30 @@
+// The parts of the API's answers that the page's typed modules use.
+
+export type Place = { hash: string; screen: string; of: string[] };
+export type Sensor = { node: string; channel: string };
+export type Reading = Sensor & { region: string; value: number | null; sigma: number | null; unit: string | null };
+export type Member = Sensor & { rule: string; group: string; region: string };
+export type Room = { region: string | null; group: string; label?: string; quantity: string; value: number | null; sigma: number | null; unit: string | null };
+export type Estimate = Room & { status: string; contributions?: (Sensor & { value: number | null; weight: number; reason?: string })[] };
+export type PastEstimate = Room & { time: string; rejected: Sensor[] };
+export type Gateway = { id: string; region: string; liveness: string; version: string; sensors: number };
+export type Overview = { answered_by: string; reasons: string[]; rooms: Room[]; gateways: Gateway[]; regions: { id: string; leader: string | null }[] };
+export type LogEvent = { time: string; kind: string; text: string; region?: string; room?: string; quantity?: string; gateway?: string; channel?: string; alarm?: string };
+
+export type Alarm = { id: string | null; name: string; state: string; region: string; seen: string | null; silenced: boolean; told: { to: string; at: string | null; failed: string | null }[] };
+export type Silence = { id: number; alarm: string; about: string | null; region: string | null; from: string; until: string; comment: string; by: string };
+export type Alarms = { alarms: Alarm[]; silences?: Silence[]; silent?: string[]; omitted?: number; unavailable?: string };
+
+export type Target = 'group' | 'sensor' | 'gateway' | 'region';
+export type RuleKeys = { name: string; regions?: string[] };
+export type AlarmKeys = RuleKeys & Partial<Record<Target | 'quantity' | 'unit' | 'when' | 'for' | 'severity', string> & Record<'above' | 'below' | 'until', number>> & { send?: string[] };
+export type GroupKeys = RuleKeys & { label?: string; channels: string[]; nodes?: string[] };
+export type Rule<Keys> = { keys: Keys; agreed: boolean; in_file: boolean };
+export type Receiver = { name: string; gateway: string; online: boolean; failed: string | null };
+export type Rules = { alarms: Rule<AlarmKeys>[]; groups: Rule<GroupKeys>[]; receivers: Receiver[]; problems: string[] };
+
+/** A request that a button sends. `done` and `failed` are messages, and `next` is the address to show after success. */
+export type Action = { method: string; path: string; body?: object; done: string; failed: string; question?: string; next?: string; help?: string };
+
+/** A time span that a chart marks. */
+export type Annotation = { kind: 'alarm' | 'rejected'; label: string; from: number; to: number };
