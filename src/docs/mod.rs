@@ -24,6 +24,7 @@ macro_rules! pages {
             "[install]: crate::docs::install\n",
             "[measuring]: crate::docs::measuring\n",
             "[profiles]: crate::docs::profiles\n",
+            "[page]: crate::docs::page\n",
             "[protocol]: crate::docs::protocol\n",
             "[recovery]: crate::docs::recovery\n",
             "[regions]: crate::docs::regions\n",
@@ -48,6 +49,6 @@ macro_rules! pages {
 }
 
 pages! {
-    tutorial guide install sensors history import regions sites alarms rules backup recovery troubleshooting connect devices profiles http access
+    tutorial guide page install sensors history import regions sites alarms rules backup recovery troubleshooting connect devices profiles http access
     guarantees glossary architecture protocol wire decisions fusion calibration scale measuring verification
 }

@@ -45,6 +45,13 @@ fn a_sweep_in_one_process_leaves_a_page_a_baseline_and_a_verdict() {
     let against = ["--baseline", old.to_str().unwrap(), "--threshold", "p99<0ms"];
     let said = c.fails(5, &[&again[..], &against].concat());
     assert!(said.contains("p99<0ms") && said.contains("P99 WAS"), "{said}");
+    let printed = crate::readme::wording(&said);
+    for line in crate::readme::wording(crate::readme::output_of("bench convergence")) {
+        assert!(
+            printed.iter().any(|other| other.starts_with(line.trim_end_matches(" …"))),
+            "README has {line}: {said}"
+        );
+    }
     let said = c.fails(2, &["bench", "convergence", "--threshold", "p98<1ms"]);
     assert!(said.contains("no figure \"p98\""), "{said}");
 }

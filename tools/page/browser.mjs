@@ -48,7 +48,7 @@ export class Browser {
     this.#heard.add(message => message.sessionId === sessionId && tab.hear(message));
     await Promise.all(['Page', 'Runtime', 'Log', 'Network'].map(part => tab.send(`${part}.enable`)));
     await tab.resize(width, height);
-    await tab.send('Emulation.setEmulatedMedia', { features: [{ name: 'prefers-color-scheme', value: dark ? 'dark' : 'light' }] });
+    await tab.setDark(dark);
     return tab;
   }
 
@@ -66,8 +66,8 @@ export class Browser {
 }
 
 class Tab {
-  /** What the page complained about, the addresses that it asked, and how much came over the network. */
-  errors = []; asked = []; bytes = 0;
+  /** What the page complained about, and the addresses that it asked. */
+  errors = []; asked = [];
 
   constructor(send) {
     this.send = send;
@@ -76,12 +76,38 @@ class Tab {
   hear({ method, params }) {
     if (method === 'Runtime.exceptionThrown') this.errors.push(params.exceptionDetails.exception?.description ?? params.exceptionDetails.text);
     if (method === 'Log.entryAdded' && params.entry.level === 'error') this.errors.push(`${params.entry.text} ${params.entry.url ?? ''}`);
-    if (method === 'Network.loadingFinished') this.bytes += params.encodedDataLength;
+    if (method === 'Page.javascriptDialogOpening') this.send('Page.handleJavaScriptDialog', { accept: true });
     if (method === 'Network.requestWillBeSent') this.asked.push(params.request.url);
   }
 
   resize(width, height) {
     return this.send('Emulation.setDeviceMetricsOverride', { width, height, deviceScaleFactor: 1, mobile: width < 700 });
+  }
+
+  setDark(dark) {
+    return this.send('Emulation.setEmulatedMedia', { features: [{ name: 'prefers-color-scheme', value: dark ? 'dark' : 'light' }] });
+  }
+
+  /** Waits until an expression is truthy on the page, and gives its value. */
+  async until(expression) {
+    for (const end = Date.now() + TIMEOUT_MS; Date.now() < end; await this.pause()) {
+      const value = await this.get(expression).catch(() => null);
+      if (value) return value;
+    }
+    throw new Error(`never true: ${expression}\n${this.errors.join('\n')}\n${await this.text()}`);
+  }
+
+  /** Sets fields, by their names. */
+  async fill(values) {
+    for (const [name, value] of Object.entries(values)) {
+      await this.until(`Object.assign(document.querySelector('[name="${name}"]'), { value: ${JSON.stringify(value)} }).dispatchEvent(new Event('input', { bubbles: true }))`);
+    }
+  }
+
+  /** Clicks the button or link with this text, in the entry with this key if one is given. */
+  click(text, key) {
+    const within = key ? `[data-key="${key}"] ` : '';
+    return this.until(`[...document.querySelectorAll('${within}:is(button, a, summary)')].find(one => one.textContent === ${JSON.stringify(text)}).click() ?? true`);
   }
 
   open(url) {

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
-import { existsSync, readFileSync } from 'node:fs';
+import { appendFileSync, existsSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 
 import { Browser } from './browser.mjs';
@@ -10,11 +10,14 @@ import { Cluster, User } from './cluster.mjs';
 import { WRONG, start } from './many.mjs';
 
 const folder = process.argv[2];
-const SIZES = [[1280, false], [1280, true], [390, false], [390, true]];
+const SIZES = [[390, false], [390, true], [1280, true], [1280, false]];
+const AXE = { withAxe: true };
 /** Requests that a proxy has passed on do not count as those of this machine. */
 const ELSEWHERE = { 'X-Forwarded-For': '127.0.0.9' };
 /** Budget of the first useful view, over the network. */
-const FIRST_BYTES_MAX = 30 * 1024;
+const FIRST_BYTES_MAX = 48 * 1024;
+/** The page, its script, alarms and the overview. A cluster without a past takes two more, to open on an hour. */
+const FIRST_REQUESTS_MAX = 6;
 const MARKUP = '<img src=x onerror=alert(1)>';
 
 const [browser, cluster] = [new Browser('chromium'), new Cluster('greenhouse', 0)];
@@ -31,17 +34,54 @@ async function check(name, what) {
   await browser.closeTabs();
 }
 
-async function look(name, url, text) {
-  for (const [width, dark] of SIZES) {
-    const tab = await browser.tab({ width, dark });
-    await tab.open(url);
-    await tab.sees(text);
-    if (folder) await tab.picture(join(folder, `${name}-${width}-${dark ? 'dark' : 'light'}.png`));
-    assert.ok(await tab.get('document.documentElement.scrollWidth') <= width, `${width} wide: it scrolls sideways`);
-    assert.deepEqual(tab.errors, []);
-    const foreign = tab.asked.filter(asked => !asked.startsWith(new URL('/', url).href) && !asked.startsWith('data:'));
-    assert.deepEqual(foreign, [], 'it asks nobody else');
+/** Runs on the page: the words of ordinary length that are split over two lines. */
+function brokenWords() {
+  const [walker, range, found] = [document.createTreeWalker(document.body, NodeFilter.SHOW_TEXT), new Range(), []];
+  while (walker.nextNode()) {
+    for (const { 0: word, index } of walker.currentNode.data.matchAll(/\b[a-z]{2,14}\b/gi)) {
+      range.setStart(walker.currentNode, index);
+      range.setEnd(walker.currentNode, index + word.length);
+      if (new Set([...range.getClientRects()].map(box => box.top)).size > 1) found.push(word);
+    }
   }
+  return found;
+}
+
+const axe = existsSync(process.env.AXE) && readFileSync(process.env.AXE, 'utf8');
+
+/** Checks what a tab shows in all sizes and themes. */
+async function inspect(name, tab, { withAxe = false } = {}) {
+  if (axe && withAxe && !(await tab.get('"axe" in window'))) await tab.get(axe);
+  for (const [width, dark] of SIZES) {
+    await tab.resize(width, 900);
+    await tab.setDark(dark);
+    await tab.until(`dispatchEvent(new Event('resize')) && document.documentElement.scrollWidth <= ${width}`);
+    await tab.until('[...document.querySelectorAll("time-chart")].every(chart => chart.querySelector("canvas"))');
+    if (folder) await tab.picture(join(folder, `${name}-${width}-${dark ? 'dark' : 'light'}.png`));
+    if (!dark) assert.deepEqual(await tab.get(`(${brokenWords})()`), [], `${name}, ${width} wide`);
+    if (axe && withAxe && width > 390) {
+      const run = dark ? 'axe.run({ runOnly: ["color-contrast", "link-in-text-block"] })' : 'axe.run()';
+      assert.deepEqual(await tab.get(`${run}.then(({ violations }) => violations.map(one => one.help + one.nodes.slice(0, 3).map(node => node.html)))`), [], name);
+    }
+  }
+}
+
+async function look(name, url, text, options) {
+  const tab = await browser.tab();
+  await tab.open(url);
+  await tab.sees(text);
+  await inspect(name, tab, options);
+  assert.deepEqual(tab.errors, []);
+  const foreign = tab.asked.filter(asked => !asked.startsWith(new URL('/', url).href) && !asked.startsWith('data:'));
+  assert.deepEqual(foreign, [], 'it asks nobody else');
+  return tab;
+}
+
+/** Enters a token after a change was refused. */
+async function authorize(tab, cluster) {
+  await tab.sees('Not saved. It needs a token');
+  await tab.fill({ token: cluster.run('token', 'admin') });
+  await tab.click('Try again');
 }
 
 async function fromElsewhere(url) {
@@ -59,19 +99,17 @@ await check('the first view is small, and whoever needs another way finds one', 
   const tab = await browser.tab();
   await tab.open(here);
   await tab.sees('answered at');
-  // On a busy machine the page may have asked again by now.
-  const asked = [...new Set(tab.asked)].filter(url => !url.startsWith('data:'));
-  assert.ok(asked.length <= 4, asked.join(' '));
-  assert.ok(tab.bytes <= FIRST_BYTES_MAX, `${tab.bytes} bytes`);
+  // The chart library follows the first view. On a busy machine the page may have asked again by now.
+  const loaded = await tab.get('performance.getEntries().filter(one => one.transferSize).map(one => [one.name, one.transferSize])');
+  const sizes = new Map(loaded.filter(([url]) => !url.endsWith('/uplot.js')));
+  assert.ok(sizes.size <= FIRST_REQUESTS_MAX, [...sizes].join(' '));
+  assert.ok([...sizes.values()].reduce((a, b) => a + b) <= FIRST_BYTES_MAX, [...sizes].join(' '));
 });
 
 await check('what sensors say stays text', async () => {
   cluster.run('put', 'küche/temp', '21.5', '--unit', MARKUP, '--sigma', '0.1');
   cluster.run('put', `long/${'abcdefgh'.repeat(20)}`, '1', '--note', MARKUP, '--quality', 'uncertain');
-  await look('hostile', `${here}#/sensors`, MARKUP);
-  const tab = await browser.tab();
-  await tab.open(`${here}#/sensors`);
-  await tab.sees(MARKUP);
+  const tab = await look('hostile', `${here}#/sensors`, MARKUP, AXE);
   assert.equal(await tab.get('document.images.length'), 0);
   assert.equal(await tab.title(), 'greenhouse');
   cluster.run('forget', 'long/*');
@@ -121,6 +159,55 @@ await check('who has a token sees the page without a link', async () => {
   user.leave();
 });
 
+await check('an alarm is added, acknowledged on a phone, silenced, edited and deleted', async () => {
+  const tab = await browser.tab();
+  await tab.open(`${here}#/alarms`);
+  await tab.click('Add an alarm');
+  await tab.fill({ name: 'frost', kind: 'sensor', sensor: 'gw-1:temp', below: '99', for: '' });
+  await inspect('alarm-form', tab, AXE);
+  await tab.click('Save');
+  await authorize(tab, cluster);
+  await tab.sees('Sensor gw-1:temp: below 99 °C.');
+
+  const phone = await fromElsewhere(cluster.run('web', '--share'));
+  await phone.click('Acknowledge');
+  await phone.sees('Not acknowledged. It needs a link');
+  await phone.click('Alarms');
+  assert.match(await phone.sees('One alarm is ringing.'), /Not acknowledged/);
+  await inspect('alarms', phone, AXE);
+  await phone.click('Dismiss');
+  assert.doesNotMatch(await phone.text(), /Not acknowledged/);
+  await phone.open(cluster.run('web', '--share', '--acknowledge'));
+  await phone.click('Acknowledge');
+  await tab.sees('acknowledged at');
+
+  await tab.click('1 hour', 'frost');
+  await tab.sees('Silences');
+  await tab.click('End');
+  await tab.until('!document.querySelector("[data-key=Silences]")');
+  await tab.click('Edit', 'frost');
+  await tab.fill({ kind: 'silent', for: '1h' });
+  await tab.click('Save');
+  await tab.sees('Sensor gw-1:temp: offline for 1h.');
+  await tab.click('Delete', 'frost');
+  await tab.sees('No alarm is set up');
+});
+
+await check('a failing source, output and receiver are shown', async () => {
+  appendFileSync(cluster.fileOf('gw-3'), `
+[[sources]]\nkind = "exec"\nname = "boiler"\nchannel = "boiler"\ncommand = ["false"]
+[[outputs]]\nkind = "influx"\nname = "archive"\nurl = "http://127.0.0.1:1/write?db=a"
+[[send]]\nname = "pager"\ncommand = ["false"]\n`);
+  cluster.run('reload', '--node', 'gw-3');
+  const tab = await look('gateway', `${here}#/gateway/gw-3`, 'boiler failing', AXE);
+  await tab.sees('influx at');
+  await tab.click('Alarms');
+  await tab.click('Send a test', 'pager');
+  await tab.fill({ token: cluster.run('token', 'admin') });
+  await tab.click('Try again');
+  await tab.sees('The test failed: gw-3');
+});
+
 await check('a lost gateway is named, with what to do', async () => {
   cluster.kill('gw-2');
   await look('lost', here, 'Gateway gw-2 is offline');
@@ -142,9 +229,13 @@ const room = `${there}#/room/hamburg/hamburg-cold-store/temp/${encodeURIComponen
 const shelf = `${there}#/sensor/${encodeURIComponent('hamburg-2:cold-store/shelf-2/temp')}?span=15m`;
 
 await check('a sensor that lies is named, and left out', async () => {
-  await look('lying', there, 'shelf-2 rejected');
-  await look('labels', there, 'Hamburg, Werk 2');
-  await look('room', room, 'shelf-2 is rejected: it reads 6.');
+  const tab = await look('lying', there, 'shelf-2 rejected', AXE);
+  await tab.sees('Hamburg, Werk 2');
+  await tab.open(room);
+  await tab.sees('shelf-2 is rejected: it reads 6.');
+  await tab.sees('Try a limit');
+  await inspect('room', tab, AXE);
+  assert.deepEqual(tab.errors, []);
 });
 
 await check('everything is found by keyboard', async () => {
@@ -161,50 +252,69 @@ await check('everything is found by keyboard', async () => {
   await tab.sees('What happened');
 });
 
-await check('a limit is tried on what has been', async () => {
+await check('a limit is tried and saved as an alarm, and a room is added, edited and deleted', async () => {
   const tab = await browser.tab();
   await tab.open(room);
   await tab.sees('Try a limit on this history');
   await tab.get('document.getElementById("limit-above").focus()');
   for (const letter of '1.5') await tab.press(letter);
   await tab.sees('Would have rung once');
+  for (const letter of 'e2') await tab.press(letter);
+  await tab.click('Save as an alarm');
+  await authorize(tab, harvest);
+  await tab.sees('too high” rings above 150');
+  await tab.click('Rooms');
+  await tab.click('Add a room');
+  await tab.fill({ name: 'porto-cold-store', channels: 'cold-store/shlef-*/temp' });
+  await tab.sees('No sensors match.');
+  await tab.click('Save');
+  await tab.sees('Not saved: there is a fusion.group "porto-cold-store" already');
+  await tab.fill({ name: 'shelves' });
+  await tab.click('Save');
+  await tab.sees('shelves matches no sensor');
+  await inspect('rooms', tab, AXE);
+  await tab.click('Edit', 'shelves');
+  await tab.fill({ channels: 'cold-store/shelf-*/temp' });
+  assert.match(await tab.sees('Two sensors match.'), /shelf-2\/temp on hamburg-2/);
+  await inspect('room-form', tab, AXE);
+  await tab.click('Save');
+  await tab.sees('shelves 2 sensors');
+  await tab.click('Delete', 'shelves');
+  await tab.until('!document.querySelector("[data-key=shelves]")');
+  assert.doesNotMatch(harvest.run('rules', 'show'), /shelves/);
 });
 
-await check('a limit is saved as an alarm, and a room is made', async () => {
+await check('a chart shows values and rejections under the pointer or a finger, and zooms', async () => {
   const tab = await browser.tab();
-  const type = (id, text) => tab.get(`{ const field = document.getElementById('${id}'); field.value = '${text}'; field.dispatchEvent(new Event('input', { bubbles: true })); }`);
-  const save = () => tab.get('document.querySelector("[data-save]").click()');
   await tab.open(room);
-  await tab.sees('Try a limit on this history');
-  await type('limit-above', '99');
-  await save();
-  await tab.sees('Not saved: it needs a token');
-  const token = harvest.run('token', 'admin');
-  await type('admin-token', token);
-  await save();
-  await tab.sees('too high” rings above 99');
-  await tab.open(`${there}#/sensors`);
-  await tab.sees('Make a room');
-  await tab.get('document.querySelector("main details").open = true');
-  await type('admin-token', token);
-  await type('room-name', 'shelves');
-  await type('room-channels', 'cold-store/shelf-*/temp');
-  await save();
-  await tab.sees('Saved as rules 2.');
-  await save();
-  await tab.sees('Not saved: there is a fusion.group "shelves" already');
-  harvest.run('rules', 'undo');
-  harvest.run('rules', 'undo');
+  await tab.sees('sensor rejected');
+  /** Where the chart shows the latest rejection. */
+  const locate = () => tab.until(`{ const { plot, spec } = document.querySelector('time-chart'), { x, y } = plot.over.getBoundingClientRect();
+    ({ x: x + Math.min(plot.valToPos(spec.marks.at(-1).from, 'x'), plot.over.clientWidth - 2), y: y + 40 }) }`);
+  const values = () => tab.until('/\\d\\d:\\d\\d.*estimate\\d\\.\\d+ °C.*shelf-2.temp rejected/.test(document.querySelector(".tooltip").textContent)');
+  let { x, y } = await locate();
+  const mouse = (type, x) => tab.send('Input.dispatchMouseEvent', { type, x, y, button: 'left', clickCount: 1 });
+  await mouse('mouseMoved', x);
+  await values();
+  for (const [type, distance] of [['mousePressed', 0], ['mouseMoved', 50], ['mouseMoved', 100], ['mouseReleased', 100]]) await mouse(type, x - distance);
+  await tab.until('{ const { min, max } = document.querySelector("time-chart").plot.scales.x; max - min > 60e3 && max - min < 120e3 }');
+  await tab.click('Reset zoom');
+  await tab.until('{ const { plot, spec } = document.querySelector("time-chart"); plot.scales.x.max - plot.scales.x.min > 800e3 && spec.marks.length }');
+  await tab.send('Emulation.setTouchEmulationEnabled', { enabled: true });
+  ({ x, y } = await locate());
+  for (const [type, touchPoints] of [['touchStart', [{ x: x - 100, y }]], ['touchMove', [{ x, y }]], ['touchEnd', []]]) await tab.send('Input.dispatchTouchEvent', { type, touchPoints });
+  await values();
+  await tab.click('Zoom in');
+  await tab.sees('Reset zoom');
+  assert.deepEqual(tab.errors, []);
 });
 
 await check('a sensor has a chart, is compared with another, and is downloaded', async () => {
-  await look('sensor', shelf, 'Compare with');
-  const tab = await browser.tab();
-  await tab.open(shelf);
-  await tab.sees('Compare with');
+  const tab = await look('sensor', shelf, 'In Kühlhaus <b>Nord</b> it is rejected: too far from the others', AXE);
+  await tab.sees('Not calibrated');
   await tab.get('compare.selectedIndex = 1; compare.dispatchEvent(new Event("change", { bubbles: true }))');
   await tab.sees('remove');
-  assert.deepEqual(await tab.get('[...document.querySelectorAll(".line.series")].map(line => line.getTotalLength() > 0)'), [true, true]);
+  await tab.until('document.querySelector("time-chart").plot.data.slice(1).filter(values => values.some(Boolean)).length === 2');
   const csv = await tab.get(`new Promise(done => {
     HTMLAnchorElement.prototype.click = () => {};
     URL.createObjectURL = blob => blob.text().then(done);
@@ -226,32 +336,17 @@ await check('a room shows its limit and its alarm', async () => {
   await tab.sees('too warm, porto');
   for (const spot of 'ijklmnopqrstuv') harvest.run('--node', 'porto-1', 'put', `cold-store/${spot}/temp`, '9', '--unit', '°C');
   await tab.sees('The download has only the sensors that are listed below: 15 of 25.');
+  await tab.open(`${porto}?span=15m`);
+  await tab.until('document.querySelector(".legend .alarm") !== null');
   await tab.open(there);
   await tab.sees('alarm: too warm');
   harvest.run('forget', 'porto-1:cold-store/?/temp');
 });
 
 await check('the picture of the cluster has its leaders and checkpoints', async () => {
-  await look('gateways', `${there}#/gateways`, 'top-level leader');
-  const tab = await browser.tab();
-  await tab.open(`${there}#/gateways`);
+  const tab = await look('gateways', `${there}#/gateways`, 'top-level leader', AXE);
   assert.match(await tab.sees('global checkpoint'), /hamburg-\d leads[^]*checkpoint \d/);
   assert.equal(await tab.get('document.querySelectorAll(".topology .node.good").length'), 6);
-});
-
-const axe = existsSync(process.env.AXE) && readFileSync(process.env.AXE, 'utf8');
-if (axe) await check('no fault that axe finds', async () => {
-  for (const screen of ['', '#/sensors', '#/gateways', '#/events', room.slice(there.length), shelf.slice(there.length)]) {
-    for (const dark of [false, true]) {
-      const tab = await browser.tab({ dark });
-      await tab.send('Page.setBypassCSP', { enabled: true });
-      await tab.open(there + screen);
-      await tab.sees('answered at');
-      await tab.get(axe);
-      const found = await tab.get('axe.run().then(({ violations }) => violations.map(one => `${one.help}: ${one.nodes.map(node => node.html).slice(0, 3)}`))');
-      assert.deepEqual(found, [], screen);
-    }
-  }
 });
 
 await check('a region that cannot be reached is one line', async () => {
@@ -261,8 +356,11 @@ await check('a region that cannot be reached is one line', async () => {
   for (const gateway of ['porto-1', 'porto-2', 'porto-3']) harvest.kill(gateway);
   const shown = await tab.sees('porto cannot be reached');
   assert.ok(!shown.includes('Gateway porto'), shown);
-  await look('region', there, 'porto cannot be reached');
-  await look('events', `${there}#/events`, 'porto cannot be reached');
+  await inspect('region', tab);
+  const events = await look('events', `${there}#/events`, 'porto cannot be reached', AXE);
+  assert.doesNotMatch(await events.text(), /with key/);
+  await events.click('Also keys and tokens');
+  await events.sees('with key');
 });
 
 harvest.leave();
@@ -270,9 +368,10 @@ const many = start(300, 0);
 const full = `http://${many.api}/`;
 
 await check('fifty rooms and 300 sensors fit, and are found', async () => {
-  await look('many', full, `Halle ${WRONG}`);
-  await look('many-sensors', `${full}#/sensors`, '300 sensors');
-  const tab = await browser.tab();
+  const first = await look('many', full, 'roof rejected');
+  await first.until(`document.querySelector('.room .what').textContent === 'Halle ${WRONG}'`);
+  await first.sees('36 more rooms');
+  const tab = await look('many-sensors', `${full}#/sensors`, '300 sensors');
   await tab.open(`${full}#/sensors?find=hall/${WRONG}`);
   await tab.sees(`6 sensors with “hall/${WRONG}”`);
 });

@@ -26,6 +26,10 @@ export class User {
     return { line, process: running };
   }
 
+  get home() {
+    return this.#home;
+  }
+
   leave() {
     rmSync(this.#home, { recursive: true, force: true });
   }
@@ -41,6 +45,10 @@ export class Cluster extends User {
     const port = PORT + 200 * place;
     this.api = `127.0.0.1:${port + 101}`;
     this.run('cluster', 'start', '--name', name, '--base-port', String(port), '--detach', ...options);
+  }
+
+  fileOf(gateway) {
+    return join(this.home, 'clusters', this.#name, 'nodes', gateway, 'node.toml');
   }
 
   kill(gateway) {

@@ -108,8 +108,12 @@ pub(super) async fn add_to_group(
     let new: Vec<String> = channels.iter().filter(|channel| !all.contains(channel)).cloned().collect();
     all.extend(new);
     let keys = Map::from_iter([("name".to_owned(), name.into()), ("channels".to_owned(), all.into())]);
-    let applied =
-        change(client, Method::PATCH, &EditRule { table: GROUP.to_owned(), keys, more: Vec::new(), create }).await?;
+    let applied = change(
+        client,
+        Method::PATCH,
+        &EditRule { table: GROUP.to_owned(), keys, more: Vec::new(), create, remove: false },
+    )
+    .await?;
     wait_until_in_use(client, &applied).await
 }
 
