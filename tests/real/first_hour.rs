@@ -30,8 +30,8 @@ fn the_demo_has_a_day_of_history_and_prints_what_the_readme_shows() {
     let (c, greeting) = demo();
     assert!(greeting.contains("simulated") && greeting.contains("the page is at"), "{greeting}");
     c.until("each hour of a day has readings", || {
-        let hours = c.ok(&["get", "office/desk/temp", "--since", "24h", "--every", "1h", "-o", "ndjson"]);
-        (hours.lines().count() >= 24).then_some(())
+        let hours = c.run(&["get", "office/desk/temp", "--since", "24h", "--every", "1h", "-o", "ndjson"]);
+        (hours.status.success() && String::from_utf8_lossy(&hours.stdout).lines().count() >= 24).then_some(())
     });
     let greenhouse = c.until("the roof's sensor is rejected", || {
         temperature(&c, "greenhouse").filter(|estimate| estimate["rejected"][0]["channel"] == "greenhouse/roof/temp")

@@ -2,6 +2,8 @@
 
 /** A gateway that does not answer for so long counts as silent. */
 const PATIENCE_MS = 8000;
+/** A small gateway takes longer to read days of history. */
+const HISTORY_PATIENCE_MS = 60e3;
 
 /** The gateway has answered, and tells nothing. */
 export class Refused extends Error {
@@ -12,8 +14,8 @@ export class Refused extends Error {
   }
 }
 
-export async function ask(path) {
-  const answer = await fetch(path, { cache: 'no-store', signal: AbortSignal.timeout(PATIENCE_MS) });
+export async function ask(path, patience = /^v1\/(fuse\/)?history/.test(path) ? HISTORY_PATIENCE_MS : PATIENCE_MS) {
+  const answer = await fetch(path, { cache: 'no-store', signal: AbortSignal.timeout(patience) });
   if (answer.ok) return answer.json();
   throw await refusal(answer);
 }
@@ -34,5 +36,5 @@ export async function askOverview({ at, span }) {
 /** Whether there are readings from more than an hour ago. The lines of an overview may not be computed yet. */
 export async function hasOlderReadings({ rooms, answered_by: gateway }) {
   if (rooms.some(({ past }) => past?.values.slice(0, -Math.ceil(3600e3 / past.step_ms) - 1).some(value => value != null))) return true;
-  return ask(`v1/history?${new URLSearchParams({ pattern: `${gateway}:**`, since: '24h', until: '1h', limit: 1 })}`).then(({ rows }) => rows.length > 0, () => true);
+  return ask(`v1/history?${new URLSearchParams({ pattern: `${gateway}:**`, since: '24h', until: '1h', limit: 1 })}`, PATIENCE_MS).then(({ rows }) => rows.length > 0, () => true);
 }

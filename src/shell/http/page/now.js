@@ -3,7 +3,7 @@
 import { ringingIn } from './alarms.js';
 import { fromEvents, isAboutRoom } from './annotations.js';
 import { boundsOf, chart, sketch } from './chart.js';
-import { make } from './dom.js';
+import { breakable, make } from './dom.js';
 import { dots, offline, rejected, verdict } from './dots.js';
 import { happened } from './events.js';
 import { mark } from './marks.js';
@@ -110,7 +110,7 @@ function room(row, before, isGone, gateways, alarms) {
   const [alarm] = ringingIn(row, alarms);
   const [words, level] = isGone ? ['unreachable', 'soft'] : alarm ? [`alarm: ${alarm.name}`, 'bad'] : verdict(row, gateways);
   return make('a', { class: `room${isSame ? ' same' : ''}${alarm ? ' ringing' : ''}`, href: roomLink(row), 'data-key': roomLink(row) },
-    make('div', { class: 'what' }, nameOf(row)),
+    make('div', { class: 'what' }, breakable(nameOf(row))),
     make('div', { class: 'kind' }, nameOf(row) === quantity(row.quantity) ? '' : quantity(row.quantity)),
     value(row, isGone), isGone ? make('div') : dots(row), spark(row.past, row.sigma),
     make('div', { class: `note ${level}` }, words));

@@ -37,6 +37,9 @@ const PAST_MS = 10000;
 /** Thousands of sensors are a long answer. */
 const SENSORS_MS = 5000;
 
+/** The pause after a slow answer is this many times as long as it took. */
+const PAUSE_FACTOR = 3;
+
 /** What a screen shows, and what it asks for besides the overview. An early one is drawn before that has come. */
 const SCREENS = {
   now: { draw: now },
@@ -56,7 +59,7 @@ const SCREENS = {
 const at = id => document.getElementById(id);
 
 /** The newest answers, what was asked for them, and when they came; the reasons in the overview before; why there is no answer. */
-const held = { overview: null, alarms: { rules: 1, alarms: [] }, of: null, came: 0, before: null, answer: null, answerOf: null, answered: 0, trouble: null };
+const held = { overview: null, alarms: { rules: 1, alarms: [] }, of: null, came: 0, before: null, answer: null, answerOf: null, due: 0, request: null, trouble: null, failure: null };
 
 /** The page opens on a day, or on an hour if the cluster has no older readings. */
 let isSpanChosen = location.hash.includes('span=');
@@ -78,13 +81,15 @@ async function look() {
         }
       }
       held.before = place.at == null && held.of === of ? held.overview?.reasons : null;
-      Object.assign(held, { overview, of, came: Date.now() });
+      Object.assign(held, { overview, of, came: Date.now(), failure: null });
     }
-    await more(screen, place);
-    if (location.hash === place.hash) draw();
+    if (location.hash !== place.hash) return;
+    // A slow answer for one screen must not hold up the values and alarms of the overview.
+    more(screen, place);
+    draw();
   } catch (error) {
     if (error instanceof Refused && error.status < 500) refuse(error);
-    else fade(error);
+    else fade((held.failure = error));
   }
 }
 
@@ -95,16 +100,14 @@ const askedOf = place => `${place.screen} ${place.of} ${place.at} ${place.span} 
 async function more(screen, place) {
   const of = askedOf(place);
   const isNew = held.answerOf !== of;
-  if (!screen.ask || (!isNew && (place.at != null || Date.now() - held.answered < (screen.every ?? 0)))) return;
-  if (isNew) [held.answer, held.answerOf, held.trouble] = [null, of, null];
-  if (isNew && screen.isEarly) draw();
-  try {
-    const answer = await screen.ask(place, held.overview);
-    if (held.answerOf === of) [held.answer, held.answered, held.trouble] = [answer, Date.now(), null];
-  } catch (error) {
-    if (error.status === 401 || !(error instanceof Refused || screen.isEarly)) throw error;
-    if (held.answerOf === of) [held.answered, held.trouble] = [Date.now(), error];
-  }
+  if (!screen.ask || (!isNew && Date.now() < held.due)) return;
+  const request = { began: Date.now() };
+  Object.assign(held, { request, due: Infinity }, isNew && { answer: null, answerOf: of, trouble: null });
+  const outcome = await Promise.resolve(screen.ask(place, held.overview)).then(answer => ({ answer, trouble: null }), trouble => ({ trouble }));
+  if (held.request !== request) return;
+  const pause = Math.max(screen.every ?? 0, PAUSE_FACTOR * (Date.now() - request.began));
+  Object.assign(held, outcome, { due: place.at != null && !outcome.trouble ? Infinity : Date.now() + pause });
+  draw();
 }
 
 function draw() {
@@ -116,7 +119,7 @@ function draw() {
   const wanted = needs(overview, held.alarms, held.before);
   const name = overview.cluster.name;
   top(at('top'), { cluster: name, place }, go);
-  show(at('lost'));
+  show(at('lost'), answer && trouble && make('p', {}, `Parts of this screen are out of date: ${trouble.message}`));
   const isEmpty = trouble && !answer && !screen.isEarly;
   show(at('main'), isEmpty ? unknown(trouble) : screen.draw({ overview, alarms: held.alarms, answer, trouble, place, wanted, redraw: draw, width: at('main').clientWidth }));
   show(at('foot'), make('span', {}, `${overview.answered_by} answered at ${new Date(overview.time).toLocaleTimeString([], { hour12: false })}`),
@@ -127,6 +130,7 @@ function draw() {
   document.title = (wanted.length ? `(${wanted.length}) ` : '') + name;
   at('icon').href = icon(wanted.length ? 'bad' : 'good');
   document.documentElement.classList.remove('old');
+  if (held.failure) fade(held.failure);
 }
 
 /** Shows another address, without a step of the browser's history for each letter or each pixel. */
@@ -187,7 +191,7 @@ if (location.pathname.endsWith('/login')) {
   addEventListener('resize', draw);
   document.addEventListener('input', event => event.target.closest('.try') && draw());
   listenToActions(async () => {
-    held.answered = 0;
+    held.due = 0;
     await askAlarms(ALARMS_MS);
     look();
   });
