@@ -13,6 +13,8 @@ const notices = new Map();
 const pending = new Set();
 /** Kept until the page is closed or reloaded. */
 let token = '';
+/** @type {{ button: HTMLButtonElement, request: string } | null} */
+let lastSubmit = null;
 
 /** @type {(label: string, action: Action, attributes?: object) => Element} */
 export const button = (label, action, attributes) => make('button', { type: 'button', 'data-action': JSON.stringify(action), ...attributes }, label);
@@ -68,12 +70,15 @@ export function listenToActions(refresh) {
   document.addEventListener('click', async ({ target }) => {
     if (!(target instanceof HTMLButtonElement)) return;
     if (target.dataset.dismiss) return dismiss(target.dataset.dismiss);
-    const request = target.dataset.action;
+    // The form may have been edited since it was refused.
+    const source = target.form?.token && lastSubmit?.button.isConnected && lastSubmit.request === target.dataset.action ? lastSubmit.button : target;
+    const request = source.dataset.action;
     if (!request || pending.has(request) || (target.type === 'submit' && !target.form?.reportValidity())) return;
     /** @type {Action} */
     const action = JSON.parse(request);
     if (action.question && !confirm(action.question)) return;
-    token = target.form?.token?.value.trim() ?? token;
+    token = /** @type {HTMLInputElement | null} */ (document.querySelector('[name=token]:valid'))?.value.trim() ?? token;
+    lastSubmit = source.closest('main form') ? { button: source, request } : null;
     target.closest('.menu')?.removeAttribute('open');
     const key = `${action.path} ${action.failed}`;
     pending.add(request);

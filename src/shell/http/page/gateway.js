@@ -42,9 +42,8 @@ export function gateway({ answer, trouble, overview, place: { of: [id] } }) {
 }
 
 /** @param {Answer} answer */
-const ownProblems = ({ status: { reasons = [], config_note: note, faults = [] }, sources, outputs }) => [
+const ownProblems = ({ status: { reasons = [], config_note: note, faults = [] }, outputs }) => [
   ...reasons, ...(note ? [note] : []), ...faults.map(({ channel, fault, why }) => `${channel}: ${why || fault}`),
-  ...sources.filter(one => !one.ok && one.error).map(one => `the source “${one.name}” fails`),
   ...(outputs ?? []).filter(one => one.state === 'failing').map(one => `the output “${one.name}” fails`),
 ];
 
