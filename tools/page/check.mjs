@@ -148,15 +148,18 @@ await check('who has a token sees the page without a link', async () => {
   const user = new User();
   user.run('context', 'add', 'greenhouse', cluster.run('token', 'read'));
   const { line: url, process } = await user.start('web');
-  await look('web', url, 'Nothing needs you.');
-  const post = await fetch(`${url}v1/readings`, { method: 'POST', body: '{}' });
-  assert.equal(post.status, 405);
-  const page = await fetch(`${url}v1/status`, { headers: { Origin: 'https://elsewhere.example' } });
-  assert.equal(page.status, 403);
-  const ended = once(process, 'exit');
-  process.kill('SIGINT');
-  await ended;
-  user.leave();
+  try {
+    await look('web', url, 'Nothing needs you.');
+    const post = await fetch(`${url}v1/readings`, { method: 'POST', body: '{}' });
+    assert.equal(post.status, 405);
+    const page = await fetch(`${url}v1/status`, { headers: { Origin: 'https://elsewhere.example' } });
+    assert.equal(page.status, 403);
+  } finally {
+    const ended = once(process, 'exit');
+    process.kill('SIGINT');
+    await ended;
+    user.leave();
+  }
 });
 
 await check('an alarm is added, acknowledged on a phone, silenced, edited and deleted', async () => {
