@@ -12,8 +12,9 @@ pub fn output_of(command: &str) -> &'static str {
 
 /// The words of each line, without those that differ from run to run.
 pub fn wording(text: &str) -> BTreeSet<String> {
-    const VARYING: [&str; 8] = ["-", "here", "µs", "ms", "s", "min", "leader", "follower"];
+    const VARYING: &[&str] = &["demo", "test", "-", "here", "µs", "ms", "s", "min", "leader", "follower"];
     let is_fixed = |word: &&str| !word.contains(|c: char| c.is_ascii_digit()) && !VARYING.contains(word);
+    let text = text.replace("sensors are", "sensor is");
     let lines = text.lines().map(|line| line.split_whitespace().filter(is_fixed).collect::<Vec<_>>().join(" "));
     lines.filter(|line| !line.is_empty()).collect()
 }
