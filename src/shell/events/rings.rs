@@ -77,6 +77,7 @@ fn begun(id: &str, region: &str, alarm: &Alarm, names: &Names) -> Event {
         kind: RINGS.into(),
         region: Some(about.other_region.clone().unwrap_or_else(|| region.to_owned())),
         room: about.group.clone(),
+        quantity: about.quantity.as_deref().map(|quantity| written(quantity).into_owned()),
         gateway: about.gateway.clone().or(sensor.map(|(gateway, _)| gateway.to_owned())),
         channel: sensor.map(|(_, channel)| written(channel).into_owned()),
         alarm: Some(id.to_owned()),
