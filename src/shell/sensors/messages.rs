@@ -4,7 +4,7 @@
 //!
 //! Invariant: a value that may be old is never a good reading of now.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use serde_json::Value;
 
@@ -26,6 +26,8 @@ use sensorctl_core::time::Wall;
 const CACHE_MS: i64 = 30_000;
 /// Base topics of zigbee2mqtt that are remembered.
 const BASES_MAX: usize = 100;
+/// Ids that are remembered of a topic. A counter of messages takes longer to wrap around.
+const RECENT_IDS: usize = 32;
 
 /// How a message has come.
 #[derive(Clone, Copy, Default)]
@@ -50,6 +52,8 @@ pub struct Messages {
     /// When each zigbee2mqtt was seen to start.
     started: BTreeMap<String, Wall>,
     zigbee: BTreeMap<String, ZigbeeDevice>,
+    /// By topic: the last changes of an id that may be that of a message.
+    recent_ids: BTreeMap<String, VecDeque<String>>,
 }
 
 #[derive(Default)]
@@ -72,6 +76,7 @@ impl Messages {
             bases: BTreeSet::new(),
             started: BTreeMap::new(),
             zigbee: BTreeMap::new(),
+            recent_ids: BTreeMap::new(),
         }
     }
 
@@ -143,12 +148,32 @@ impl Messages {
         if delivery.is_late && !decoded.has_time {
             doubt(&mut decoded, "it has waited at the broker, and has the time of its arrival");
         }
+        if self.has_returning_ids(&origin) {
+            doubt(
+                &mut decoded,
+                "shared topic: several devices seem to differ in `id`; name that in `devices_by` of a profile",
+            );
+        }
         decoded.client = delivery.client.map(str::to_owned);
         feed.send_message(decoded, now).await;
     }
 
     fn matched<'a>(&self, topic: &'a str) -> Option<Vec<&'a str>> {
         self.filters.iter().find_map(|filter| topics::matched(filter, topic))
+    }
+
+    /// Whether an id has lately come again after another, which those of messages do not.
+    fn has_returning_ids(&mut self, origin: &Origin<'_>) -> bool {
+        let Some(id) = &origin.unclear_id else { return false };
+        if self.recent_ids.len() >= CHANNELS_MAX && !self.recent_ids.contains_key(&origin.topic) {
+            return false;
+        }
+        let recent = self.recent_ids.entry(origin.topic.clone()).or_default();
+        if recent.front() != Some(id) {
+            recent.push_front(id.clone());
+            recent.truncate(RECENT_IDS);
+        }
+        recent.iter().collect::<BTreeSet<_>>().len() < recent.len()
     }
 
     fn add_announced(&mut self, decoded: &mut Decoded) {

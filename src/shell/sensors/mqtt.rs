@@ -82,7 +82,7 @@ pub async fn run(config: MqttSource, node: &NodeId, feed: &Feed, positions: &Pos
         };
         feed.lose(&format!("the MQTT broker {}:{}: {why}", broker.host, broker.port));
         if lost_at.elapsed() >= UNREACHABLE_MAX {
-            feed.offline(|_, known| known.is_fed, "its broker cannot be reached").await;
+            feed.offline(|_, known| known.is_fed || known.interval_s.is_some(), "its broker cannot be reached").await;
         }
         sleep(backoff.next_delay()).await;
     }

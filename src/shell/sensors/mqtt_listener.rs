@@ -22,6 +22,7 @@ use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout};
 use tokio_util::codec::Framed;
 use tokio_util::sync::CancellationToken;
+use xxhash_rust::xxh3::xxh3_64;
 
 use crate::config::sources::MqttListenerSource;
 use crate::connect::mqtt::IncomingMessage;
@@ -81,20 +82,33 @@ struct Client {
     replay: Option<Replay>,
 }
 
-/// The retained messages that a bridging broker sends when it connects, one for each topic. New ones have the same flag.
+/// The retained and queued messages that a bridging broker sends when it connects. New ones have the same flags.
 struct Replay {
     last: Instant,
-    topics: BTreeSet<u64>,
+    /// Hashes of the topics, and of the last payload of each.
+    topics: BTreeMap<u64, u64>,
+}
+
+/// What is known of the age of a message.
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Age {
+    New,
+    Queued,
+    Retained,
 }
 
 impl Replay {
-    fn includes(&mut self, message: &Publish) -> bool {
-        let goes_on = self.last.elapsed() < REPLAY_GAP && self.topics.len() < REPLAY_TOPICS_MAX;
-        let is_old = message.retain && goes_on && self.topics.insert(xxhash_rust::xxh3::xxh3_64(&message.topic));
-        if is_old {
-            self.last = Instant::now();
+    fn age(&mut self, message: &Publish, now: Instant) -> Age {
+        if !message.retain || now >= self.last + REPLAY_GAP || self.topics.len() >= REPLAY_TOPICS_MAX {
+            return Age::New;
         }
-        is_old
+        let payload = xxh3_64(&message.payload);
+        match self.topics.insert(xxh3_64(&message.topic), payload) {
+            Some(before) if before != payload => return Age::Queued,
+            Some(_) => {}
+            None => self.last = now,
+        }
+        Age::Retained
     }
 }
 
@@ -127,14 +141,15 @@ async fn serve(shared: Arc<Shared>, connection: Connection) {
     {
         // Whatever a will says, its client wants to be missed.
         shared.feed.offline(|_, known| known.client.as_ref() == Some(&name) && !known.sleeps, "it is offline").await;
-        shared.take(will.topic, &will.message, false, &name).await;
+        shared.take(will.topic, &will.message, Age::New, &name).await;
     }
 }
 
 impl Shared {
-    async fn take(&self, topic: String, payload: &[u8], is_retained: bool, client: &str) {
-        let message = IncomingMessage { topic, payload: payload.to_vec(), is_retained };
-        self.messages.lock().await.take(&message, Delivery { is_late: false, client: Some(client) }, &self.feed).await;
+    async fn take(&self, topic: String, payload: &[u8], age: Age, client: &str) {
+        let message = IncomingMessage { topic, payload: payload.to_vec(), is_retained: age == Age::Retained };
+        let delivery = Delivery { is_late: age == Age::Queued, client: Some(client) };
+        self.messages.lock().await.take(&message, delivery, &self.feed).await;
     }
 }
 
@@ -162,7 +177,7 @@ impl Client {
         let has_bridge_will =
             connect.last_will.as_ref().is_some_and(|will| will.topic.starts_with("$SYS/broker/connection/"));
         if self.link.codec().is_bridge || has_bridge_will {
-            self.replay = Some(Replay { last: Instant::now(), topics: BTreeSet::new() });
+            self.replay = Some(Replay { last: Instant::now(), topics: BTreeMap::new() });
         }
         Ok(connect)
     }
@@ -222,8 +237,8 @@ impl Client {
     async fn on_publish(&mut self, message: Publish, shared: &Shared, name: &str) -> Result<(), End> {
         if message.qos != QoS::ExactlyOnce || self.received.insert(message.pkid) {
             // A device asks to retain what it measures now.
-            let is_old = self.replay.as_mut().is_some_and(|replay| replay.includes(&message));
-            shared.take(String::from_utf8_lossy(&message.topic).into_owned(), &message.payload, is_old, name).await;
+            let age = self.replay.as_mut().map_or(Age::New, |replay| replay.age(&message, Instant::now()));
+            shared.take(String::from_utf8_lossy(&message.topic).into_owned(), &message.payload, age, name).await;
         }
         let answer = match message.qos {
             QoS::AtMostOnce => return Ok(()),

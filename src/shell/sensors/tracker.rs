@@ -48,7 +48,7 @@ pub struct Known {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub quantity: Option<Arc<str>>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    interval_s: Option<u32>,
+    pub interval_s: Option<u32>,
     is_listed: bool,
     /// A hash of the unlisted channels that a listed one came with. A message with just those is of the same kind.
     #[serde(skip_serializing_if = "Option::is_none")]

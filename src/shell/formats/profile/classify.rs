@@ -65,6 +65,8 @@ pub(crate) struct Origin<'a> {
     /// What tells it from other devices of the source. Unlike `identity`, this survives a change of address.
     pub key: Identity,
     pub identity: Identity,
+    /// An id that may be that of the message, or of one of several devices on its topic.
+    pub unclear_id: Option<String>,
     pub interval: Option<Duration>,
     /// Whether keys are written in small letters in channels.
     pub is_lowercase: bool,
@@ -88,6 +90,7 @@ impl Origin<'_> {
             path: String::new(),
             key: Identity::worldwide(name),
             identity: Identity::worldwide(name),
+            unclear_id: None,
             interval: None,
             is_lowercase: false,
             keeps_keys: false,
@@ -176,6 +179,7 @@ impl<'a> Match<'a, '_> {
             path: self.fill(rule.path.as_ref()).map(|path| format!(".{}", path.replace('/', "."))).unwrap_or_default(),
             key,
             identity,
+            unclear_id: None,
             interval: rule.interval.or(profile.interval).map(|interval| interval.0),
             is_lowercase: rule.lowercase,
             keeps_keys: envelope.transport == Transport::Weather,
@@ -186,6 +190,9 @@ impl<'a> Match<'a, '_> {
             origin.device = format!("{}/{id}", origin.device);
             origin.key = origin.key.below(&id);
             origin.identity = origin.identity.below(&id);
+        } else {
+            origin.unclear_id =
+                rule.devices_by_name.iter().find_map(|key| Some(digest(&self.message.get(key)?.to_string())));
         }
         origin
     }

@@ -257,3 +257,11 @@ async fn announcements_give_units_and_say_what_is_offline() {
     ];
     Reader::new().expect(&steps).await;
 }
+
+#[tokio::test]
+async fn numbers_in_id_count_messages_until_one_returns() {
+    let mut reader = Reader::new();
+    for (id, expected) in [(1, "4"), (1, "4"), (2, "4"), (1, "uncertain"), (2, "uncertain")] {
+        assert_eq!(shown(&reader.readings("m", &format!(r#"{{"id":{id},"t":4}}"#)).await[1].1), expected);
+    }
+}

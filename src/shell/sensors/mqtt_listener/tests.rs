@@ -84,3 +84,15 @@ async fn a_device_writes_only_while_its_password_is_accepted() {
     assert_eq!(device.next().await, None);
     assert_eq!(source.status(|status| !status.ok).await.readings, 0);
 }
+
+#[test]
+fn what_a_bridge_retains_is_old_only_right_after_it_connects() {
+    let start = Instant::now();
+    let mut replay = Replay { last: start, topics: BTreeMap::new() };
+    for (payload, second, age) in
+        [("1", 0, Age::Retained), ("1", 0, Age::Retained), ("2", 1, Age::Queued), ("2", 3, Age::New)]
+    {
+        let message = Publish { retain: true, ..Publish::new("t", QoS::AtMostOnce, payload) };
+        assert_eq!(replay.age(&message, start + Duration::from_secs(second)), age);
+    }
+}
