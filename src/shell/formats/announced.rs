@@ -6,6 +6,7 @@ mod home_assistant;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::formats::description::{bad, stated_interval};
@@ -30,14 +31,26 @@ const DEPTH_MAX: usize = 4;
 /// Sensors and topics that are remembered.
 const ENTRIES_MAX: usize = 50_000;
 
-/// What was announced.
-#[derive(Default)]
+/// What was announced. A source stores it, since devices may say it only once.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
 pub struct Announced {
-    profiles: Profiles,
+    /// The profiles that read the messages.
+    #[serde(skip)]
+    pub(crate) profiles: Profiles,
     sensors: BTreeMap<Channel, Details>,
     state_topics: BTreeSet<String>,
-    /// The last message on each availability topic; null before the first.
+    /// The last message on each availability topic.
+    #[serde(skip)]
     availability: BTreeMap<String, Value>,
+    availability_topics: BTreeSet<String>,
+    /// The topic of each Zigbee device, by its address.
+    addresses: BTreeMap<String, String>,
+    /// Topics that such devices have left, until they are taken.
+    #[serde(skip)]
+    pub(crate) abandoned: Vec<String>,
+    #[serde(skip)]
+    is_changed: bool,
 }
 
 /// One sensor.
@@ -48,7 +61,7 @@ struct Announcement {
     details: Details,
 }
 
-#[derive(Default)]
+#[derive(Default, PartialEq, Serialize, Deserialize)]
 struct Details {
     unit: Option<String>,
     quantity: Option<String>,
@@ -58,6 +71,7 @@ struct Details {
     needs_one_online: bool,
 }
 
+#[derive(PartialEq, Serialize, Deserialize)]
 struct AvailabilityTopic {
     topic: String,
     /// Where in its messages the state is.
@@ -66,9 +80,9 @@ struct AvailabilityTopic {
 }
 
 impl Announced {
-    /// For messages that these profiles read.
-    pub(crate) fn new(profiles: Profiles) -> Self {
-        Self { profiles, ..Self::default() }
+    /// What is to be stored, if it has changed since the last call.
+    pub(crate) fn take_changed(&mut self) -> Option<Vec<u8>> {
+        std::mem::take(&mut self.is_changed).then(|| serde_json::to_vec(self).expect("our own types are JSON"))
     }
 
     /// Takes note of a message if it is an announcement, and says whether it is.
@@ -123,7 +137,11 @@ impl Announced {
 
     /// Takes note of a message if its topic is one of those, and says whether it is.
     pub(crate) fn hear_availability(&mut self, topic: &str, message: &Value) -> bool {
-        self.availability.get_mut(topic).map(|last| last.clone_from(message)).is_some()
+        let is_one = self.availability_topics.contains(topic);
+        if is_one {
+            self.availability.insert(topic.to_owned(), message.clone());
+        }
+        is_one
     }
 
     pub(crate) fn is_offline(&self, channel: &Channel) -> bool {
@@ -139,6 +157,16 @@ impl Announced {
     /// A device as zigbee2mqtt lists it.
     fn device(&mut self, base: &str, device: &Value) {
         let name = device.get("friendly_name").and_then(Value::as_str);
+        if let Some((address, name)) = device["ieee_address"].as_str().zip(name)
+            && self.addresses.len() < ENTRIES_MAX
+        {
+            let topic = format!("{base}/{name}");
+            let before = self.addresses.insert(format!("{base}/{address}"), topic.clone());
+            if before.as_ref() != Some(&topic) {
+                self.is_changed = true;
+                self.abandoned.extend(before);
+            }
+        }
         let exposes = device.pointer("/definition/exposes").and_then(Value::as_array);
         if let Some((name, exposes)) = name.zip(exposes) {
             self.features(&format!("{base}/{name}"), exposes, &|number| number, 0);
@@ -179,36 +207,38 @@ impl Announced {
 
     /// Finds the channel by reading a message as it will come.
     fn learn(&mut self, Announcement { topic, message, mut details }: Announcement) {
-        if self.sensors.len().max(self.state_topics.len()).max(self.availability.len()) >= ENTRIES_MAX {
+        if self.sensors.len().max(self.state_topics.len()).max(self.availability_topics.len()) >= ENTRIES_MAX {
             return;
         }
         let (_, content) = self.profiles.classify(&Envelope::new(Transport::Mqtt, &topic), &message);
         let Content::Data(origin) = content else { return };
-        self.state_topics.insert(topic);
+        self.is_changed |= self.state_topics.insert(topic);
         let values = payload::all(&origin, &message, Wall::default()).values;
         let Some(value) = values.into_iter().find(|value| value.reading.value.is_some() || !message.is_null()) else {
             return;
         };
         let is_unusable = |text: &mut String| text.is_empty() || text.len() > UNIT_BYTES_MAX;
-        // Any other name says more than a class does: water and air both have a temperature.
-        let is_named = !matches!(value.channel.as_str().rsplit('/').next(), Some("state" | "value"));
-        details.quantity.take_if(|quantity| is_named || is_unusable(quantity));
+        details.quantity.take_if(|quantity| says_more_than(&value.channel, quantity) || is_unusable(quantity));
         details.unit.take_if(is_unusable);
         // Several entities may show one field, some without its unit.
-        details.unit = details.unit.or_else(|| self.sensors.remove(&value.channel)?.unit);
-        // The user's own profile knows better.
-        if !origin.profile.is_builtin && value.reading.unit.is_some() {
-            details.unit = None;
-        }
+        details.unit = details.unit.or_else(|| self.sensors.get(&value.channel)?.unit.clone());
         // A bridge calls a device online only after its first message, and its profile knows the topics.
         if origin.bridge.is_some() {
             details.availability.clear();
         }
         for it in &details.availability {
-            self.availability.entry(it.topic.clone()).or_default();
+            self.availability_topics.insert(it.topic.clone());
         }
+        self.is_changed |= self.sensors.get(&value.channel) != Some(&details);
         self.sensors.insert(value.channel, details);
     }
+}
+
+/// Whether a channel's last part tells more than its device and its class: water and air both have a temperature.
+fn says_more_than(channel: &Channel, class: &str) -> bool {
+    let (device, last) = channel.as_str().rsplit_once('/').unwrap_or_default();
+    let start = last.strip_suffix(class).and_then(|start| start.strip_suffix('_'));
+    !matches!(last, "state" | "value") && !start.is_some_and(|start| device.replace('-', "_").contains(start))
 }
 
 #[cfg(test)]
@@ -257,6 +287,12 @@ mod tests {
             assert!(announced.hear("homeassistant/sensor/lab/t/config", config.as_bytes()));
             assert_eq!(read(&announced, "lab", r#"{"a":{"t":3}}"#), [format!("lab/a/t {unit}")], "{template}");
         }
+    }
+
+    #[test]
+    fn a_class_is_the_quantity_unless_the_name_says_more() {
+        let names = ["living-room/living_room_temperature", "a/state", "pool/water_temperature"];
+        assert_eq!(names.map(|name| says_more_than(&name.parse().unwrap(), "temperature")), [false, false, true]);
     }
 
     #[test]

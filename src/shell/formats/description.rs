@@ -114,7 +114,8 @@ impl Identity {
     /// A server on the network, or on this machine.
     pub fn of_server(host: &str, port: u16) -> Self {
         let host = host.trim_matches(['[', ']']).to_ascii_lowercase();
-        let is_loopback = host == "localhost" || host.parse().is_ok_and(|addr: IpAddr| addr.is_loopback());
+        let host = if host == "localhost" { "127.0.0.1" } else { &host };
+        let is_loopback = host.parse().is_ok_and(|addr: IpAddr| addr.is_loopback());
         let address = format!("{host}:{port}");
         if is_loopback { Self::on_this_machine(&address) } else { Self(address) }
     }

@@ -56,6 +56,8 @@ pub(crate) struct Decoded {
     pub empty: Vec<Channel>,
     /// Lists whose entries are known by their positions alone.
     pub lists: Vec<Channel>,
+    /// Lists whose entries have names.
+    pub named_lists: Vec<Channel>,
     /// What is no measurement, and why.
     pub skipped: Vec<(String, String)>,
     /// Why measurements are lost.
@@ -69,8 +71,8 @@ pub(crate) struct Measured {
     pub reading: Reading,
     /// What tells its sensor from the others of the source.
     pub key: Arc<str>,
-    /// The lengths of the lists in which only its position names it.
-    pub lengths: Vec<usize>,
+    /// For each list in which only its position names it: the length, and a hash of each label that its entry has.
+    pub shape: Vec<u64>,
     /// Whether the device lists all sensors of this kind in each message that has one, so that a missing one has gone.
     pub is_listed: bool,
 }

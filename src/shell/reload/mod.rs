@@ -147,6 +147,8 @@ impl Tasks {
         raw.outputs.clone_from(&new.raw.outputs);
         raw.mqtt.clone_from(&new.raw.mqtt);
 
+        // A source also changes with the files of its profiles.
+        let have_sources_changed = self.running().sources.iter().map(|(config, _)| config).ne(&new.sources);
         self.replace_sources(&new.sources).await;
         if raw.send != old.send {
             self.replace_receivers(&new).await;
@@ -155,7 +157,10 @@ impl Tasks {
             self.replace_outputs(&new).await;
         }
 
-        let applied = changes::between(&old, &raw);
+        let mut applied = changes::between(&old, &raw);
+        if have_sources_changed && raw.sources == old.sources {
+            applied.push("sources".to_owned());
+        }
         let needs_restart = changes::between(&raw, &new.raw);
         info!(applied = applied.join(", "), needs_restart = needs_restart.join(", "), "reloaded");
         let mut running = self.running();

@@ -10,6 +10,7 @@ use tracing::{info, warn};
 use crate::api::model::{SkippedInput, SourceStatus};
 use crate::config::sources::ReadingDefaults;
 use crate::formats::Readings;
+use crate::formats::announced::Announced;
 use crate::formats::description::{bad, clip, stated_interval};
 use crate::formats::json::read_line;
 use crate::formats::lines::Line;
@@ -35,7 +36,9 @@ pub struct Feed {
     interval: Option<Duration>,
     state: Mutex<State>,
     tracker: Mutex<Tracker>,
-    tracker_changed: Notify,
+    announced: Mutex<Announced>,
+    /// Notified when one of those two may have something to store.
+    pub(super) state_changed: Notify,
 }
 
 #[derive(Default)]
@@ -68,7 +71,8 @@ impl Feed {
             interval: None,
             state: Mutex::default(),
             tracker: Mutex::default(),
-            tracker_changed: Notify::new(),
+            announced: Mutex::default(),
+            state_changed: Notify::new(),
         }
     }
 
@@ -86,9 +90,8 @@ impl Feed {
         self.tracker.lock().expect("no holder panics")
     }
 
-    /// Waits until the tracker may have something to store.
-    pub(super) async fn channels_changed(&self) {
-        self.tracker_changed.notified().await;
+    pub(super) fn announced(&self) -> MutexGuard<'_, Announced> {
+        self.announced.lock().expect("no holder panics")
     }
 
     /// The wall clock, for readings that bring no time of their own.
@@ -170,7 +173,7 @@ impl Feed {
         let mut tracker = self.tracker();
         readings.iter().for_each(|(channel, reading)| tracker.record(channel, reading));
         if tracker.is_changed() {
-            self.tracker_changed.notify_one();
+            self.state_changed.notify_one();
         }
     }
 
@@ -254,7 +257,7 @@ impl Feed {
     /// Says that no sensor answers. `configured` are bad readings for those that may never have done so.
     pub(super) async fn all_offline(&self, configured: Readings, why: &str) {
         let mut readings: BTreeMap<_, _> = configured.into_iter().collect();
-        readings.extend(self.tracker().fail(|_, known| known.is_fed, why, self.now()));
+        readings.extend(self.tracker().fail(|_, known| known.is_fed || known.is_listed, why, self.now()));
         self.send_bad(readings.into_iter().collect()).await;
     }
 

@@ -10,7 +10,6 @@ use serde_json::Value;
 
 use crate::config::sources::without_share;
 use crate::connect::mqtt::{IncomingMessage, MESSAGE_BYTES_MAX};
-use crate::formats::announced::Announced;
 use crate::formats::description::Identity;
 use crate::formats::payload::Decoded;
 use crate::formats::profile::{Availability, Content, Envelope, Origin, Profiles, Transport};
@@ -44,7 +43,6 @@ pub struct Messages {
     picks: Vec<Pick>,
     profiles: Profiles,
     broker: Identity,
-    announced: Announced,
     /// The announced availability topics of the sensors that were read.
     availability_topics: BTreeSet<String>,
     /// Base topics of zigbee2mqtt besides the usual one.
@@ -69,7 +67,6 @@ impl Messages {
         Self {
             filters,
             picks,
-            announced: Announced::new(profiles.clone()),
             profiles,
             broker,
             availability_topics: BTreeSet::new(),
@@ -94,7 +91,7 @@ impl Messages {
         let (topic, now) = (message.topic.as_str(), feed.now());
         let base = topic.strip_suffix("/bridge/devices").or_else(|| topic.strip_suffix("/bridge/info"));
         self.bases.extend(base.filter(|_| self.bases.len() < BASES_MAX).map(str::to_owned));
-        if self.reads_units() && self.announced.hear(topic, &message.payload) {
+        if self.reads_units() && self.hear_announcement(message, feed).await {
             return;
         }
         if topic.starts_with("sensorctl/") {
@@ -106,10 +103,12 @@ impl Messages {
             topics::parse(topic, &message.payload)
         };
         let json = parsed.as_ref().unwrap_or(&Value::Null);
-        if self.announced.hear_availability(topic, json) {
-            feed.offline(|channel, _| self.announced.is_offline(channel), "it is offline").await;
+        let is_availability = feed.announced().hear_availability(topic, json);
+        let is_state = feed.announced().is_state_topic(topic);
+        if is_availability {
+            feed.offline(|channel, _| feed.announced().is_offline(channel), "it is offline").await;
         }
-        if topic.starts_with("homeassistant/") && !self.announced.is_state_topic(topic) && self.reads_units() {
+        if topic.starts_with("homeassistant/") && !is_state && self.reads_units() {
             return feed.skip("homeassistant/#", "no announcement names it as a state topic");
         }
         let Some(open) = self.matched(topic) else {
@@ -128,6 +127,9 @@ impl Messages {
                 return;
             }
         }
+        if is_availability && !is_state && json.is_string() {
+            return;
+        }
         let origin = match content {
             Content::Nothing => return,
             Content::Ignored(why, _) if self.picks.is_empty() => return feed.skip(topic, why),
@@ -141,7 +143,9 @@ impl Messages {
             Ok(json) => payload::pick(&self.picks, &open, &origin, topic, &json, now),
             Err(why) => return feed.complain(why),
         };
-        self.add_announced(&mut decoded);
+        if self.reads_units() {
+            self.add_announced(&origin, &mut decoded, feed);
+        }
         if let Err(why) = self.check_cache(&origin, &message.payload, &mut decoded, now) {
             return feed.skip(topic, why);
         }
@@ -176,11 +180,40 @@ impl Messages {
         recent.iter().collect::<BTreeSet<_>>().len() < recent.len()
     }
 
-    fn add_announced(&mut self, decoded: &mut Decoded) {
+    /// Takes note of a message if it is an announcement, and says whether it is.
+    async fn hear_announcement(&self, message: &IncomingMessage, feed: &Feed) -> bool {
+        let abandoned = {
+            let mut announced = feed.announced();
+            announced.profiles.clone_from(&self.profiles);
+            if !announced.hear(&message.topic, &message.payload) {
+                return false;
+            }
+            std::mem::take(&mut announced.abandoned)
+        };
+        feed.state_changed.notify_one();
+        for topic in abandoned {
+            if let (_, Content::Data(origin)) =
+                self.profiles.classify(&Envelope::new(Transport::Mqtt, &topic), &Value::Null)
+            {
+                feed.offline(
+                    |_, known| known.bridge.is_some() && known.device == origin.device,
+                    "its device was renamed",
+                )
+                .await;
+            }
+        }
+        true
+    }
+
+    fn add_announced(&mut self, origin: &Origin<'_>, decoded: &mut Decoded, feed: &Feed) {
+        let announced = feed.announced();
         for value in &mut decoded.values {
-            self.announced.complete_one(&value.channel, &mut value.reading);
-            self.announced.fail_if_offline(&value.channel, &mut value.reading);
-            for topic in self.announced.availability_topics(&value.channel) {
+            // The user's own profile knows better.
+            let own_unit = if origin.profile.is_builtin { None } else { value.reading.unit.clone() };
+            announced.complete_one(&value.channel, &mut value.reading);
+            value.reading.unit = own_unit.or(value.reading.unit.take());
+            announced.fail_if_offline(&value.channel, &mut value.reading);
+            for topic in announced.availability_topics(&value.channel) {
                 if self.matched(topic).is_none() {
                     self.availability_topics.insert(topic.clone());
                 }

@@ -15,6 +15,7 @@ pub mod modbus;
 mod mqtt;
 mod mqtt_listener;
 pub mod opcua;
+mod owners;
 mod replay;
 pub mod scrape;
 mod simulated;
@@ -43,7 +44,7 @@ use feed::Feed;
 pub use file::positions::Positions;
 use listener::PendingAdmission;
 pub use simulated::Simulated;
-use state_file::{StateFile, with_channels};
+use state_file::with_state;
 
 /// The running sources of one node.
 pub struct Sources {
@@ -93,7 +94,7 @@ pub(crate) fn start_guarded(
 }
 
 async fn run(config: SourceConfig, node: NodeId, feed: Arc<Feed>, places: Positions, admission: PendingAdmission) {
-    let file = StateFile::of(&places, config.name(), "channels");
+    let name = config.name().to_owned();
     match config {
         SourceConfig::System(config) => system::run(config, &feed).await,
         SourceConfig::Simulated(config) => simulated::run(config, &node, &feed).await,
@@ -102,14 +103,14 @@ async fn run(config: SourceConfig, node: NodeId, feed: Arc<Feed>, places: Positi
         SourceConfig::Stdin(config) => stdin::run(config, &feed).await,
         SourceConfig::File(config) => file::run(config, &feed, places).await,
         SourceConfig::Replay(config) => replay::run(config, feed).await,
-        SourceConfig::Mqtt(config) => with_channels(file, &feed, mqtt::run(config, &node, &feed, &places)).await,
+        SourceConfig::Mqtt(config) => with_state(&places, &name, &feed, mqtt::run(config, &node, &feed, &places)).await,
         SourceConfig::MqttListener(config) => {
-            with_channels(file, &feed, mqtt_listener::run(config, feed.clone(), admission)).await
+            with_state(&places, &name, &feed, mqtt_listener::run(config, feed.clone(), admission)).await
         }
         SourceConfig::Weather(config) => {
-            with_channels(file, &feed, weather::run(config, feed.clone(), admission)).await
+            with_state(&places, &name, &feed, weather::run(config, feed.clone(), admission)).await
         }
-        SourceConfig::Http(config) => with_channels(file, &feed, http::run(config, &feed)).await,
+        SourceConfig::Http(config) => with_state(&places, &name, &feed, http::run(config, &feed)).await,
         SourceConfig::W1(config) => w1::run(config, &feed).await,
         SourceConfig::Iio(config) => iio::run(config, &feed).await,
         SourceConfig::Modbus(config) => modbus::run(config, &feed).await,

@@ -11,6 +11,8 @@ use tracing::warn;
 use crate::formats::names::digest;
 use crate::sensors::feed::Feed;
 use crate::sensors::file::positions::Positions;
+use crate::sensors::owners::Claims;
+use crate::sensors::tracker::Tracker;
 use sensorctl_runtime::{file, task};
 
 /// Least time between two writes of a source's channels, so that a burst of new ones is written once.
@@ -45,29 +47,41 @@ impl StateFile {
     }
 }
 
-/// Runs a source with the channels that it had before. They are written when they have changed, and when it is stopped.
-pub async fn with_channels(file: StateFile, feed: &Arc<Feed>, source: impl Future<Output = ()>) {
-    feed.tracker().restore(file.read().unwrap_or_default(), feed.now());
-    let writer = Writer { file: Arc::new(Mutex::new(file)), feed: feed.clone() };
+/// Runs a source with the channels and announcements that it had before. They are written when they have changed, and when
+/// it is stopped.
+pub async fn with_state(positions: &Positions, name: &str, feed: &Arc<Feed>, source: impl Future<Output = ()>) {
+    let files = Files {
+        channels: StateFile::of(positions, name, "channels"),
+        announced: StateFile::of(positions, name, "announced"),
+    };
+    *feed.tracker() =
+        Tracker::restore(files.channels.read().unwrap_or_default(), Claims::new(positions.owners(), name), feed.now());
+    *feed.announced() = files.announced.read().unwrap_or_default();
+    let writer = Writer { files: Arc::new(Mutex::new(files)), feed: feed.clone() };
     tokio::select! {
         () = source => {}
         () = writer.follow() => {}
     }
 }
 
+struct Files {
+    channels: StateFile,
+    announced: StateFile,
+}
+
 struct Writer {
     /// Locked during a write, so that the last one has the newest state.
-    file: Arc<Mutex<StateFile>>,
+    files: Arc<Mutex<Files>>,
     feed: Arc<Feed>,
 }
 
 impl Writer {
     async fn follow(&self) {
         loop {
-            self.feed.channels_changed().await;
-            let file = self.file.clone();
+            self.feed.state_changed.notified().await;
+            let files = self.files.clone();
             let feed = self.feed.clone();
-            let _ = task::spawn_blocking(move || write_changes(&file, &feed)).await;
+            let _ = task::spawn_blocking(move || write_changes(&files, &feed)).await;
             tokio::time::sleep(WRITE_PAUSE).await;
         }
     }
@@ -75,14 +89,17 @@ impl Writer {
 
 impl Drop for Writer {
     fn drop(&mut self) {
-        write_changes(&self.file, &self.feed);
+        write_changes(&self.files, &self.feed);
     }
 }
 
-fn write_changes(file: &Mutex<StateFile>, feed: &Feed) {
-    let file = file.lock().expect("no holder panics");
-    let changed = feed.tracker().take_changed();
-    if let Some(bytes) = changed {
-        file.replace(&bytes);
+fn write_changes(files: &Mutex<Files>, feed: &Feed) {
+    let files = files.lock().expect("no holder panics");
+    let channels = feed.tracker().take_changed();
+    let announced = feed.announced().take_changed();
+    for (file, changed) in [(&files.channels, channels), (&files.announced, announced)] {
+        if let Some(bytes) = changed {
+            file.replace(&bytes);
+        }
     }
 }

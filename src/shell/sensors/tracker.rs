@@ -13,6 +13,7 @@ use crate::formats::Readings;
 use crate::formats::description::bad;
 use crate::formats::names::beside;
 use crate::formats::payload::{Decoded, Measured};
+use crate::sensors::owners::Claims;
 use sensorctl_core::id::Channel;
 use sensorctl_core::reading::Reading;
 use sensorctl_core::time::Wall;
@@ -41,7 +42,7 @@ pub struct Known {
     /// The profile that has made that key. Absent in the files of released versions.
     profile: Option<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    lengths: Vec<usize>,
+    shape: Vec<u64>,
     /// The `device` of its readings.
     vote: Option<Arc<str>>,
     unit: Option<String>,
@@ -49,7 +50,7 @@ pub struct Known {
     pub quantity: Option<Arc<str>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub interval_s: Option<u32>,
-    is_listed: bool,
+    pub is_listed: bool,
     /// A hash of the unlisted channels that a listed one came with. A message with just those is of the same kind.
     #[serde(skip_serializing_if = "Option::is_none")]
     came_with: Option<u64>,
@@ -93,6 +94,14 @@ impl Known {
         }
     }
 
+    fn is_position_in(&self, lists: &[Channel]) -> bool {
+        let position = |list: &Channel| {
+            let below = self.named.as_ref()?.as_str().strip_prefix(list.as_str())?.strip_prefix('/')?;
+            below.split('/').next()?.parse::<usize>().ok()
+        };
+        !self.shape.is_empty() && lists.iter().any(|list| position(list).is_some())
+    }
+
     fn is_below(&self, channels: &[Channel]) -> bool {
         self.named.as_ref().is_some_and(|named| channels.iter().any(|above| is_within(named.as_str(), above.as_str())))
     }
@@ -125,14 +134,18 @@ impl Known {
 #[derive(Default)]
 pub struct Tracker {
     known: BTreeMap<Channel, Known>,
+    claims: Claims,
     /// Whether what is stored of them is out of date.
     is_changed: bool,
 }
 
 impl Tracker {
-    pub fn restore(&mut self, mut known: BTreeMap<Channel, Known>, now: Wall) {
-        known.values_mut().for_each(|known| known.heard = Wall::from_millis(now.as_millis().saturating_sub(1)));
-        self.known = known;
+    pub fn restore(mut known: BTreeMap<Channel, Known>, claims: Claims, now: Wall) -> Self {
+        for (channel, known) in &mut known {
+            known.heard = Wall::from_millis(now.as_millis().saturating_sub(1));
+            claims.claim(channel, known.vote.as_ref(), known.sensor.as_ref());
+        }
+        Self { known, claims, is_changed: false }
     }
 
     pub fn is_changed(&self) -> bool {
@@ -191,7 +204,7 @@ impl Tracker {
             let is_same_kind = known.came_with == Some(unlisted) && message.refused.is_empty();
             let why = if known.is_below(&message.empty) {
                 "the device sends no number for it"
-            } else if known.is_below(&message.lists) {
+            } else if known.is_below(&message.lists) || known.is_position_in(&message.named_lists) {
                 "its list has changed, so its position no longer tells which sensor it is"
             } else if known.is_listed && (has_listed || is_same_kind) {
                 // Or each restart would bring back a channel that the user has removed.
@@ -209,20 +222,22 @@ impl Tracker {
     /// Gives a value its channel and its time. `None` if there is no room for another channel.
     fn admit(&mut self, value: Measured, message: &Decoded, unlisted: u64, now: Wall) -> Option<(Channel, Reading)> {
         let channel = if message.is_picked { value.channel.clone() } else { self.channel_for(&value, message) };
-        if !self.known.contains_key(&channel) {
-            self.make_room(now)?;
+        if !self.known.contains_key(&channel) && self.make_room(now).is_none() {
+            self.claims.release(&channel);
+            return None;
         }
         let known = self.known.entry(channel.clone()).or_default();
         if has_moved(known, &value) {
-            let why = "its list has another length, so this may be another sensor; pick it by FIELD=VALUE, or as a new channel";
+            let why =
+                "its list has changed, so this may be another sensor; pick it by FIELD=VALUE, or as a new channel";
             return Some((channel, known.fail(why, now)));
         }
-        let Measured { channel: named, mut reading, key, lengths, is_listed } = value;
+        let Measured { channel: named, mut reading, key, shape, is_listed } = value;
         self.is_changed |= known.profile.as_ref() != Some(&message.profile) || known.is_listed != is_listed;
         known.profile = Some(message.profile.clone());
         known.named = Some(named);
         known.sensor = Some(key);
-        known.lengths = lengths;
+        known.shape = shape;
         known.is_listed = is_listed;
         known.came_with = is_listed.then_some(unlisted);
         known.device.clone_from(&message.device);
@@ -237,7 +252,7 @@ impl Tracker {
     }
 
     /// The channel that a value is named for, or one with a digest if that belongs to another sensor.
-    fn channel_for(&self, value: &Measured, message: &Decoded) -> Channel {
+    fn channel_for(&mut self, value: &Measured, message: &Decoded) -> Channel {
         let mut channel = value.channel.clone();
         if let Some(owner) = self.known.get(&channel).filter(|owner| owner.sensor.as_ref() != Some(&value.key)) {
             let other = beside(&channel, &value.key);
@@ -246,11 +261,29 @@ impl Tracker {
             if !is_renamed || self.known.contains_key(&other) {
                 channel = other;
             }
+        } else if !self.known.contains_key(&channel)
+            && self.claims.former_key(&channel).is_some_and(|key| key != value.key && is_within(&key, &message.topic))
+        {
+            channel = beside(&channel, &value.key);
         }
         if self.known.get(&channel).is_some_and(|known| has_moved(known, value)) {
-            channel = beside(&value.channel, &format!("{}{:?}", value.key, value.lengths));
+            channel = beside(&value.channel, &format!("{}{:?}", value.key, value.shape));
         }
-        channel
+        if self.known.get(&channel).is_some_and(|known| known.profile.is_some()) {
+            return channel;
+        }
+        let apart = beside(&channel, &format!("{}:{}", self.claims.source, value.key));
+        if !self.known.contains_key(&apart)
+            && self.claims.claim(&channel, value.reading.device.as_ref(), Some(&value.key))
+        {
+            return channel;
+        }
+        self.known.remove(&channel);
+        if self.known.get(&apart).is_some_and(|known| has_moved(known, value)) {
+            beside(&apart, &format!("{:?}", value.shape))
+        } else {
+            apart
+        }
     }
 
     /// Makes room for one more channel. Passing cars, whose tyres a radio receiver hears once, would take all.
@@ -260,15 +293,16 @@ impl Tracker {
             let silent = self.known.iter().filter(|(_, known)| now.millis_after(known.heard) >= limit_ms(known));
             let oldest = silent.min_by_key(|(_, known)| known.heard)?.0.clone();
             self.known.remove(&oldest);
+            self.claims.release(&oldest);
         }
         Some(())
     }
 }
 
-/// Whether a value has the position of a known one, in a list of another length.
+/// Whether a value has the position of a known one, in a list that has changed.
 fn has_moved(known: &Known, value: &Measured) -> bool {
-    let are_positions = !known.lengths.is_empty() && !value.lengths.is_empty();
-    are_positions && known.lengths != value.lengths && known.sensor.as_ref() == Some(&value.key)
+    let are_positions = !known.shape.is_empty() && !value.shape.is_empty();
+    are_positions && known.shape != value.shape && known.sensor.as_ref() == Some(&value.key)
 }
 
 /// Whether a name is `above`, or lies below it.

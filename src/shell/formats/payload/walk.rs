@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Map, Value};
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::{Decoded, Measured, Pick, number, own_time};
 use crate::formats::conventions::{is_identifier, name_and_unit};
@@ -33,8 +34,8 @@ struct Cursor<'a> {
     parent: Option<&'a Value>,
     /// The unit in its key.
     unit: Option<String>,
-    /// See [`Measured::lengths`].
-    lengths: Vec<usize>,
+    /// See [`Measured::shape`].
+    shape: Vec<u64>,
     /// Flags around it that are set, with the reasons.
     invalid: Vec<(&'a InvalidRule, String)>,
     /// Whether it belongs to a probe with a serial number.
@@ -79,8 +80,15 @@ impl<'a> Walk<'a> {
             let mut key = *key;
             match (found, key.split_once('=')) {
                 (Value::Array(_), Some((_, name))) => key = name,
-                (Value::Array(entries), None) => at.lengths.push(entries.len()),
+                (Value::Array(entries), None) => at.shape.extend(shape(entries, inner)),
                 _ => at = self.enter(&at, found),
+            }
+            // The number in `DS18B20-1` is a position too.
+            let serial = self.origin.profile.probe_id.as_ref().and_then(|id| inner.get(id)?.as_str());
+            if let Some(serial) = serial
+                && key.contains(['-', '_'])
+            {
+                at.shape.push(xxh3_64(serial.as_bytes()));
             }
             at = at.below(key, key);
             found = inner;
@@ -147,6 +155,9 @@ impl<'a> Walk<'a> {
         let base = rule.and_then(|rule| rule.base.as_deref());
         let named = keys.chain(ID_KEYS.iter().copied()).find_map(|key| Some((key, entry_names(entries, key, base)?)));
         if let Some((key, names)) = named {
+            if self.decoded.named_lists.len() < FIELDS_MAX {
+                self.decoded.named_lists.push(self.channel(at));
+            }
             for (name, entry) in names.iter().zip(entries) {
                 self.visit(&at.below(name, name), entry, Some(key));
             }
@@ -158,7 +169,7 @@ impl<'a> Walk<'a> {
         for (position, entry) in entries.iter().enumerate() {
             let name = position.to_string();
             let mut inner = at.below(&name, &name);
-            inner.lengths.push(entries.len());
+            inner.shape.extend(shape(entries, entry));
             self.visit(&inner, entry, None);
         }
     }
@@ -225,7 +236,7 @@ impl<'a> Walk<'a> {
             channel,
             reading: sensor.reading(number.value, self.time),
             key: below(key, &at.keys).id(),
-            lengths: at.lengths.clone(),
+            shape: at.shape.clone(),
             is_listed: at.is_probe || *is_complete,
         })
     }
@@ -243,6 +254,12 @@ impl<'a> Walk<'a> {
             self.decoded.refused.push(format!("{} {what}; name what you want by `pick`", self.origin.prefix));
         }
     }
+}
+
+/// What must stay the same for a position to mean the same sensor.
+fn shape(entries: &[Value], entry: &Value) -> impl Iterator<Item = u64> {
+    let labels = ["type", "sensor", "key", "name", "value_type"].into_iter().filter_map(|key| entry.get(key)?.as_str());
+    [entries.len() as u64].into_iter().chain(labels.map(|label| xxh3_64(label.as_bytes())))
 }
 
 fn below(device: &Identity, keys: &[String]) -> Identity {

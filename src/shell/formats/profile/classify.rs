@@ -11,6 +11,7 @@ use super::schema::{MessageRule, Scope};
 use super::{Profile, Profiles, Transport};
 use crate::formats::description::Identity;
 use crate::formats::names::digest;
+use crate::formats::path;
 
 static UNKNOWN: LazyLock<Profile> = LazyLock::new(Profile::default);
 
@@ -191,15 +192,16 @@ impl<'a> Match<'a, '_> {
             origin.key = origin.key.below(&id);
             origin.identity = origin.identity.below(&id);
         } else {
-            origin.unclear_id =
-                rule.devices_by_name.iter().find_map(|key| Some(digest(&self.message.get(key)?.to_string())));
+            origin.unclear_id = rule.devices_by_name.iter().find_map(|key| {
+                Some(digest(&path::name_in(self.message.get(key).filter(|id| id.is_string() || key == "id")?)?))
+            });
         }
         origin
     }
 
     /// What tells the device from others on the same topic.
     fn device_id(&self) -> Option<&Value> {
-        let mut ids = self.rule.devices_by.iter().filter_map(|key| self.message.get(key));
+        let mut ids = self.rule.devices_by.iter().filter_map(|key| path::find(self.message, key));
         let mut names = self.rule.devices_by_name.iter().filter_map(|key| self.message.get(key));
         ids.find(|id| id.is_string() || id.is_u64())
             .or_else(|| names.find(|id| id.as_str().is_some_and(is_device_name)))
@@ -209,5 +211,9 @@ impl<'a> Match<'a, '_> {
 /// Whether a text names a device. Counters, hexadecimal numbers and texts as long as a UUID may be those of messages.
 fn is_device_name(text: &str) -> bool {
     let is_of_message = ["msg", "message", "evt", "event", "req"].iter().any(|start| text.starts_with(start));
-    text.len() < 20 && !is_of_message && !text.bytes().all(|byte| byte.is_ascii_hexdigit())
+    if text.bytes().all(|byte| byte.is_ascii_hexdigit()) {
+        // The address of a DS18B20.
+        return text.len() == 16 && text.starts_with("28");
+    }
+    text.len() < 20 && !is_of_message
 }

@@ -17,6 +17,7 @@ use serde::{Deserialize, Serialize};
 use tracing::warn;
 
 use crate::sensors::file::piece::Piece;
+use crate::sensors::owners::Owners;
 use sensorctl_core::time::Wall;
 use sensorctl_runtime::file::replace;
 use std::time::UNIX_EPOCH;
@@ -56,7 +57,7 @@ struct Line {
 
 /// The places of one gateway. Cheap to clone. Its methods write, and block meanwhile.
 #[derive(Clone, Default)]
-pub struct Positions(Option<Arc<PositionFile>>);
+pub struct Positions(Option<Arc<PositionFile>>, Owners);
 
 struct PositionFile {
     file: PathBuf,
@@ -83,7 +84,15 @@ impl Positions {
         let text = fs::read(&file).unwrap_or_default();
         let lines = text.split(|byte| *byte == b'\n').filter_map(|line| serde_json::from_slice::<Line>(line).ok());
         lines.for_each(|line| held.learn(line));
-        Self(Some(Arc::new(PositionFile { file, interval, alive: last_written(dir), held: Mutex::new(held) })))
+        Self(
+            Some(Arc::new(PositionFile { file, interval, alive: last_written(dir), held: Mutex::new(held) })),
+            Owners::default(),
+        )
+    }
+
+    /// Which of the gateway's sources has which channel.
+    pub(in crate::sensors) fn owners(&self) -> Owners {
+        self.1.clone()
     }
 
     /// Whether positions are stored on disk.

@@ -3,7 +3,9 @@ use tokio::sync::mpsc;
 use super::*;
 use crate::formats::Readings;
 use crate::intake::Sensed;
+use crate::sensors::owners::{Claims, Owners};
 use crate::sensors::stand_ins::shown;
+use crate::sensors::tracker::Tracker;
 use sensorctl_runtime::clock::Clock;
 
 /// A reader of all topics.
@@ -207,7 +209,8 @@ async fn a_list_of_another_length_gives_no_values_under_old_names_even_after_a_r
     before.expect(&[("m", "[1,2]", "m/0 1, m/1 2")]).await;
     let stored = before.feed.tracker().take_changed().unwrap();
     let mut reader = Reader::new();
-    reader.feed.tracker().restore(serde_json::from_slice(&stored).unwrap(), reader.feed.now());
+    *reader.feed.tracker() =
+        Tracker::restore(serde_json::from_slice(&stored).unwrap(), Claims::default(), reader.feed.now());
     let moved = crate::formats::names::beside(&"m/0".parse().unwrap(), "m/0[1]");
     reader
         .expect(&[
@@ -233,7 +236,8 @@ async fn a_pick_by_a_field_follows_its_entry_and_one_by_position_fails() {
 async fn a_channel_of_a_released_version_stays_with_the_first_device_on_its_topic() {
     let stored = r#"{"m/t":{"device":"m","bridge":null,"named":"m/t","sensor":"m/t","vote":"m/t","unit":null,"is_listed":false}}"#;
     let mut reader = Reader::new();
-    reader.feed.tracker().restore(serde_json::from_str(stored).unwrap(), reader.feed.now());
+    *reader.feed.tracker() =
+        Tracker::restore(serde_json::from_str(stored).unwrap(), Claims::default(), reader.feed.now());
     reader.expect(&[("m", r#"{"id":"fridge","t":4}"#, "m/t 4")]).await;
     assert_ne!(reader.readings("m", r#"{"id":"oven","t":180}"#).await[0].0.as_str(), "m/t");
 }
@@ -263,5 +267,44 @@ async fn numbers_in_id_count_messages_until_one_returns() {
     let mut reader = Reader::new();
     for (id, expected) in [(1, "4"), (1, "4"), (2, "4"), (1, "uncertain"), (2, "uncertain")] {
         assert_eq!(shown(&reader.readings("m", &format!(r#"{{"id":{id},"t":4}}"#)).await[1].1), expected);
+    }
+}
+
+#[tokio::test]
+async fn two_sources_share_a_channel_only_for_the_same_sensor() {
+    let owners = Owners::default();
+    let mut running = Vec::new();
+    for (source, broker, is_shared) in [("a", "one", true), ("b", "other", false), ("c", "one", true)] {
+        let mut reader = Reader::new();
+        reader.messages.broker = Identity::worldwide(broker);
+        *reader.feed.tracker() =
+            Tracker::restore(BTreeMap::new(), Claims::new(owners.clone(), source), reader.feed.now());
+        assert_eq!(reader.readings("fridge/t", "4").await[0].0.as_str() == "fridge/t", is_shared, "{source}");
+        running.push(reader);
+    }
+}
+
+#[tokio::test]
+async fn announcements_survive_a_restart_and_a_renamed_device_leaves_its_channels() {
+    let list = "zigbee2mqtt/bridge/devices";
+    let mut before = Reader::new();
+    before.expect(&[("a/t/$unit", "K", ""), (list, r#"[{"ieee_address":"1","friendly_name":"old"}]"#, "")]).await;
+    let mut reader = Reader::new();
+    *reader.feed.announced() = serde_json::from_slice(&before.feed.announced().take_changed().unwrap()).unwrap();
+    let steps = [
+        ("a/t", "4", "a/t 4K"),
+        ("zigbee2mqtt/old", r#"{"t":4}"#, "old/t 4"),
+        (list, r#"[{"ieee_address":"1","friendly_name":"new"}]"#, "old/t bad"),
+    ];
+    reader.expect(&steps).await;
+}
+
+#[tokio::test]
+async fn a_position_fails_when_its_entry_has_another_type_or_gets_a_name() {
+    for changed in [r#"[{"type":"hum","v":50}]"#, r#"[{"name":"x","v":50}]"#] {
+        let mut reader = Reader::new();
+        reader.expect(&[("m", r#"[{"type":"temp","v":20}]"#, "m/0/v 20")]).await;
+        let (channel, reading) = reader.readings("m", changed).await.remove(1);
+        assert_eq!((channel.as_str(), reading.value), ("m/0/v", None));
     }
 }

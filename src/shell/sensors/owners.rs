@@ -1,0 +1,64 @@
+//! Which source of a gateway has a channel that a device has named. Two brokers may each have a `fridge`.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, Weak};
+
+use sensorctl_core::id::Channel;
+
+/// The owners of all such channels. Cheap to clone.
+#[derive(Clone, Default)]
+pub struct Owners(Arc<Mutex<BTreeMap<Channel, Owner>>>);
+
+struct Owner {
+    /// Its name, while it runs.
+    source: Weak<String>,
+    /// The `device` of its readings.
+    sensor: Option<Arc<str>>,
+    /// What the source knows the sensor by.
+    key: Option<Arc<str>>,
+}
+
+/// The claims of one source. They end with it.
+#[derive(Default)]
+pub struct Claims {
+    owners: Owners,
+    pub source: Arc<String>,
+}
+
+impl Claims {
+    pub fn new(owners: Owners, source: &str) -> Self {
+        Self { owners, source: Arc::new(source.to_owned()) }
+    }
+
+    /// Takes a channel, unless another source feeds it from another sensor.
+    pub fn claim(&self, channel: &Channel, sensor: Option<&Arc<str>>, key: Option<&Arc<str>>) -> bool {
+        let mut owners = self.owners.0.lock().expect("no holder panics");
+        match owners.get(channel) {
+            Some(owner) if self.is_other(owner) => owner.sensor.as_ref() == sensor,
+            _ => {
+                owners.insert(
+                    channel.clone(),
+                    Owner { source: Arc::downgrade(&self.source), sensor: sensor.cloned(), key: key.cloned() },
+                );
+                true
+            }
+        }
+    }
+
+    /// The sensor that had a channel in a source that has stopped, and may be this one under its former name.
+    pub fn former_key(&self, channel: &Channel) -> Option<Arc<str>> {
+        let owners = self.owners.0.lock().expect("no holder panics");
+        owners.get(channel).filter(|owner| owner.source.strong_count() == 0)?.key.clone()
+    }
+
+    pub fn release(&self, channel: &Channel) {
+        let mut owners = self.owners.0.lock().expect("no holder panics");
+        if !owners.get(channel).is_some_and(|owner| self.is_other(owner)) {
+            owners.remove(channel);
+        }
+    }
+
+    fn is_other(&self, owner: &Owner) -> bool {
+        owner.source.upgrade().is_some_and(|source| source != self.source)
+    }
+}
