@@ -11,7 +11,7 @@ use clap::Args;
 use reqwest::Method;
 use toml::Table;
 
-use super::settings::{SettingsArgs, render};
+use super::settings::{SettingsArgs, complete, render};
 use super::trial::{API_TIMEOUT, Trial, WaitArgs, api_in, port_of};
 use super::{Row, Tried, config_error, show};
 use crate::client::Client;
@@ -24,6 +24,7 @@ use sensorctl_core::fusion::groups::is_meant;
 use sensorctl_core::pattern::Pattern;
 use sensorctl_runtime::file;
 use sensorctl_shell::api::fleet::{ConfigFile, Reloaded, RunningConfig};
+use sensorctl_shell::api::model::{ReadingRow, Readings};
 use sensorctl_shell::config::units::UnitRules;
 use sensorctl_shell::config::{RawNode, SourceConfig, sources};
 
@@ -43,7 +44,7 @@ pub struct AddArgs {
     /// The gateway's file [default: that of the running gateway]
     #[arg(long, value_name = "FILE", value_parser = values::path())]
     config: Option<PathBuf>,
-    /// Add the source even if it delivers nothing now
+    /// Add the source even if it delivers nothing now, and the room even if other gateways have its channels
     #[arg(long)]
     force: bool,
     #[command(flatten)]
@@ -57,7 +58,11 @@ pub async fn run(cx: &Context, args: &AddArgs) -> Result<(), CliError> {
     if args.room.is_some() && client.is_none() {
         return Err(CliError::failed("--room needs a running gateway").hint("start it, and run this again"));
     }
-    let edit = Edit::new(path, table)?;
+    let elsewhere = match &client {
+        Some(client) => readings_elsewhere(client).await?,
+        None => Vec::new(),
+    };
+    let edit = Edit::new(path, table, &elsewhere)?;
     let trial = Trial { config: &edit.source, timeout, wanted: &args.channels };
     let port = port_of(&edit.source);
     let tried = match &client {
@@ -90,6 +95,15 @@ pub async fn run(cx: &Context, args: &AddArgs) -> Result<(), CliError> {
     };
     if let Some((room, client)) = args.room.as_ref().zip(client) {
         let channels = room_channels(&trial, &tried.sources[0].readings)?;
+        if !args.force
+            && let Some(other) = elsewhere.iter().find(|row| channels.contains(&row.channel))
+        {
+            let why =
+                format!("the source runs, but {} has {} too, which would count in {room}", other.node, other.channel);
+            return Err(
+                CliError::failed(why).hint("give this device another name; if both are in the room, add --force")
+            );
+        }
         let in_file = edit.raw.fusion.group.iter().find(|group| group.name == *room);
         rules::add_to_group(&client, room, &channels, in_file.map(|group| &group.channels[..])).await?;
         say(&format!("{room} has {}; `sensorctl fuse` shows it", channels.join(", ")));
@@ -99,6 +113,13 @@ pub async fn run(cx: &Context, args: &AddArgs) -> Result<(), CliError> {
     } else {
         Err(CliError::new(Kind::Unhealthy, "the source runs, and has no value yet"))
     }
+}
+
+/// The readings of the other gateways. A group takes a channel from all that have it.
+async fn readings_elsewhere(client: &Client) -> Result<Vec<ReadingRow>, CliError> {
+    let Readings { answered_by, mut readings, .. } = client.get("/v1/readings?pattern=**", API_TIMEOUT).await?;
+    readings.retain(|row| row.node != answered_by);
+    Ok(readings)
 }
 
 fn delivers(tried: &Tried) -> bool {
@@ -146,7 +167,7 @@ struct Edit {
 
 impl Edit {
     /// Changes nothing if a source of the file has all these settings.
-    fn new(path: PathBuf, mut table: Table) -> Result<Self, CliError> {
+    fn new(path: PathBuf, mut table: Table, elsewhere: &[ReadingRow]) -> Result<Self, CliError> {
         let before = fs::read_to_string(&path).map_err(|error| file_error(&path, "read", &error))?;
         let raw: RawNode = toml::from_str(&before).map_err(|error| {
             let error = CliError::new(Kind::Config, format!("{}: {}", path.display(), error.message()));
@@ -158,23 +179,31 @@ impl Edit {
         let is_same =
             |source: &SourceConfig| table.keys().all(|key| settings(source).get(key) == settings(&wanted).get(key));
         let existing = raw.sources.iter().position(is_same);
+        let is_named = table.contains_key("name");
         let mut after = before.clone();
         if existing.is_none() {
-            if let Some(other) =
-                raw.sources.iter().find(|source| port_of(source).is_some() && port_of(source) == port_of(&wanted))
-            {
-                let error = CliError::failed(format!("the source {} has this port, with other settings", other.name()));
-                return Err(error.hint(format!("change it in {}, and run `sensorctl reload`", path.display())));
-            }
-            let is_free = |name: &String| raw.sources.iter().all(|source| source.name() != name);
-            let numbered = (2..raw.sources.len() + 2).map(|number| format!("{}-{number}", wanted.kind()));
+            let prefixes = elsewhere.iter().filter_map(|row| row.channel.split('/').next());
+            let taken: BTreeSet<&str> = raw.sources.iter().map(SourceConfig::name).chain(prefixes).collect();
+            let is_free = |name: &String| !taken.contains(name.as_str());
+            let numbered = (2..taken.len() + 2).map(|number| format!("{}-{number}", wanted.kind()));
             let name = [wanted.kind().to_owned()].into_iter().chain(numbered).find(is_free);
             table.entry("name").or_insert(name.unwrap_or_default().into());
+            complete(wanted.kind(), &mut table)?;
             after += &render(&table);
         }
         let (mut all, _) =
             sources::parse(&after, &path).map_err(|error| config_error(error).hint("the file was not changed"))?;
         let source = all.swap_remove(existing.unwrap_or(raw.sources.len()));
+        let is_second_allowed = existing.is_some() || is_named && port_of(&source).is_none();
+        if !is_second_allowed && let Some(other) = all.iter().find(|other| reads_the_same(other, &source)) {
+            let error = CliError::failed(format!("the source {} has this address, with other settings", other.name()));
+            return Err(error.hint(format!(
+                "use it with `sensorctl source add {} --name {}`, or change it in {}",
+                other.kind(),
+                other.name(),
+                path.display()
+            )));
+        }
         Ok(Self { path, raw, before, after, source })
     }
 
@@ -229,6 +258,17 @@ impl Edit {
     }
 }
 
+fn reads_the_same(one: &SourceConfig, other: &SourceConfig) -> bool {
+    match (one, other) {
+        (SourceConfig::Http(one), SourceConfig::Http(other)) => one.url == other.url,
+        (SourceConfig::Mqtt(one), SourceConfig::Mqtt(other)) => {
+            let [here, there] = [one, other].map(|source| source.broker.as_ref().map(|it| (&it.host, it.port)));
+            here == there && one.topics.iter().any(|topic| topic == "#" || other.topics.contains(topic))
+        }
+        _ => port_of(one).is_some() && port_of(one) == port_of(other),
+    }
+}
+
 fn file_error(path: &Path, action: &str, error: &std::io::Error) -> CliError {
     let failure = CliError::failed(format!("{} cannot be {action}: {error}", path.display()));
     if error.kind() == std::io::ErrorKind::PermissionDenied { failure.hint("run this with sudo") } else { failure }
@@ -247,6 +287,11 @@ fn room_channels(trial: &Trial<'_>, rows: &[Row]) -> Result<Vec<String>, CliErro
     let mut chosen: Vec<&Row> = wanted.clone().filter(is_of_room).collect();
     if chosen.is_empty() && !trial.wanted.is_empty() {
         chosen = wanted.collect();
+    } else {
+        for row in wanted.filter(|row| row.unit.as_deref() == Some("°C") && row.quantity.is_none() && !is_of_room(row))
+        {
+            say(&format!("{} is left out of the room; --channels can name it", row.channel));
+        }
     }
     let devices: BTreeSet<_> =
         chosen.iter().map(|row| row.channel.rsplit_once('/').map(|(device, _)| device)).collect();

@@ -47,11 +47,6 @@ impl SettingsArgs {
                 .ok_or_else(|| CliError::usage(format!("--set {setting} has no value; write KEY=VALUE")))?;
             table.insert(key.trim().to_owned(), self.value(key.trim(), text));
         }
-        match self.kind.as_str() {
-            "mqtt" => _ = table.entry("topics").or_insert(vec!["#"].into()),
-            "modbus" if !table.contains_key("read") => _ = table.entry("sunspec").or_insert(true.into()),
-            _ => {}
-        }
         for (key, value) in &mut table {
             if key.ends_with("_file") || ["path", "root", "serial", "profiles"].contains(&key.as_str()) {
                 make_absolute(value);
@@ -73,15 +68,7 @@ impl SettingsArgs {
     /// The setting that the address stands for.
     fn address(&self) -> Result<Option<(&'static str, Value)>, CliError> {
         let Some(address) = self.address.as_deref() else {
-            return match self.kind.as_str() {
-                "mqtt-listener" => {
-                    Err(CliError::usage("the ADDRESS is missing; write 0.0.0.0:1883 for devices on the network"))
-                }
-                "weather" => {
-                    Err(CliError::usage("the ADDRESS is missing; write 0.0.0.0:7580 for stations on the network"))
-                }
-                _ => Ok(None),
-            };
+            return Ok(None);
         };
         Ok(Some(match self.kind.as_str() {
             "http" | "scrape" if !address.contains("://") => ("url", format!("http://{address}").into()),
@@ -101,6 +88,22 @@ impl SettingsArgs {
             kind => return Err(CliError::usage(format!("a source of kind {kind} has no address; leave it out"))),
         }))
     }
+}
+
+/// Adds what a new source needs and the user has left out.
+pub(super) fn complete(kind: &str, table: &mut Table) -> Result<(), CliError> {
+    match kind {
+        "mqtt" => _ = table.entry("topics").or_insert(vec!["#"].into()),
+        "modbus" if !table.contains_key("read") => _ = table.entry("sunspec").or_insert(true.into()),
+        "mqtt-listener" | "weather" if !table.contains_key("listen") => {
+            let port = if kind == "weather" { 7580 } else { 1883 };
+            return Err(CliError::usage(format!(
+                "the ADDRESS is missing; write 0.0.0.0:{port} for devices on the network"
+            )));
+        }
+        _ => {}
+    }
+    Ok(())
 }
 
 /// Names files of the working directory by their whole paths: the gateway has another one.
