@@ -74,6 +74,17 @@ fn a_word_selects_sensors_where_it_is_unambiguous() {
         }
     }
     assert_eq!(c.json(&["events", "ls", "--since", "2200-01"])["events"], json!([]));
+    assert!(notes(&c, &["get", "--since", "1h", "--until", "2h"]).contains("the period is empty"));
+
+    c.ok(&["forget", "hall/*"]);
+    c.until("it is forgotten", || get("hall").is_empty().then_some(()));
+    assert_eq!(column(&c.json(&["get", "hall", "--since", "1h"])["rows"], "channel"), ["hall/door", "hall/temp"]);
+    c.ok(&["forget", "**/level"]);
+    c.until("the room is empty", || get("store").is_empty().then_some(()));
+    assert_eq!(column(&c.json(&["get", "store", "--since", "1h"])["rows"], "value"), [2.0, 3.0, 2.5]);
+    assert!(notes(&c, &["fuse", "store", "--since", "1h"]).contains("the room store"));
+    c.ok(&["put", "oven", "200°C"]);
+    assert!(notes(&c, &["put", "oven", "201"]).contains("the one before was in °C"));
 }
 
 #[test]
@@ -90,6 +101,7 @@ fn alarms_are_addressed_by_name_or_number() {
     assert!(c.fails(2, &["alarms", "seen", "too hihg"]).contains("did you mean `too high`"));
     c.ok(&["alarms", "seen", "too high"]);
     c.until("both are acknowledged", || (count("seen", Value::is_string) == 2).then_some(()));
+    assert!(notes(&c, &["alarms", "silence", "*", "--about", "Cold store", "--for", "1h"]).contains("--about 'store'"));
 }
 
 #[test]

@@ -7,6 +7,7 @@ use jiff::civil::{DateTime, Time};
 use jiff::tz::TimeZone;
 use jiff::{Timestamp, Zoned};
 
+use crate::print::output::say;
 use sensorctl_core::spelling::encode;
 use sensorctl_core::time::Wall;
 use sensorctl_shell::config::Span;
@@ -84,6 +85,17 @@ impl Since {
     /// What may be written.
     pub fn parse(text: &str) -> Result<Self, String> {
         Ok(Self { time: moment(text)?, is_utc: text.ends_with(['Z', 'z']) || text.ends_with("+00:00") })
+    }
+
+    /// Warns if the period from here to `until`, or to now, is empty. That is no error: a script that polls may ask for one.
+    pub(crate) fn warn_if_empty(&self, until: Option<Timestamp>) {
+        if self.time >= until.unwrap_or_else(Timestamp::now) {
+            let end = if until.is_some() { "--until" } else { "now" };
+            say(&format!(
+                "warning: the period is empty: --since is {}, which is not before {end}",
+                date_time(&self.time.to_string())
+            ));
+        }
     }
 
     /// The zone of that calendar.

@@ -90,6 +90,9 @@ type Lines = BTreeMap<(String, String), Series>;
 
 pub async fn run(cx: &Context, args: PlotArgs) -> Result<(), CliError> {
     let client = cx.client()?;
+    if let Some(since) = args.past.begin {
+        since.warn_if_empty(args.past.until);
+    }
     let mut lines = Lines::new();
     let selection = if args.fused {
         Selection::literal(&args.pattern)

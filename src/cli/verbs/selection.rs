@@ -68,21 +68,26 @@ impl Selection {
         if found.is_empty() && !text.contains('/') {
             found.extend(expansions(text, &readings).iter().map(|pattern| Self::literal(pattern)));
         }
-        if found.len() != 1 {
-            return Ok(None);
-        }
         if let Some(since) = since {
-            let past: HistoryPage = client.get(&format!("/v1/history?{query}&since={since}&limit=1"), TIMEOUT).await?;
-            if !past.rows.is_empty() {
+            if found.is_empty() && !text.contains('/') {
+                for pattern in candidates(text) {
+                    if has_history(client, &pattern, since).await? {
+                        found.push(Self::literal(&pattern));
+                    }
+                }
+            }
+            if found.len() == 1 && has_history(client, text, since).await? {
                 return Ok(None);
             }
         }
-        Ok(found.pop())
+        Ok(if found.len() == 1 { found.pop() } else { None })
     }
 
     /// Whether a sensor that matches the pattern is selected.
     pub fn includes(&self, region: &str, node: &str, channel: &str) -> bool {
-        self.room.as_ref().is_none_or(|(name, group)| group.room_of(region, node, channel).as_ref() == Some(name))
+        self.room.as_ref().is_none_or(|(name, group)| {
+            group.room_of(region, node, channel).is_some_and(|room| room == *name || group.name() == name)
+        })
     }
 
     pub fn includes_reading(&self, row: &ReadingRow) -> bool {
@@ -120,8 +125,17 @@ impl Group {
         self.rules.groups_of(&node, &channel).next().map(|(name, _)| name.into_owned())
     }
 
+    fn name(&self) -> &str {
+        &self.rules.params().groups[0].name
+    }
+
+    /// The rooms of these readings, and its own name, which stands for all of them.
     fn rooms(&self, readings: &[ReadingRow]) -> BTreeSet<String> {
-        readings.iter().filter_map(|row| self.room_of(&row.region, &row.node, &row.channel)).collect()
+        readings
+            .iter()
+            .filter_map(|row| self.room_of(&row.region, &row.node, &row.channel))
+            .chain([self.name().to_owned()])
+            .collect()
     }
 
     /// One pattern that covers all its channels.
@@ -141,6 +155,12 @@ impl Group {
 /// Whether the text is this room's name or label, in any case.
 pub(super) fn names_room(text: &str, name: &str, label: Option<&str>) -> bool {
     label.into_iter().chain([name]).any(|known| known.to_lowercase() == text.to_lowercase())
+}
+
+/// The room that a rule gives this name or label, even if it has no sensor now.
+pub(super) async fn room_of_rule(client: &Client, text: &str) -> Result<Option<String>, CliError> {
+    let mut found = rooms(text, &Group::all(client).await?, &[]);
+    Ok(if found.len() == 1 { found.remove(0).room.map(|(name, _)| name) } else { None })
 }
 
 fn rooms(text: &str, groups: &[Group], readings: &[ReadingRow]) -> Vec<Selection> {
@@ -166,14 +186,23 @@ fn matching(pattern: &str, readings: &[ReadingRow]) -> Vec<usize> {
     found.map(|(index, _)| index).collect()
 }
 
-/// The patterns that a word may stand for. Each matches a different set of readings.
-fn expansions(word: &str, readings: &[ReadingRow]) -> Vec<String> {
-    let mut seen = BTreeSet::from([Vec::new()]);
-    let patterns = match word.split_once(':') {
+async fn has_history(client: &Client, pattern: &str, since: Timestamp) -> Result<bool, CliError> {
+    let path = format!("/v1/history?pattern={}&since={since}&limit=1", encode(pattern));
+    Ok(!client.get::<HistoryPage>(&path, TIMEOUT).await?.rows.is_empty())
+}
+
+/// The patterns that a word may stand for.
+fn candidates(word: &str) -> Vec<String> {
+    match word.split_once(':') {
         Some((origin, channel)) => vec![format!("{origin}:**/{channel}"), format!("{origin}:**/{channel}/**")],
         None => vec![format!("**/{word}"), format!("**/{word}/**"), format!("{word}:**"), format!("{word}/*:**")],
-    };
-    patterns.into_iter().filter(|pattern| seen.insert(matching(pattern, readings))).collect()
+    }
+}
+
+/// Those that match some readings, each a different set.
+fn expansions(word: &str, readings: &[ReadingRow]) -> Vec<String> {
+    let mut seen = BTreeSet::from([Vec::new()]);
+    candidates(word).into_iter().filter(|pattern| seen.insert(matching(pattern, readings))).collect()
 }
 
 /// The end of a message about a pattern without a result: what may have been meant.

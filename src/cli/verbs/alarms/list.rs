@@ -34,7 +34,7 @@ pub async fn run(cx: &Context) -> Result<(), CliError> {
         output::print(cx.format, &list, &list.alarms, COLUMNS)?;
     }
     if people && list.rules == 0 {
-        say("there are no alarms: nobody is told when something goes wrong. configs/node.toml shows how to write one");
+        say("there are no alarms: nobody is told when something goes wrong. Add one on the page: `sensorctl web`");
     } else if people && list.alarms.is_empty() && list.silent.is_empty() {
         say("nothing rings");
     }

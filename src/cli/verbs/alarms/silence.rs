@@ -12,6 +12,7 @@ use crate::error::CliError;
 use crate::print::output::{self, say};
 use crate::print::time;
 use crate::verbs::alarms::list::is_number;
+use crate::verbs::selection::room_of_rule;
 use sensorctl_core::spelling::written;
 use sensorctl_shell::api::alarms::AlarmList;
 use sensorctl_shell::api::rules::{NewSilence, RulesApplied};
@@ -61,6 +62,14 @@ pub async fn begin(cx: &Context, args: SilenceArgs) -> Result<(), CliError> {
     let (from, for_ms) = (from.map(|from| from.to_string()), u64::try_from(duration.0.as_millis()).unwrap_or(u64::MAX));
     let wanted = NewSilence { alarm, about, region, from, for_ms, comment: comment.unwrap_or_default() };
     let client = cx.client()?;
+    if let Some(about) = &wanted.about
+        && let Some(name) = room_of_rule(&client, about).await?
+        && name != *about
+    {
+        say(&format!(
+            "warning: --about takes names, so this does not silence the room {about:?}; write --about '{name}'"
+        ));
+    }
     let applied: RulesApplied = match client.try_command(Method::POST, "/v1/silences", Some(&wanted), TIMEOUT).await {
         // A rule may have a number as its name, and then that is meant.
         Err(error) if error.is("not_found") && is_number(&wanted.alarm) => {

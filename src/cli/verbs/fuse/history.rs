@@ -39,6 +39,7 @@ pub async fn ask(client: &Client, query: &str, since: Since, args: &BandArgs) ->
 
 /// Prints the estimates since a time.
 pub async fn run(format: Format, client: &Client, query: &str, since: Since, args: &BandArgs) -> Result<(), CliError> {
+    since.warn_if_empty(args.until);
     let found = ask(client, query, since, args).await?;
     match format {
         Format::Csv => {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::client::Client;
 use crate::error::CliError;
 use crate::print::output::say;
-use crate::verbs::selection::{did_you_mean, names_room, similar};
+use crate::verbs::selection::{did_you_mean, names_room, room_of_rule, similar};
 use sensorctl_core::fusion::groups::is_meant;
 use sensorctl_core::spelling::encode;
 use sensorctl_shell::api::model::{EstimateRow, Estimates};
@@ -31,7 +31,10 @@ impl Subject {
         let Some(word) = self.group.as_ref().or(self.quantity.as_ref()) else { return Ok(self.clone()) };
         let Estimates { estimates, .. } = client.get("/v1/fuse", TIMEOUT).await?;
         let has_quantity = |wanted: &str| estimates.iter().any(|row| is_meant(wanted, &row.quantity));
-        let room = room(word, &estimates);
+        let mut room = room(word, &estimates);
+        if room.is_none() {
+            room = room_of_rule(client, word).await?;
+        }
         if self.group.is_some() {
             return Ok(Self { group: room.or_else(|| self.group.clone()), ..self.clone() });
         }

@@ -45,6 +45,7 @@ pub struct GetArgs {
 pub async fn run(cx: &Context, args: GetArgs) -> Result<(), CliError> {
     let client = cx.client_for(args.from.as_deref().or(cx.node.as_deref()))?;
     if let Some(since) = args.past.begin {
+        since.warn_if_empty(args.past.until);
         let selection = Selection::resolve(&client, &args.pattern, Some(since.time)).await?;
         if args.pivot {
             return pivot::run(cx, &client, &selection, &args.past, since).await;

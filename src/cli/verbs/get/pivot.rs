@@ -50,7 +50,7 @@ pub(super) async fn run(
     print(columns.into_iter().collect(), since)?;
     if omitted > 0 {
         say(&format!(
-            "left out {omitted} readings that are not good; without --pivot they are listed with their quality"
+            "readings left out because they are not good: {omitted}; without --pivot they are listed with their quality"
         ));
     }
     conclude(&pages, &selection.pattern, is_empty).await

@@ -8,7 +8,7 @@ use serde::Deserialize;
 use crate::client::Client;
 use crate::print::output::say;
 use sensorctl_core::spelling::{encode, written};
-use sensorctl_shell::api::model::Readings;
+use sensorctl_shell::api::model::{ReadingRow, Readings};
 use sensorctl_shell::formats::lines::Line;
 
 /// The check delays the write by at most this long for each address.
@@ -17,7 +17,7 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 /// The gateways that had each channel before the write.
 pub(super) struct Duplicates {
     /// `None` if they could not be listed.
-    owners: Option<BTreeMap<String, Vec<String>>>,
+    owners: Option<BTreeMap<String, Vec<ReadingRow>>>,
     /// Whether the write may go to one of several gateways.
     may_fail_over: bool,
     gateway: String,
@@ -30,11 +30,16 @@ impl Duplicates {
         let Ok(latest) = client.get::<Readings>(&path, TIMEOUT).await else {
             return Self { owners: None, may_fail_over, gateway: String::new() };
         };
-        let mut owners: BTreeMap<String, Vec<String>> = BTreeMap::new();
+        let mut owners: BTreeMap<String, Vec<ReadingRow>> = BTreeMap::new();
         for row in latest.readings {
-            owners.entry(row.channel).or_default().push(row.node);
+            owners.entry(row.channel.clone()).or_default().push(row);
         }
         Self { owners: Some(owners), may_fail_over, gateway: latest.answered_by }
+    }
+
+    /// The unit that the sensor had before the write.
+    pub fn unit(&self, gateway: &str, channel: &str) -> Option<&str> {
+        self.owners.as_ref()?.get(&*written(channel))?.iter().find(|row| row.node == gateway)?.unit.as_deref()
     }
 
     /// Warns once if the channel is new on this gateway and known on another.
@@ -43,8 +48,8 @@ impl Duplicates {
             say("warning: could not check whether another gateway has the same channel; --node chooses the gateway");
         }
         let Some(owners) = self.owners.get_or_insert_default().remove(&*written(channel)) else { return };
-        if owners.iter().all(|owner| owner != gateway) {
-            let other = &owners[0];
+        if owners.iter().all(|owner| owner.node != gateway) {
+            let other = &owners[0].node;
             say(&format!(
                 "warning: {gateway}:{channel} is a new sensor beside {other}:{channel}. If they are the same one, always \
                  use the same --node or --device, and run `sensorctl forget` on the other"

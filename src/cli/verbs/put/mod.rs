@@ -103,6 +103,14 @@ pub async fn run(cx: &Context, args: PutArgs) -> Result<(), CliError> {
         error if error.is("timeout") => CliError::from(error).hint(again),
         error => error.into(),
     })?;
+    // The gateway may have supplied the unit from its settings.
+    if reading.unit.is_none()
+        && reading.value.is_some()
+        && let Some(unit) = duplicates.unit(&reply.node, &reading.channel)
+        && Duplicates::load(&client, &reading.channel).await.unit(&reply.node, &reading.channel).is_none()
+    {
+        output::say(&format!("warning: this reading has no unit, and the one before was in {unit}; add --unit"));
+    }
     duplicates.check(&reply.node, &reading.channel);
     output::print_with(cx.format, &reply, std::slice::from_ref(&reply), |_| confirmation(&reading, &reply))
 }
