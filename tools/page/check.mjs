@@ -166,11 +166,11 @@ await check('an alarm is added, acknowledged on a phone, silenced, edited and de
   const tab = await browser.tab();
   await tab.open(`${here}#/alarms`);
   await tab.click('Add an alarm');
-  await tab.fill({ name: 'frost', kind: 'sensor', sensor: 'gw-1:temp', below: '99', for: '' });
+  await tab.fill({ name: 'frost', kind: 'sensor', sensor: 'gw-1:temp', below: '99,5', for: '' });
   await inspect('alarm-form', tab, AXE);
   await tab.click('Save');
   await authorize(tab, cluster);
-  await tab.sees('Sensor gw-1:temp: below 99 °C.');
+  await tab.sees('Sensor gw-1:temp: below 99.5 °C.');
 
   const phone = await fromElsewhere(cluster.run('web', '--share'));
   await phone.click('Acknowledge');
@@ -181,6 +181,8 @@ await check('an alarm is added, acknowledged on a phone, silenced, edited and de
   await phone.click('Dismiss');
   assert.doesNotMatch(await phone.text(), /Not acknowledged/);
   await phone.open(cluster.run('web', '--share', '--acknowledge'));
+  await phone.until('document.querySelector(".needs a").click() ?? true');
+  await phone.sees('← Sensors');
   await phone.click('Acknowledge');
   await tab.sees('acknowledged at');
 
@@ -271,7 +273,7 @@ await check('a limit is tried and saved as an alarm, and a room is added, edited
   await tab.fill({ name: 'porto-cold-store', channels: 'cold-store/shlef-*/temp' });
   await tab.sees('No sensors match.');
   await tab.click('Save');
-  await tab.sees('Not saved: there is a fusion.group "porto-cold-store" already');
+  await tab.sees('Not saved: the fusion.group "porto-cold-store" exists already');
   await tab.fill({ name: 'shelves' });
   await tab.click('Save');
   await tab.sees('shelves matches no sensor');

@@ -12,6 +12,7 @@ try {
   await tab.send('Emulation.setScrollbarsHidden', { hidden: true });
   await tab.open(`http://${demo.api}/`);
   await tab.sees('roof rejected');
+  await tab.until('document.querySelector("time-chart").spec.past.values.filter(Boolean).length > 80');
   // The alarm rings every three minutes.
   await tab.sees('alarm: too warm', 240e3);
   await tab.sees('rings: too warm');

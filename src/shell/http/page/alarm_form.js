@@ -3,9 +3,9 @@
 /** @import { AlarmKeys, Overview, Place, Reading, Rules, Target } from './types.js' */
 import { ask } from './ask.js';
 import { make } from './dom.js';
-import { choice, draft, field } from './form.js';
+import { NUMERIC, choice, draft, field, parseNumber } from './form.js';
 import { link } from './place.js';
-import { askRules, saveButton } from './rules.js';
+import { askRules, changedKeys, saveButton } from './rules.js';
 import { number, unit } from './words.js';
 
 /** @type {Record<string, { label: string, target: Target, when?: string }>} */
@@ -46,7 +46,7 @@ function keysOf(values, receivers) {
   /** @param {string} name */
   const text = name => values[name]?.trim() || null;
   /** @param {string} name */
-  const limit = name => (when || !text(name) ? null : Number(values[name]));
+  const limit = name => (when ? null : parseNumber(values[name]));
   return { group: null, sensor: null, gateway: null, region: null, [target]: text(target), when, quantity: target === 'group' ? text('quantity') : null,
     above: limit('above'), below: limit('below'), until: limit('until'), unit: when ? null : text('unit'), for: text('for'),
     severity: values.severity === 'warning' ? null : values.severity, send: receivers.filter(name => values[`send ${name}`]) };
@@ -66,10 +66,9 @@ export function alarmForm({ answer: { rules, readings }, overview, place }) {
   values.unit ??= watched[0]?.unit ?? '';
   const quantities = new Set([...(named.length ? named : all).map(row => row.quantity ?? ''), values.quantity, '']);
   const receivers = [...new Set([...rules.receivers.map(({ name }) => name), ...(saved?.send ?? [])])];
-  const keys = { ...keysOf(values, receivers), name: saved?.name ?? values.name?.trim(), regions: saved?.regions };
+  const keys = { ...changedKeys(keysOf(values, receivers), saved), name: saved?.name ?? values.name?.trim(), regions: saved?.regions };
   const isUnknown = Boolean(values[target]) && !watched.length && !/[*?[]/.test(values[target]);
   const current = watched.filter(row => row.value != null).slice(0, 4).map(row => number(row.value, row.sigma) + unit(row));
-  const numeric = { type: 'number', step: 'any' };
   const back = link({ screen: 'alarms' });
   return [
     make('h1', {}, saved ? `Edit “${saved.name}”` : 'Add an alarm'),
@@ -80,8 +79,8 @@ export function alarmForm({ answer: { rules, readings }, overview, place }) {
         target === 'group' && choice('Quantity', 'quantity', values, [...quantities].map(name => [name, name || 'all']))),
       make('datalist', { id: 'targets' }, [...new Set(all.map(({ id }) => id))].slice(0, OFFERED_MAX).map(value => make('option', { value }))),
       make('p', { class: isUnknown ? 'warn' : 'soft', role: 'status' }, isUnknown ? 'Nothing that is known now matches this.' : current.length > 0 && `Now ${current.join(', ')}`),
-      make('div', { class: 'row' }, !when && [field('Above', 'above', values, { ...numeric, required: !values.below }), field('Below', 'below', values, numeric),
-        field('Clears at', 'until', values, { ...numeric, placeholder: 'the limit' }), field('Unit', 'unit', values)]),
+      make('div', { class: 'row' }, !when && [field('Above', 'above', values, { ...NUMERIC, required: !values.below }), field('Below', 'below', values, NUMERIC),
+        field('Clears at', 'until', values, { ...NUMERIC, placeholder: 'the limit' }), field('Unit', 'unit', values)]),
       make('div', { class: 'row' }, field('Delay (30s, 5m, 1h)', 'for', values, { placeholder: 'none' }), choice('Severity', 'severity', values, [['info'], ['warning'], ['critical']])),
       receivers.length > 0 && make('fieldset', {}, make('legend', {}, 'Notify (all, if none is chosen)'),
         receivers.map(name => make('label', { 'data-key': name }, make('input', { type: 'checkbox', name: `send ${name}`, checked: Boolean(values[`send ${name}`]) }), name))),

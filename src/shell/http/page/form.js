@@ -16,6 +16,15 @@ export const field = (label, name, values, attributes) =>
 export const choice = (label, name, values, options) => make('label', { 'data-key': name }, label,
   make('select', { name }, options.map(([value, text = value]) => make('option', { value, selected: value === values[name], 'data-key': value }, text))));
 
+/**
+ * The attributes of a field for a number with a decimal point or comma. Some browsers drop the comma in a field of the type `number`.
+ * `1,000` could be either, and is refused.
+ */
+export const NUMERIC = { pattern: String.raw`\s*(?![+\-]?[1-9]\d{0,2},\d{3}\s*$)[+\-]?(\d+[.,]?\d*|[.,]\d+)([eE][+\-]?\d{1,2})?\s*`, title: 'A number such as -2.5, without thousands separators' };
+
+/** @type {(text?: string) => number | null} */
+export const parseNumber = (text = '') => (new RegExp(`^${NUMERIC.pattern}$`).test(text) ? Number(text.replace(',', '.')) : null);
+
 /** @param {() => void} draw */
 export function listenToForms(draw) {
   addEventListener('hashchange', () => (edits = {}));

@@ -1,6 +1,7 @@
 // Tries a limit on what has been: when an alarm would have rung. An administrator can save it.
 
 import { make } from './dom.js';
+import { NUMERIC, parseNumber } from './form.js';
 import { nameOf } from './names.js';
 import { saveButton } from './rules.js';
 import { clock, list, span } from './words.js';
@@ -10,10 +11,7 @@ const NAMED = 5;
 
 /** What somebody has typed: `{above, until, delay}`, in the room's unit and in minutes. Null as long as no limit is given. */
 export function typed() {
-  const read = name => {
-    const field = document.getElementById(`limit-${name}`);
-    return field && field.value !== '' && Number.isFinite(field.valueAsNumber) ? field.valueAsNumber : null;
-  };
+  const read = name => parseNumber(document.getElementById(`limit-${name}`)?.value);
   const above = read('above');
   return above === null ? null : { above, until: read('until') ?? above, delay: Math.max(0, read('delay') ?? 0) };
 }
@@ -41,7 +39,7 @@ export function rings({ from, step, values }, { above, until, delay }) {
 
 export function trial(row, past, wish) {
   const unit = row.unit ?? '';
-  const field = (name, label, size) => make('input', { id: `limit-${name}`, type: 'number', step: 'any', 'aria-label': label, size });
+  const field = (name, label, size) => make('input', { id: `limit-${name}`, ...NUMERIC, 'aria-label': label, size });
   const there = wish && rings(past, wish);
   return make('form', { class: 'try', 'data-do': 'nothing' }, make('h2', {}, 'Try a limit on this history'),
     make('p', { class: 'fields' }, 'Rings above ', field('above', `Limit in ${unit}`), ` ${unit} for `, field('delay', 'Delay in minutes'), ' min, until below ',

@@ -23,8 +23,9 @@ const local = time => time != null && new Date(time - new Date(time).getTimezone
  * The controls above a chart.
  * @param {Place} place
  * @param {string[]} sensors those that a download holds
+ * @param {string} [note] what a download lacks
  */
-export function periodBar(place, sensors) {
+export function periodBar(place, sensors, note) {
   const isUsual = place.from == null && place.to == null;
   /** @type {(name: 'from' | 'to', label: string) => Element} */
   const date = (name, label) => make('label', {}, `${label} `,
@@ -32,7 +33,7 @@ export function periodBar(place, sensors) {
   return make('div', { class: 'spans', role: 'group', 'aria-label': 'Period' },
     Object.entries(SPANS).map(([span, name]) => make('a', { href: link({ span, from: null, to: null }), 'aria-current': isUsual && span === place.span && 'true' }, name)),
     make('details', { class: 'dates' }, make('summary', {}, 'Dates and download'), date('from', 'From'), date('to', 'to'),
-      make('button', { 'data-download': JSON.stringify(sensors) }, 'Download CSV')),
+      make('button', { 'data-download': JSON.stringify(sensors) }, 'Download CSV'), note && make('p', { class: 'soft' }, note)),
     !isUsual && make('a', { class: 'button', href: link({ from: null, to: null }) }, 'Reset zoom'),
     make('span', { class: 'soft', role: 'status' }, status.hash === location.hash && status.text));
 }

@@ -64,7 +64,7 @@ export function room({ overview, alarms, answer, trouble, place }) {
       !isAutomatic(row) && make('a', { class: 'button', href: link({ screen: 'edit-room', of: [row.group] }) }, 'Edit the room'))),
     make('div', { class: 'big' }, value(row), make('p', {}, proof(row))),
     make('div', {}, ringing.length > 0 && make('ul', { class: 'needs' }, ringing.map(need))),
-    periodBar(place, listed.map(keyOf)),
+    periodBar(place, listed.map(keyOf), 'The download has the sensors that are listed below. “sensorctl get ROOM --since 7d -o csv” also has former ones.'),
     make('p', { class: 'warn' }, answer?.isPartial && 'Readings may be missing: a gateway that keeps them is offline. ',
       answer?.lacksEvents && 'Marks of alarms may be missing. ',
       listed.length < all && `The download has only the sensors that are listed below: ${listed.length} of ${all}.`),

@@ -5,7 +5,7 @@ import { ask } from './ask.js';
 import { make } from './dom.js';
 import { draft, field } from './form.js';
 import { link } from './place.js';
-import { saveButton } from './rules.js';
+import { changedKeys, saveButton } from './rules.js';
 import { Count, list } from './words.js';
 
 const TYPING_PAUSE_MS = 200;
@@ -41,7 +41,7 @@ export function roomForm({ answer: rules, place, redraw }) {
   if (place.of.length && !saved) return [make('h1', {}, 'This room has no rule of its own.'), make('p', {}, make('a', { href: back }, 'See the rules of all rooms'))];
   const values = draft({ name: saved?.name, label: saved?.label, channels: saved?.channels.join(', '), nodes: saved?.nodes?.join(', ') });
   const [channels, nodes] = [values.channels, values.nodes].map(text => text.split(',').map(part => part.trim()).filter(Boolean));
-  const keys = { name: saved?.name ?? values.name.trim(), regions: saved?.regions, label: values.label.trim() || null, channels, nodes };
+  const keys = { name: saved?.name ?? values.name.trim(), regions: saved?.regions, ...changedKeys({ label: values.label.trim() || null, channels, nodes }, saved) };
   const query = new URLSearchParams({ channels: channels.join(), nodes: nodes.join() });
   return [
     make('h1', {}, saved ? `Edit “${saved.name}”` : 'Add a room'),

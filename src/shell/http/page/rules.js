@@ -8,6 +8,12 @@ import { make } from './dom.js';
 /** @type {() => Promise<Rules>} */
 export const askRules = () => ask('v1/rules/effective');
 
+/**
+ * The keys that differ from those of the saved rule. Sending the others too could undo what somebody else has just changed.
+ * @type {(keys: object, saved?: Record<string, unknown>) => object}
+ */
+export const changedKeys = (keys, saved = {}) => Object.fromEntries(Object.entries(keys).filter(([name, value]) => String(value ?? '') !== String(saved[name] ?? '')));
+
 /** @type {(label: string, body: { table: string, keys: RuleKeys, create?: boolean }, next?: string) => Element} */
 export const saveButton = (label, body, next) =>
   button(label, { method: 'PATCH', path: 'v1/rules', body, next, done: `Saved “${body.keys.name}”.`, failed: 'Not saved' }, { type: 'submit', class: 'primary' });

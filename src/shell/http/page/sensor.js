@@ -1,11 +1,14 @@
 // One sensor, or several that are compared: their latest readings and a chart for each unit.
 
+/** @import { Alarm, Alarms, Overview } from './types.js' */
+import { ring } from './alarms.js';
 import { ask } from './ask.js';
 import { askBaselines, baselines } from './baselines.js';
 import { askCalibrations, calibrations } from './calibrations.js';
 import { chart } from './chart.js';
 import { breakable, make } from './dom.js';
 import { askHistory, onGrid } from './history.js';
+import { need } from './now.js';
 import { periodBar, periodOf } from './period.js';
 import { keyOf, link } from './place.js';
 import { askSensorRooms, sensorRooms } from './sensor_rooms.js';
@@ -26,7 +29,7 @@ const OFFERED_MAX = 500;
 
 /**
  * @param {Place} place
- * @param {import('./types.js').Overview} overview
+ * @param {Overview} overview
  */
 export async function askSensor(place, overview) {
   const { from, to } = periodOf(place);
@@ -41,17 +44,19 @@ export async function askSensor(place, overview) {
   return { grid, latest, records, diagnoses, past, rooms: await rooms };
 }
 
-/** @param {{ answer?: Answer, trouble?: Error, place: Place }} view */
-export function sensor({ answer, trouble, place }) {
+/** @param {{ answer?: Answer, trouble?: Error, place: Place, alarms: Alarms, overview: Overview }} view */
+export function sensor({ answer, trouble, place, alarms, overview }) {
   const keys = place.of.slice(0, COMPARED_MAX);
+  const ringing = alarms.alarms.filter(alarm => alarm.state === 'ringing' && keys.includes(alarm.sensor ?? ''));
   const waiting = trouble ? `The history is not available: ${trouble.message}` : 'Loading the history…';
   return [
     make('p', {}, make('a', { class: 'plain back', href: link({ screen: 'sensors' }) }, '← Sensors')),
     make('div', { class: 'title' }, make('h1', {}, keys.length === 1 ? breakable(keys[0]) : `${keys.length} sensors compared`),
       keys.length === 1 && make('a', { class: 'button', href: link({ screen: 'new-alarm', of: ['sensor', keys[0]] }) }, 'Add an alarm')),
     make('div', {}, answer?.rooms.map((rooms, index) => make('p', {}, keys.length > 1 && `${keys[index]}: `, place.at != null && 'Now: ', sensorRooms(rooms)))),
+    make('div', {}, ringing.length > 0 && make('ul', { class: 'needs' }, ringing.map(alarm => need(ring(alarm, overview))))),
     periodBar(place, keys),
-    make('div', {}, answer ? charts(answer, keys) : make('p', { class: 'chart soft' }, waiting)),
+    make('div', {}, answer ? charts(answer, keys, ringing) : make('p', { class: 'chart soft' }, waiting)),
     answer && table(keys, answer),
     answer && baselines(answer.diagnoses),
     answer && calibrations(answer.records),
@@ -59,8 +64,8 @@ export function sensor({ answer, trouble, place }) {
   ];
 }
 
-/** @type {(answer: Answer, keys: string[]) => unknown} */
-function charts({ grid, past, rooms }, keys) {
+/** @type {(answer: Answer, keys: string[], ringing: Alarm[]) => unknown} */
+function charts({ grid, past, rooms }, keys, ringing) {
   if (grid.from >= grid.to) return make('p', { class: 'chart warn' }, 'The period ends before it begins.');
   const units = [...new Set(past.flatMap(({ rows }) => rows.filter(row => row.value != null).map(row => row.unit ?? '')))];
   /** @param {string} name */
@@ -76,7 +81,8 @@ function charts({ grid, past, rooms }, keys) {
     rooms.some(found => !found || found.isPartial) && make('p', { class: 'warn' }, 'Marks of alarms and rejections may be missing.'),
     units.length === 0 && make('p', { class: 'chart soft' }, 'There are no readings in this period.'),
     units.map(name => [make('p', { class: 'key' }, name && `${name}, `, zone()),
-      chart({ ...grid, values: [], low: [], high: [], sensors: lines(name) }, { unit: name, annotations: lines(name).flatMap(line => line.annotations) })]),
+      chart({ ...grid, values: [], low: [], high: [], sensors: lines(name) }, { unit: name,
+        bounds: ringing.filter(alarm => (alarm.unit ?? '') === name).flatMap(alarm => alarm.limit ?? []), annotations: lines(name).flatMap(line => line.annotations) })]),
   ];
 }
 

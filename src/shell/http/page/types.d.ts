@@ -11,7 +11,7 @@ export type Gateway = { id: string; region: string; liveness: string; version: s
 export type Overview = { answered_by: string; reasons: string[]; rooms: Room[]; gateways: Gateway[]; regions: { id: string; leader: string | null }[] };
 export type LogEvent = { time: string; kind: string; text: string; region?: string; room?: string; quantity?: string; gateway?: string; channel?: string; alarm?: string };
 
-export type Alarm = { id: string | null; name: string; state: string; region: string; seen: string | null; silenced: boolean; told: { to: string; at: string | null; failed: string | null }[] };
+export type Alarm = { id: string | null; name: string; state: string; region: string; sensor?: string; limit?: number; unit?: string; seen: string | null; silenced: boolean; told: { to: string; at: string | null; failed: string | null }[] };
 export type Silence = { id: number; alarm: string; about: string | null; region: string | null; from: string; until: string; comment: string; by: string };
 export type Alarms = { alarms: Alarm[]; silences?: Silence[]; silent?: string[]; omitted?: number; unavailable?: string };
 

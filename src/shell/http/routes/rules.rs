@@ -181,7 +181,7 @@ pub(super) async fn edit(
             continue;
         }
         if create && (in_effect.is_some() || all.iter().any(is_named)) {
-            let why = format!("there is a {kind} {:?} already; choose another name", wanted.name());
+            let why = format!("the {kind} {:?} exists already; choose another name", wanted.name());
             return Err(Failure::new(StatusCode::CONFLICT, "refused", why));
         }
         if kind == SENSOR {

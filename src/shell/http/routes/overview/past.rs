@@ -187,7 +187,7 @@ impl ChartCache {
         let numbers = |at: usize| {
             points
                 .iter()
-                .map(|point| point.map(|point| rounded(point[at], Some((point[2] - point[1]) * 25.0))))
+                .map(|point| point.map(|point| rounded(point[at], Some((point[2] - point[1]) * 2.5))))
                 .collect()
         };
         let from = rfc3339(window.start(window.first));
