@@ -1,9 +1,11 @@
 # Not yet run on a real Kubernetes: checked by its schema, and its configuration run by three gateways on one machine.
 #
 #   kubectl apply -f kubernetes.yaml
+#   kubectl wait --for condition=Ready pod/gateways-0
+#   kubectl exec gateways-0 -- sensorctl token gateway --uses 2 | kubectl create secret generic gateways-join --from-file token=/dev/stdin
 #   kubectl exec gateways-0 -- sensorctl status
 #
-# Whoever reaches port 7401 or 7501 belongs to this cluster, until `sensorctl secure links` and `sensorctl secure api` close it.
+# gateways-0 founds a closed cluster. The others are restarted until the secret exists, and then join.
 # The image is made by tools/package/image.
 apiVersion: v1
 kind: Service
@@ -21,22 +23,27 @@ apiVersion: v1
 kind: ConfigMap
 metadata: {name: gateways}
 data:
-  # All gateways share it. Name and address come from the environment below.
-  gateway.toml: |
+  # A file for each gateway. Name and address come from the environment below.
+  gateways-0.toml: |
     [node]
     listen = "0.0.0.0:7401"
     api = "0.0.0.0:7501"
     data_dir = "/var/lib/sensorctl"
 
-    [cluster]
-    name = "sensors"
-    bootstrap = ["gateways-0.gateways:7401", "gateways-1.gateways:7401", "gateways-2.gateways:7401"]
+    [[sources]]
+    kind = "system"
+  gateways-1.toml: &joining |
+    [node]
+    listen = "0.0.0.0:7401"
+    api = "0.0.0.0:7501"
+    data_dir = "/var/lib/sensorctl"
 
-    [cluster.voters]
-    main = ["gateways-0", "gateways-1", "gateways-2"]
+    [access]
+    token = "/var/lib/sensorctl-join/token"
 
     [[sources]]
     kind = "system"
+  gateways-2.toml: *joining
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
@@ -70,7 +77,6 @@ spec:
       containers:
         - name: gateway
           image: sensorctl:0.1.0
-          args: [node, --config, /etc/sensorctl/gateway.toml]
           env:
             - {name: SENSORCTL_NODE_ID, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
             - {name: SENSORCTL_NODE_ADVERTISE, value: "$(SENSORCTL_NODE_ID).gateways:7401"}
@@ -87,9 +93,11 @@ spec:
           resources: {requests: {cpu: 50m, memory: 64Mi}, limits: {memory: 256Mi}}
           volumeMounts:
             - {name: data, mountPath: /var/lib/sensorctl}
-            - {name: config, mountPath: /etc/sensorctl}
+            - {name: config, mountPath: /etc/sensorctl/gateway.toml, subPathExpr: "$(SENSORCTL_NODE_ID).toml"}
+            - {name: join, mountPath: /var/lib/sensorctl-join}
       volumes:
         - {name: config, configMap: {name: gateways}}
+        - {name: join, secret: {secretName: gateways-join, optional: true}}
   volumeClaimTemplates:
     - metadata: {name: data}
       spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 2Gi}}}
