@@ -1,0 +1,20 @@
+name: Release
+on:
+  push:
+    tags: ["v*"]
+permissions:
+  contents: write
+jobs:
+  release:
+    runs-on: ubuntu-24.04
+    container:
+      image: rust:1.95-bookworm
+      options: --privileged --init
+    steps:
+      - uses: actions/checkout@v4
+      - run: git config --global --add safe.directory "$PWD"
+      - run: apt-get update && apt-get install -y buildah debootstrap gh valgrind
+      - run: TAG="$GITHUB_REF_NAME" tools/package/release target/dist
+      - run: gh release create "$GITHUB_REF_NAME" --draft --notes-file target/dist/NOTES.md target/dist/*
+        env:
+          GH_TOKEN: ${{ github.token }}
