@@ -1,5 +1,6 @@
 //! The values of the system's own channels, which begin with `@`. They spread like readings (S3).
 
+mod compat;
 mod output;
 
 use std::collections::BTreeSet;
@@ -19,6 +20,8 @@ use crate::reading::usual::RawReading;
 use crate::state::entry::{Key, VALUE_BYTES_MAX, Value, ValueError};
 use crate::time::Wall;
 
+#[doc(hidden)]
+pub use compat::{Feature, LEVEL};
 pub use output::{ChainProgress, Serving};
 #[doc(hidden)]
 pub use output::{OutputSettings, ProgressStep, SenderState};
@@ -88,10 +91,6 @@ pub struct NodeInfo {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub left: bool,
 }
-
-/// The protocol features of this version. Level 1 has epochs, and sites without a vote that are not metered.
-#[doc(hidden)]
-pub const LEVEL: u32 = 1;
 
 fn is_level_zero(level: &u32) -> bool {
     *level == 0

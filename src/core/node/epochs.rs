@@ -11,7 +11,7 @@ use crate::ledger::document::Document;
 use crate::node::Node;
 use crate::node::clients::RegionChange;
 use crate::state::entry::Scope;
-use crate::system::RegionVoters;
+use crate::system::{Feature, RegionVoters};
 use crate::time::Wall;
 use crate::view::Liveness;
 
@@ -56,7 +56,7 @@ impl Node {
             let runs_there = self.runs_in(region, &gateway);
             // As the top's leader, a version without epochs would leave them out of its documents.
             let may_lead_top = info.region != *region && global.header().voters.contains(&gateway);
-            if info.level == 0 && (runs_there || may_lead_top) {
+            if !info.supports(Feature::Epochs) && (runs_there || may_lead_top) {
                 outdated.push(node.as_str());
             }
             if runs_there && !self.is_outpost(node) {

@@ -11,7 +11,7 @@ use crate::node::Node;
 use crate::node::clients::refuse;
 use crate::probes::TIMEOUT_MAX;
 use crate::state::entry::{Key, Value};
-use crate::system::{self, Probe};
+use crate::system::{self, Feature, Probe};
 
 impl Node {
     pub(super) fn on_probe_asked(
@@ -46,7 +46,7 @@ impl Node {
         let timeout = Duration::from_millis(probe.timeout_ms).min(TIMEOUT_MAX);
         // The entry stays until it expires, and nobody waits for the answer of a gateway that gets it much later (E5).
         let is_current = cx.now.wall <= stamp.wall() + timeout + self.params.clock_skew_max * 2;
-        let takes_answers = self.sharing.info_of(from).is_none_or(|info| info.probes);
+        let takes_answers = self.sharing.info_of(from).is_none_or(|info| info.supports(Feature::Probes));
         if let Some(link) = self.sessions.link_of(from).filter(|_| is_current && takes_answers) {
             self.probes.on_received(cx.now.mono, link, origin, stamp, timeout);
         }

@@ -11,6 +11,7 @@ use crate::node::Node;
 use crate::notice::Notice;
 use crate::queries::{HOPS_MAX, is_within_limits};
 use crate::roster::Role;
+use crate::system::Feature;
 
 impl Node {
     /// A query or an answer of this node's driver.
@@ -90,7 +91,7 @@ impl Node {
             !route.contains(peer)
                 && !avoid.contains(peer)
                 && (peer == to || !self.is_outpost(peer))
-                && self.sharing.info_of(peer).is_some_and(|info| info.queries)
+                && self.sharing.info_of(peer).is_some_and(|info| info.supports(Feature::Queries))
         };
         let is_usable = |link: &LinkId| {
             self.sessions.name_on(*link).is_some_and(is_open)

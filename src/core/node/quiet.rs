@@ -16,7 +16,7 @@ use crate::message::{AgreementMessage, Message, RelayMessage};
 use crate::node::Node;
 use crate::state::entry::Value;
 use crate::system;
-use crate::system::{LeaderClaim, Outline, TopClaim};
+use crate::system::{Feature, LeaderClaim, Outline, TopClaim};
 use crate::time::Mono;
 use crate::view::Liveness;
 
@@ -91,7 +91,7 @@ impl Node {
         }
         let members = self.sharing.members_at_home().map(|(_, info)| info).filter(|info| !info.left);
         let (quiet, metered) = members.fold((true, self.params.uplink.metered), |(quiet, metered), info| {
-            (quiet && info.cross_ms.is_some(), metered && info.metered.is_some())
+            (quiet && info.supports(Feature::Uplinks), metered && info.metered.is_some())
         });
         let claim = LeaderClaim { region: self.params.region.clone(), term: lead.term, quiet, metered };
         if self.quiet.claim.as_ref() != Some(&claim) {

@@ -12,7 +12,7 @@ use crate::gossip::SharedTreeState;
 use crate::id::NodeId;
 use crate::node::Node;
 use crate::state::entry::Scope;
-use crate::system::NodeInfo;
+use crate::system::{Feature, NodeInfo};
 use crate::time::Mono;
 use crate::view::Liveness;
 
@@ -218,7 +218,7 @@ impl Node {
     /// True if the region has so many living gateways, and all of them pass marked entries on.
     fn can_share_a_tree(&self, members_min: usize) -> bool {
         let living = self.sharing.members().filter(|(node, info)| self.lives_here(node, info));
-        let able: Option<usize> = living.map(|(_, info)| info.shares_tree.then_some(1)).sum();
+        let able: Option<usize> = living.map(|(_, info)| info.supports(Feature::SharedTree).then_some(1)).sum();
         able.is_some_and(|able| able >= members_min) && !self.sharing.is_signing()
     }
 

@@ -8,7 +8,7 @@ use crate::id::{GroupId, NodeId, RegionId, Term, Voter};
 use crate::ledger::document::Document;
 use crate::node::Node;
 use crate::spelling::check_label;
-use crate::system::{NodeInfo, Outline};
+use crate::system::{Feature, NodeInfo, Outline};
 use crate::time::Now;
 use crate::view::{CheckpointView, Condition, Footprint, GroupView, Liveness, MemberView, RegionView, Role, View};
 
@@ -217,12 +217,12 @@ impl Node {
                 let state = self.sharing.life_of(node).unwrap_or(Liveness::Dead);
                 MemberView {
                     voter: votes(node, &info),
+                    queries: info.supports(Feature::Queries),
                     node: node.clone(),
                     store: info.store,
                     region: info.region,
                     addr: info.addr,
                     api: info.api,
-                    queries: info.queries,
                     regional: info.regional,
                     wants_metered: info.metered.is_some(),
                     version: info.version,

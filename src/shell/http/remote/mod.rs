@@ -21,7 +21,7 @@ use sensorctl_core::id::NodeId;
 use sensorctl_core::node::Node;
 use sensorctl_core::roster::Role;
 use sensorctl_core::state::entry::Key;
-use sensorctl_core::system::{self, NodeInfo};
+use sensorctl_core::system::{self, Feature, NodeInfo};
 use sensorctl_core::view::Liveness;
 use sensorctl_runtime::runner::QueryError;
 
@@ -83,7 +83,7 @@ pub async fn send(api: &Api, node: &NodeId, request: &Request, timeout: Duration
     if matches!(life, Some(Liveness::Dead | Liveness::Left)) {
         return Err(RemoteError::new(node, "it is offline"));
     }
-    let why = match info.queries {
+    let why = match info.supports(Feature::Queries) {
         true => match links::send(api, node, request, timeout).await {
             Ok(response) => return Ok(response),
             Err(error @ QueryError::TimedOut(_)) => return Err(RemoteError::new(node, error)),

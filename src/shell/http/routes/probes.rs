@@ -20,6 +20,7 @@ use sensorctl_core::message::probe::Arrival;
 use sensorctl_core::node::Node;
 use sensorctl_core::probes::TIMEOUT_MAX;
 use sensorctl_core::state::entry::Scope;
+use sensorctl_core::system::Feature;
 use sensorctl_core::time::Now;
 use sensorctl_core::view::Liveness;
 
@@ -120,7 +121,9 @@ fn known_to(node: &Node, now: Now) -> BTreeMap<String, ProbeTarget> {
         let state = match member.liveness {
             Liveness::Dead => TargetState::Offline,
             Liveness::Left => TargetState::Left,
-            _ if info_of(node, &member.node).is_some_and(|info| !info.probes) => TargetState::OlderVersion,
+            _ if info_of(node, &member.node).is_some_and(|info| !info.supports(Feature::Probes)) => {
+                TargetState::OlderVersion
+            }
             Liveness::Alive | Liveness::Suspect => TargetState::Online,
         };
         (&member.node, Some(&member.region), state)

@@ -1,0 +1,39 @@
+//! Which protocol features another gateway has.
+//!
+//! A new feature raises [`LEVEL`] and adds no field. Version 0.1.0 has no level: it announces each feature by a field of its own,
+//! and reads those fields of newer gateways.
+
+use crate::system::NodeInfo;
+
+/// The protocol level of this version.
+pub const LEVEL: u32 = 1;
+
+/// A part of the protocol that some released version lacks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Feature {
+    /// Answers and forwards `QUERY`.
+    Queries,
+    /// Answers probes, and forwards `PROBE_ANSWER`.
+    Probes,
+    /// Forwards entries along the shared tree (P17).
+    SharedTree,
+    /// Has separate timers for links between regions, and knows metered regions.
+    Uplinks,
+    /// Knows epochs, and sites without a vote that are not metered.
+    Epochs,
+}
+
+impl NodeInfo {
+    /// Whether the gateway's version has a feature.
+    #[doc(hidden)]
+    pub fn supports(&self, feature: Feature) -> bool {
+        let (level, is_announced) = match feature {
+            Feature::Queries => (1, self.queries),
+            Feature::Probes => (1, self.probes),
+            Feature::SharedTree => (1, self.shares_tree),
+            Feature::Uplinks => (1, self.cross_ms.is_some()),
+            Feature::Epochs => (1, false),
+        };
+        self.level >= level || is_announced
+    }
+}
