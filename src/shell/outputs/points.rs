@@ -11,12 +11,14 @@ use smol_str::SmolStr;
 use sensorctl_core::fusion::estimate::{Estimate, Status, Subject};
 use sensorctl_core::fusion::kind::Kind;
 use sensorctl_core::fusion::params::Rules;
-use sensorctl_core::id::RegionId;
+use sensorctl_core::id::{NodeId, RegionId};
 use sensorctl_core::reading::{Quality, Reading};
 use sensorctl_core::series::{Dated, Sample, Source};
 use sensorctl_core::spelling::written;
+use sensorctl_core::state::entry::Key;
+use sensorctl_core::system::{NodeInfo, node_channel};
 use sensorctl_core::time::Wall;
-use sensorctl_runtime::runner::NodeHandle;
+use sensorctl_runtime::runner::{AskError, NodeHandle};
 
 /// What a point is of, by name and in the order of names. None is empty.
 pub type Labels = Arc<[(&'static str, String)]>;
@@ -82,8 +84,20 @@ pub struct Origin {
 }
 
 impl Origin {
-    pub fn of(node: &NodeHandle) -> Self {
-        Self { cluster: node.params().cluster.clone(), region: node.params().region.clone(), rules: node.rules().get() }
+    /// The origin of a gateway's readings. A hub also holds those of metered sites, which keep their own region.
+    pub async fn of(node: &NodeHandle, gateway: NodeId) -> Result<Self, AskError> {
+        let params = node.params();
+        let mut region = params.region.clone();
+        if gateway != params.node {
+            let key = Key::new(gateway, node_channel());
+            let info = node.inspect(move |node, _| node.replica().get(&key)?.value.read::<NodeInfo>().ok()).await?;
+            if let Some(info) = info
+                && info.metered.is_some()
+            {
+                region = info.region;
+            }
+        }
+        Ok(Self { cluster: params.cluster.clone(), region, rules: node.rules().get() })
     }
 
     /// The calibrated value of a valid sample, if a record holds for its sensor at its time.
@@ -221,7 +235,7 @@ fn labels(cluster: &str, subject: &Subject) -> Labels {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use sensorctl_core::id::{Channel, NodeId};
+    use sensorctl_core::id::Channel;
 
     #[test]
     fn a_unit_that_changes_makes_another_series_and_no_value_ends_one() {

@@ -50,11 +50,11 @@ pub struct FileQueue {
 
 impl Reader {
     /// `sensors` is the pattern of the sender, which applies unless the task has another.
-    pub fn new(node: &NodeHandle, task: &ChainTask, sensors: &str, times: Range<Wall>) -> Self {
+    pub fn new(node: &NodeHandle, origin: Origin, task: &ChainTask, sensors: &str, times: Range<Wall>) -> Self {
         let sensors = task.sensors.as_deref().unwrap_or(sensors);
         Self {
             history: node.history().clone(),
-            origin: Origin::of(node),
+            origin,
             wanted: if sensors.is_empty() { None } else { Pattern::parse(sensors).ok() },
             times,
             now: node.clock().now().wall,

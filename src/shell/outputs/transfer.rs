@@ -12,7 +12,7 @@ use crate::outputs::deliver::{Attempt, Deliverer};
 use crate::outputs::estimates::{Batch, Request};
 use crate::outputs::output::{Down, Output, Tally};
 use crate::outputs::parquet::Parquet;
-use crate::outputs::points::Point;
+use crate::outputs::points::{Origin, Point};
 use crate::outputs::readings::{DELETED, FileQueue, Reader, earlier};
 use sensorctl_core::delivery::{ChainQueue, ChainTask, Lane};
 use sensorctl_core::id::{Index, Voter};
@@ -160,7 +160,8 @@ impl Transfer {
         if task.is_done() || self.stop.is_cancelled() {
             return Ok(false);
         }
-        let reader = Reader::new(&self.node, task, &self.sensors, self.times.clone());
+        let origin = Origin::of(&self.node, task.progress.chain().node).await.map_err(|error| error.to_string())?;
+        let reader = Reader::new(&self.node, origin, task, &self.sensors, self.times.clone());
         let deliverer = match &mut self.sink {
             Sink::Points(deliverer) => deliverer,
             Sink::Files(_) if !task.has_blocks() => return Ok(false),
