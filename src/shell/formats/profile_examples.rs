@@ -1,13 +1,23 @@
 //! Runs the examples of a profile through the code that reads real messages.
 
-use super::schema::Example;
-use super::{Availability, Content, Envelope, Profile, Profiles, Transport};
 use crate::formats::payload::Measured;
+use crate::formats::profile::{Availability, Content, Envelope, Example, Profile, Profiles, Transport};
 use crate::formats::{payload, weather};
 use sensorctl_core::time::Wall;
 
+impl Profiles {
+    /// Adds a profile of the user, and runs its examples.
+    ///
+    /// # Errors
+    /// What is wrong with it.
+    pub fn add(&mut self, name: &str, text: &str) -> Result<(), String> {
+        let own = self.add_unchecked(name, text)?;
+        check(&own.1, self)
+    }
+}
+
 /// Says which example gives something else than it expects, with all `profiles` in effect.
-pub(super) fn check(profile: &Profile, profiles: &Profiles) -> Result<(), String> {
+fn check(profile: &Profile, profiles: &Profiles) -> Result<(), String> {
     for (number, example) in (1..).zip(&profile.example) {
         let mut found = outcome(example, profiles).map_err(|why| format!("[[example]] {number}: {why}"))?;
         let mut expected = example.expect.clone();
@@ -46,4 +56,44 @@ fn line(Measured { channel, reading, .. }: &Measured) -> String {
     let unit = reading.unit.as_ref().map(|unit| format!(" {unit}")).unwrap_or_default();
     let quantity = reading.quantity.as_ref().map(|quantity| format!(" as {quantity}")).unwrap_or_default();
     format!("{channel} {value}{unit}{quantity}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::formats::profile::{BUILTIN_FILES, parse};
+
+    #[test]
+    fn each_builtin_profile_reads_its_examples() {
+        let mut wrong = Vec::new();
+        let parse = |(name, text): &(&str, &str)| parse(name, text).unwrap_or_else(|why| panic!("{name}: {why}"));
+        for profile in BUILTIN_FILES.iter().map(parse).collect::<Vec<_>>() {
+            assert!(!profile.example.is_empty(), "{} has no example", profile.name);
+            wrong.extend(check(&profile, &Profiles::default()).err().map(|why| (profile.name, why)));
+        }
+        assert!(wrong.is_empty(), "{wrong:#?}");
+    }
+
+    #[test]
+    fn the_profiles_of_the_manual_read_their_examples() {
+        for block in include_str!("../../docs/profiles.md").split("```toml\n# ").skip(1) {
+            let (name, text) = block.split("```").next().unwrap().split_once('\n').unwrap();
+            assert_eq!(Profiles::default().add(name, text), Ok(()), "{name}");
+        }
+    }
+
+    #[test]
+    fn a_mistake_in_a_profile_is_named() {
+        for (text, part) in [
+            ("", "applies to nothing"),
+            ("[[message]]\ntopik = 1", "line 2: unknown field `topik`"),
+            ("extends = 'tasmotta'", "tasmota"),
+            ("[[message]]\ntopic = ['a/{b}']\nchannel = '{c}'", "{c} is no part"),
+            ("[[message]]\n[[field]]\npath = ['t']\nscale = 0", "[[field]] 1: `scale`"),
+            ("[[message]]\n[[example]]\ntopic = 'a'\npayload = '1'\nexpect = ['a 2']", "gives [\"a 1\"]"),
+        ] {
+            let why = Profiles::default().add("own", text).unwrap_err();
+            assert!(why.contains(part), "{why}");
+        }
+    }
 }

@@ -3,7 +3,6 @@
 //! Invariant: a unit comes from the message or from a profile, never from a name that may mean something else.
 
 mod classify;
-mod examples;
 mod patterns;
 mod schema;
 
@@ -16,10 +15,10 @@ use toml::Table;
 use crate::formats::description::Description;
 
 pub(crate) use classify::{Availability, Content, Envelope, Origin};
-pub(crate) use schema::{InvalidRule, Profile, Transport};
+pub(crate) use schema::{Example, InvalidRule, Profile, Transport};
 
 /// Names and texts.
-const BUILTIN_FILES: &[(&str, &str)] = include!(concat!(env!("OUT_DIR"), "/profiles.rs"));
+pub(super) const BUILTIN_FILES: &[(&str, &str)] = include!(concat!(env!("OUT_DIR"), "/profiles.rs"));
 
 static BUILTIN: LazyLock<Vec<Profile>> = LazyLock::new(|| {
     let parse = |(name, text): &(&str, &str)| Profile {
@@ -42,14 +41,11 @@ impl PartialEq for Profiles {
 }
 
 impl Profiles {
-    /// Adds a profile of the user, and runs its examples.
-    ///
-    /// # Errors
-    /// What is wrong with it.
-    pub fn add(&mut self, name: &str, text: &str) -> Result<(), String> {
+    /// Adds a profile of the user without running its examples, and returns its text and itself.
+    pub(super) fn add_unchecked(&mut self, name: &str, text: &str) -> Result<Arc<(String, Profile)>, String> {
         let own = Arc::new((text.to_owned(), parse(name, text)?));
         self.0.push(own.clone());
-        examples::check(&own.1, self)
+        Ok(own)
     }
 
     /// What the first profile that knows it says of an input of a chip, or of a point of a maker.
@@ -65,7 +61,7 @@ impl Profiles {
     }
 }
 
-fn parse(name: &str, text: &str) -> Result<Profile, String> {
+pub(super) fn parse(name: &str, text: &str) -> Result<Profile, String> {
     let explain = |error: toml::de::Error| match error.span().and_then(|span| text.get(..span.start)) {
         Some(before) => format!("line {}: {}", before.matches('\n').count() + 1, error.message()),
         None => error.message().to_owned(),
@@ -93,43 +89,4 @@ fn extend(mut own: Table, base: Table) -> Table {
         }
     }
     own
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn each_builtin_profile_reads_its_examples() {
-        let mut wrong = Vec::new();
-        let parse = |(name, text): &(&str, &str)| parse(name, text).unwrap_or_else(|why| panic!("{name}: {why}"));
-        for profile in BUILTIN_FILES.iter().map(parse).collect::<Vec<_>>() {
-            assert!(!profile.example.is_empty(), "{} has no example", profile.name);
-            wrong.extend(examples::check(&profile, &Profiles::default()).err().map(|why| (profile.name, why)));
-        }
-        assert!(wrong.is_empty(), "{wrong:#?}");
-    }
-
-    #[test]
-    fn the_profiles_of_the_manual_read_their_examples() {
-        for block in include_str!("../../../docs/profiles.md").split("```toml\n# ").skip(1) {
-            let (name, text) = block.split("```").next().unwrap().split_once('\n').unwrap();
-            assert_eq!(Profiles::default().add(name, text), Ok(()), "{name}");
-        }
-    }
-
-    #[test]
-    fn a_mistake_in_a_profile_is_named() {
-        for (text, part) in [
-            ("", "applies to nothing"),
-            ("[[message]]\ntopik = 1", "line 2: unknown field `topik`"),
-            ("extends = 'tasmotta'", "tasmota"),
-            ("[[message]]\ntopic = ['a/{b}']\nchannel = '{c}'", "{c} is no part"),
-            ("[[message]]\n[[field]]\npath = ['t']\nscale = 0", "[[field]] 1: `scale`"),
-            ("[[message]]\n[[example]]\ntopic = 'a'\npayload = '1'\nexpect = ['a 2']", "gives [\"a 1\"]"),
-        ] {
-            let why = Profiles::default().add("own", text).unwrap_err();
-            assert!(why.contains(part), "{why}");
-        }
-    }
 }

@@ -36,7 +36,7 @@ pub(crate) struct Profile {
     pub list: Vec<ListRule>,
     pub invalid: Vec<InvalidRule>,
     pub(super) field: Vec<FieldRule>,
-    pub(super) example: Vec<Example>,
+    pub example: Vec<Example>,
 }
 
 /// The kinds of sources that profiles apply to.
@@ -153,7 +153,7 @@ pub(crate) struct FieldRule {
 /// A message, and all that must come of it.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Example {
+pub(crate) struct Example {
     #[serde(default)]
     pub source: Transport,
     #[serde(default)]
