@@ -52,7 +52,7 @@ impl Duplicates {
             let other = &owners[0].node;
             say(&format!(
                 "warning: {gateway}:{channel} is a new sensor beside {other}:{channel}. If they are the same one, always \
-                 use the same --node or --device, and run `sensorctl forget` on the other"
+                 use the same --node or --device, and remove the new one with `sensorctl forget {gateway}:{channel}`"
             ));
         }
     }

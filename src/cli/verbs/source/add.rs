@@ -198,8 +198,7 @@ impl Edit {
         if !is_second_allowed && let Some(other) = all.iter().find(|other| reads_the_same(other, &source)) {
             let error = CliError::failed(format!("the source {} has this address, with other settings", other.name()));
             return Err(error.hint(format!(
-                "use it with `sensorctl source add {} --name {}`, or change it in {}",
-                other.kind(),
+                "to use that source, give --name {} in place of the address and settings; or change it in {}",
                 other.name(),
                 path.display()
             )));
