@@ -112,7 +112,7 @@ class TimeChart extends HTMLElement {
   /** A finger shows values as it moves. A button then zooms to the span that it has covered. */
   listenToTouch(plot) {
     const button = make('button', { class: 'zoom', hidden: true }, 'Zoom in');
-    button.onclick = () => this.zoom();
+    button.addEventListener('click', () => this.zoom());
     plot.root.append(button);
     let start = 0;
     const follow = ({ type, pointerType, clientX }) => {
