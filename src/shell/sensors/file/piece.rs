@@ -107,13 +107,11 @@ mod tests {
         assert!(said.is_timed_here && said.refused.len() == 1);
 
         let mut own = |time: &str| {
-            lines.add(
-                format!("{{\"channel\":\"a\",\"value\":3,\"time\":\"2023-11-14T22:13:20.{time}Z\"}}\n").as_bytes(),
-            );
+            lines.add(format!("{{\"channel\":\"a\",\"value\":3,\"time\":\"2023-11-14T22:13:{time}Z\"}}\n").as_bytes());
             piece.read(&mut lines).is_timed_here
         };
-        assert!(!own("217"), "a line with a time of its own has it whenever it is read");
-        assert!(own("251"), "but one from the future has that of its arrival");
+        assert!(!own("20.217"), "a line with a time of its own has it whenever it is read");
+        assert!(own("30.251"), "but one that is over ten seconds ahead has that of its arrival");
     }
 
     #[test]
