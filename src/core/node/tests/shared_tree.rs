@@ -23,8 +23,12 @@ pub(super) fn without_repairs(message: Message) -> Option<Message> {
 impl Region {
     /// Every node has written a few times, so that all trees are learned.
     fn new() -> Self {
+        Self::of(NODES)
+    }
+
+    fn of(nodes: usize) -> Self {
         let mut world = World::new(&THREE);
-        (4..=NODES).for_each(|n| world.start(&format!("gw-{n}"), &THREE, n as u128));
+        (4..=nodes).for_each(|n| world.start(&format!("gw-{n}"), &THREE, n as u128));
         let mut region = Self { world, written: 0, keys: Vec::new() };
         region.pass(SECONDS(8));
         region.write_for(SECONDS(1));
@@ -130,12 +134,17 @@ fn nothing_is_lost_while_only_some_nodes_use_the_tree() {
 
 #[test]
 fn nothing_is_lost_with_a_node_in_the_tree_or_with_its_root() {
-    let mut region = Region::new();
-    region.strain(SECONDS(5));
-    let root = region.root();
-    let parent_of = |node: &Node| Some(region.world.links[&node.sharing.parent_of(&name(&root))?].1.clone());
-    let mut parents = region.world.nodes.values().filter_map(parent_of);
-    let inner = parents.find(|node| !THREE.contains(&node.as_str())).expect("the tree has several levels");
+    // The overlay is random, and in some trees only voters have children.
+    let with_inner_observer = |nodes| {
+        let mut region = Region::of(nodes);
+        region.strain(SECONDS(5));
+        let root = region.root();
+        let parent_of = |node: &Node| Some(region.world.links[&node.sharing.parent_of(&name(&root))?].1.clone());
+        let inner = region.world.nodes.values().filter_map(parent_of).find(|node| !THREE.contains(&node.as_str()))?;
+        Some((region, root, inner))
+    };
+    let (mut region, root, inner) =
+        (NODES..NODES + 5).rev().find_map(with_inner_observer).expect("a tree has several levels");
     for victim in [inner, root.clone()] {
         // It takes entries with it that it has not passed on.
         let silent = victim.clone();
