@@ -9,7 +9,6 @@ use serde::{Deserialize, Serialize};
 use crate::alarm::judge::{Alarm, Alarms, Delivery};
 use crate::id::{Channel, ClusterId};
 use crate::state::entry::Value;
-use crate::system;
 use crate::time::Wall;
 
 /// Begins the channels of the entries.
@@ -38,7 +37,10 @@ impl Alarms {
             *delivery = Delivery { news: delivery.news, at: delivery.at, ..Delivery::default() };
         }
         let values = fired.chunks(ALARMS_PER_ENTRY).map(|part| Value::of(&Carried { cluster, alarms: part.to_vec() }));
-        values.enumerate().map(|(index, value)| (system::channel(&channel(index)), value)).collect()
+        values
+            .enumerate()
+            .map(|(index, value)| (Channel::new(&channel(index)).expect("the name is valid"), value))
+            .collect()
     }
 
     /// Takes over the alarms of one gateway's entries. They keep their numbers if those are free.
