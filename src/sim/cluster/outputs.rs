@@ -104,7 +104,9 @@ impl Cluster {
             has.extend(sent);
             delivery.on_progress(&task.progress);
         }
+        // Other scenarios end when all entries are equal, and the progress of estimates changes with every checkpoint.
         if let Some(after) = plan.estimates_after
+            && self.plan.scenario.week
             && !is_down
         {
             let ledger = member.disk.store().ledger.range((group.clone(), after.next())..=(group, Index(u64::MAX)));
