@@ -99,6 +99,7 @@ impl Cluster {
         let dead_since = dead_for.map(|time| self.members[m].clock.now(now).wall - time);
         let answer = self.oracles.alarms.truth.on_received(&letter, dead_since);
         self.check("W2 evidence", answer);
+        self.oracles.alarms.on_received(&letter, letter.region.as_ref().unwrap_or(&self.members[m].params.region));
         if self.rng.chance(CHANGE_CHANCE) {
             self.change_rules();
         }

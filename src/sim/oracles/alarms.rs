@@ -9,6 +9,7 @@ use crate::oracles::OracleResult;
 use crate::oracles::alarm_truth::AlarmTruth;
 use crate::oracles::rules::AgreedRules;
 use sensorctl_core::alarm::about::About;
+use sensorctl_core::alarm::judge::State;
 use sensorctl_core::alarm::post::Notification;
 use sensorctl_core::id::{GroupId, Index, RegionId};
 use sensorctl_core::ledger::document::Document;
@@ -30,6 +31,8 @@ pub struct Alarms {
     sent: BTreeMap<(Number, String, u64), Process>,
     /// Alarms and those who were told something of them.
     told: BTreeSet<(Number, String)>,
+    /// Rules with subjects, and the receivers whose last message about them was an unconfirmed alarm that rings.
+    unconfirmed: BTreeSet<(RegionId, (String, About), String)>,
     /// The agreed rules, which change while alarms ring.
     pub rules: AgreedRules,
     pub(crate) truth: AlarmTruth,
@@ -89,9 +92,26 @@ impl Alarms {
         }
     }
 
+    /// A receiver has got a notification about an alarm of `region`, which may be unconfirmed.
+    pub(crate) fn on_received(&mut self, notification: &Notification, region: &RegionId) {
+        let Notification { alarm, to, .. } = notification;
+        let key = (region.clone(), (alarm.rule.clone(), alarm.about.clone()), to.clone());
+        if notification.unconfirmed && alarm.state == State::Ringing {
+            self.unconfirmed.insert(key);
+        } else {
+            self.unconfirmed.remove(&key);
+        }
+    }
+
+    /// Whether an alarm only gives a number to the unconfirmed one that its receiver has (W13).
+    fn is_resumed(&self, due: &(Number, String)) -> bool {
+        let (number, to) = due;
+        self.done[due].1 == 1 && self.unconfirmed.contains(&(number.0.clone(), self.named[number].clone(), to.clone()))
+    }
+
     /// Somebody who has never been told of an alarm, although a committed document wants it.
     pub fn untold(&self) -> Option<String> {
-        let (number, to) = self.done.keys().find(|due| !self.told.contains(*due))?;
+        let (number, to) = self.done.keys().find(|due| !self.told.contains(*due) && !self.is_resumed(due))?;
         Some(format!("{to} was never told of alarm {number:?}"))
     }
 
@@ -107,7 +127,7 @@ mod tests {
     use crate::oracles::samples::document;
     use sensorctl_core::alarm::about::Sight;
     use sensorctl_core::alarm::judge;
-    use sensorctl_core::alarm::judge::{Alarm, Delivery, State};
+    use sensorctl_core::alarm::judge::{Alarm, Delivery};
     use sensorctl_core::id::NodeId;
     use sensorctl_core::ledger::document::Header;
     use sensorctl_core::time::Wall;
