@@ -9,7 +9,7 @@ use crate::oracles::OracleResult;
 use crate::oracles::alarm_truth::AlarmTruth;
 use crate::oracles::rules::AgreedRules;
 use sensorctl_core::alarm::about::About;
-use sensorctl_core::alarm::judge::State;
+use sensorctl_core::alarm::judge::{Ending, State};
 use sensorctl_core::alarm::post::Notification;
 use sensorctl_core::id::{GroupId, Index, RegionId};
 use sensorctl_core::ledger::document::Document;
@@ -98,7 +98,7 @@ impl Alarms {
         let key = (region.clone(), (alarm.rule.clone(), alarm.about.clone()), to.clone());
         if notification.unconfirmed && alarm.state == State::Ringing {
             self.unconfirmed.insert(key);
-        } else {
+        } else if alarm.ended != Some(Ending::Past) {
             self.unconfirmed.remove(&key);
         }
     }
