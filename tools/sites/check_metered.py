@@ -65,6 +65,7 @@ def main(bed: Fleet) -> None:
     passed("each site has one link, and all are healthy")
 
     hub[1].sensorctl("put", "door/temp", "11.5")
+    kiosk[0].sensorctl("put", "safe/temp", "7.75", "--ack", "disk")
     kiosk[0].sensorctl("put", "door/temp", "12.5")
     for command, text in [
         ("get hub-2:door/temp", "11.5"),
@@ -90,6 +91,7 @@ def main(bed: Fleet) -> None:
     says(next(machine for machine in shop if machine is not holder), "get hub-2:door/temp", "11.5")
     start(killed)
     settle(hub + kiosk + shop, [kiosk, shop])
+    says(hub[1], "get kiosk-1:door/temp --since 10m", "12.5", seconds=10)
     passed("after kill -9 the hub has the past of the kiosk and calls it incomplete, and another gateway takes the shop's link")
 
     status = json.loads(hub[1].sensorctl("-o", "json", "status"))
@@ -99,7 +101,8 @@ def main(bed: Fleet) -> None:
     says(kiosk[0], "--node shop-2 sensors", "")
     start([host])
     settle(hub + kiosk + shop, [kiosk, shop])
-    says(hub[1], "get kiosk-1:door/temp --since 10m", "12.5", seconds=10)
+    # A reading that was only in the memory of the two killed gateways may be lost.
+    says(hub[1], "get kiosk-1:safe/temp --since 10m", "7.75", seconds=10)
     passed("after kill -9 at the hub the sites dial another gateway")
 
 
