@@ -185,7 +185,7 @@ pub struct HistoryParams {
 
 impl Default for HistoryParams {
     fn default() -> Self {
-        Self { keep_interval: Duration::from_secs(60), tail_bytes_max: 1 << 20, try_again: Duration::from_secs(60) }
+        Self { keep_interval: Duration::from_secs(60), tail_bytes_max: 1_000_000, try_again: Duration::from_secs(60) }
     }
 }
 
