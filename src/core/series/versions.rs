@@ -7,7 +7,7 @@ use crate::reading::{NOTE_BYTES_MAX, Reading};
 
 /// Begins the last part of the note of a replacement.
 const REPLACES: &str = "replaces the stored ";
-/// Takes its place in a note that a writer has sent, as in an imported export. It is no longer.
+/// Stands for that text in a note that a writer has sent, as in an imported export. It must not make the note longer.
 const CLAIMED: &str = "is said to replace ";
 /// Earlier values that a note names, from the original on.
 const NAMED_MAX: usize = 3;
