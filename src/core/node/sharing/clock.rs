@@ -37,6 +37,8 @@ pub(super) struct Timekeeper {
     mark_due: Mono,
     /// No mark is written before this, and so no stamp is issued after a reset.
     held_until: Mono,
+    /// True from a step forward of the clock until a mark on disk has caught up with it.
+    has_stepped_forward: bool,
     /// The believed time at the last event.
     seen: Option<Now>,
 }
@@ -61,6 +63,7 @@ impl Timekeeper {
             marks: VecDeque::new(),
             mark_due: Mono::ZERO,
             held_until: Mono::ZERO,
+            has_stepped_forward: false,
             seen: None,
         }
     }
@@ -164,7 +167,9 @@ impl Timekeeper {
 
     /// Issues a stamp; `None` while the clock's mark is not on disk yet.
     pub(super) fn issue(&mut self, cx: &mut Cx<'_>) -> Option<Hlc> {
-        let stamp = self.clock.issue(cx.now.wall);
+        // A stamp from before the step would let others accept a reading whose time is far in their future.
+        self.has_stepped_forward &= !self.is_current(cx);
+        let stamp = if self.has_stepped_forward { None } else { self.clock.issue(cx.now.wall) };
         if stamp.is_none() {
             self.want_mark(cx);
         }
@@ -205,6 +210,7 @@ impl Timekeeper {
         let now = cx.now;
         let seen = self.seen.replace(now)?;
         let expected = seen.wall + now.mono.since(seen.mono);
+        self.has_stepped_forward |= now.wall > expected + self.skew_max;
         (expected.millis_after(now.wall) >= STEP_MIN.as_millis() as i64).then_some(now.wall + self.skew_max)
     }
 

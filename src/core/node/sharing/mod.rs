@@ -562,6 +562,10 @@ impl Sharing {
     /// entries see [`Sharing::take_back_future`].
     pub fn drop_what_lies_ahead(&mut self, cx: &mut Cx<'_>) -> bool {
         let Some(bound) = self.clock.steps_back(cx) else { return false };
+        // Alarms must miss these sensors, whose next readings may be refused too.
+        let ahead = self.replica.iter().filter(|(key, entry)| !key.channel.is_system() && entry.stamp.wall() > bound);
+        let local = ahead.filter(|(key, _)| *key.origin != self.me.node && !self.gossip.is_foreign(key.origin));
+        self.expired.extend(local.map(|(key, entry)| (key.to_key(), entry.clone())));
         let dropped = self.replica.drop_future(&self.me.node, bound);
         if dropped > 0 {
             cx.notice(Notice::FutureDropped { entries: dropped });
