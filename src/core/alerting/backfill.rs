@@ -38,6 +38,8 @@ const UPLOAD_MAX: Duration = Duration::from_secs(60);
 const OPEN_MAX: Duration = Duration::from_secs(6 * 3600);
 /// Episodes in one entry. Beyond that number, those of one subject are merged.
 const LISTED_MAX: usize = 32;
+/// An open episode is stored again when it has gone on for this long.
+const STORED_EVERY: Duration = Duration::from_secs(60);
 /// Alarms that are remembered, to tell which episodes were notified.
 const FIRED_MAX: u64 = 2048;
 
@@ -46,6 +48,9 @@ const FIRED_MAX: u64 = 2048;
 #[serde(default)]
 pub(super) struct Missed {
     episodes: Vec<(u64, Episode)>,
+    /// Those that go on, and that no leader has seen. Only their writer reads them, after a restart.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    open: Vec<Episode>,
 }
 
 #[derive(Debug, Default)]
@@ -149,6 +154,13 @@ impl Backfill {
         self.listed.episodes.dedup_by_key(|(id, _)| *id);
         let excess = self.listed.episodes.split_off(LISTED_MAX.min(self.listed.episodes.len()));
         self.waiting.extend(excess.into_iter().map(|(_, episode)| episode));
+        // Nobody knows how they went on, so they end here.
+        for episode in earlier.open {
+            let mut known = self.listed.episodes.iter().map(|(_, known)| known).chain(&self.waiting);
+            if !known.any(|known| known.is_same(&episode)) {
+                self.waiting.push_back(episode);
+            }
+        }
     }
 
     /// An unconfirmed alarm that has reached all its receivers was not missed.
@@ -171,6 +183,7 @@ impl Backfill {
             self.follow_gap(now, inputs, stable_for);
             self.follow_late(now.mono, inputs, UPLOAD_PAUSE);
         }
+        self.list_open(STORED_EVERY);
         self.list(now.wall, inputs);
         inputs.publish_if_changed(system::MISSED, &self.listed, facts);
     }
@@ -186,6 +199,7 @@ impl Backfill {
         while !(self.late.arrived.is_empty() && self.late.upload.is_empty() && self.late.sorted.is_empty()) {
             self.follow_late(now.mono, inputs, Duration::ZERO);
         }
+        self.list_open(Duration::ZERO);
         self.list(now.wall, inputs);
         inputs.publish_if_changed(system::MISSED, &self.listed, facts);
     }
@@ -237,11 +251,13 @@ impl Backfill {
             self.recent.drain(..old);
             return;
         };
+        // Readings may have waited for this tick for longer than they are kept.
+        let waited = self.recent.front().map_or(Duration::ZERO, |(arrived, ..)| now.mono.since(*arrived));
+        tracker.begins_from = now.wall - waited.max(LOOKBACK) - LOOKBACK;
         let watched =
             std::iter::from_fn(|| self.recent.pop_front()).filter(|(_, key, _)| is_watched(inputs, &self.rules, key));
         let readings: Vec<_> =
             watched.filter_map(|(_, key, entry)| Some((key, on_time(&entry)?))).take(READINGS_PER_TICK).collect();
-        tracker.begins_from = now.wall - 2 * LOOKBACK;
         tracker.feed(inputs, &self.rules, &readings);
         let fired = std::mem::take(&mut tracker.fired);
         if !is_gap {
@@ -323,6 +339,16 @@ impl Backfill {
                 push_or_merge(&mut merged, Episode { resolved: None, ..episode }, true);
             }
             self.waiting.extend(merged);
+        }
+    }
+
+    /// Lists the episodes that go on without a leader. One that is listed already may be this much out of date.
+    fn list_open(&mut self, tolerance: Duration) {
+        let before = std::mem::take(&mut self.listed.open);
+        let due = self.gap.iter().flat_map(Tracker::due).filter(|episode| !self.fired.covers(episode));
+        for episode in due.take(LISTED_MAX) {
+            let listed = before.iter().find(|it| it.is_same(episode) && episode.until <= it.until + tolerance);
+            self.listed.open.push(listed.unwrap_or(episode).clone());
         }
     }
 

@@ -30,6 +30,10 @@ pub(super) struct Episode {
 }
 
 impl Episode {
+    pub fn is_same(&self, other: &Self) -> bool {
+        self.since == other.since && self.rule == other.rule && self.about == other.about
+    }
+
     pub fn raise_peak(&mut self, other: Sight) {
         let excess = |sight: &Sight| Some((sight.value? - sight.limit?).abs());
         if excess(&other) > excess(&self.peak) {
@@ -157,6 +161,11 @@ impl Tracker {
             }
         }
         self.open.insert(subject, open);
+    }
+
+    /// The open episodes that have lasted long enough.
+    pub fn due(&self) -> impl Iterator<Item = &Episode> {
+        self.open.values().filter(|open| open.is_due()).map(|open| &open.episode)
     }
 
     /// Reports the open episodes that have lasted long enough, since no more readings have come. None is reported twice.

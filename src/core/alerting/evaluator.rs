@@ -333,10 +333,12 @@ fn resume_incidents(alarms: &mut Alarms, inputs: &Inputs<'_>, now: Now, resumabl
     if may_fire_again || lacks_rules || matches!(inputs.leadership, Leadership::Other(_)) {
         *resumable_since = now.mono;
     }
-    if *resumable_since + RESUME_AFTER <= now.mono {
+    if *resumable_since + RESUME_AFTER <= now.mono && !requests.is_empty() {
         for (sender, incident) in requests {
             alarms.resume(sender, incident, now.wall);
         }
+        // The other receivers of the rule may never have got it, and the next evaluation may end it.
+        route(alarms, inputs, now.wall);
     }
 }
 

@@ -74,7 +74,8 @@ impl Alerting {
     /// Does what is due: called every second, and when a document is committed.
     pub fn tick(&mut self, cx: &mut Cx<'_>, inputs: &Inputs<'_>) {
         self.publish_config(inputs);
-        if let Some(unconfirmed) = self.evaluator.unconfirmed() {
+        // Once a leader has taken over, these alarms list only the receivers that have got them.
+        if let Some(unconfirmed) = self.evaluator.unconfirmed().filter(|it| it.shown.is_some()) {
             self.backfill.note_unconfirmed(&unconfirmed.alarms, cx.now.wall);
         }
         self.backfill.tick(cx.now, inputs, &mut self.facts);

@@ -411,3 +411,48 @@ fn an_alarm_without_any_receiver_is_undelivered_until_it_is_acknowledged() {
     fleet.world.ask("gw-1", Command::SeeAlarm { number: 1 });
     fleet.world.run_until(SECONDS(10), |w| !is_undelivered(w));
 }
+
+/// Two gateways, of which neither can tell whose clock is wrong. The follower has a sensor that is well.
+fn pair_with_clocks_ahead(by: Duration) -> (Fleet, String, &'static str) {
+    let mut fleet = Fleet::with(&[("main", &["gw-1", "gw-2"])], warm(), |params| {
+        params.fusion = Rules::new(FusionParams { ttl_ms: 20_000, ..FusionParams::default() }).unwrap();
+    });
+    fleet.world.ahead = ["gw-1", "gw-2"].map(|node| (node.to_owned(), by)).into();
+    fleet.world.pass(SECONDS(30));
+    let leader = fleet.world.leader().unwrap();
+    let follower = if leader == "gw-1" { "gw-2" } else { "gw-1" };
+    fleet.put_reading(follower, "temp", Reading::new(1.0, fleet.world.now.wall + by));
+    assert_eq!(fleet.states(3), []);
+    (fleet, leader, follower)
+}
+
+#[test]
+fn a_reading_of_a_clock_that_has_jumped_ahead_does_not_count_as_current_for_hours() {
+    let (mut fleet, _, follower) = pair_with_clocks_ahead(Duration::ZERO);
+    fleet.world.ahead.insert(follower.to_owned(), SECONDS(3 * 3600));
+    fleet.put_reading(follower, "temp", Reading::new(1.0, fleet.world.now.wall + SECONDS(3 * 3600)));
+    assert_eq!(fleet.states(60), [State::Ringing]);
+}
+
+#[test]
+fn a_leader_whose_clock_is_set_back_misses_the_sensors_that_it_refuses() {
+    let (mut fleet, leader, _) = pair_with_clocks_ahead(SECONDS(3 * 3600));
+    fleet.world.ahead.remove(&leader);
+    assert_eq!(fleet.states(60), [State::Ringing]);
+}
+
+#[test]
+fn an_excursion_that_nobody_could_be_notified_of_outlasts_a_crash_without_a_majority() {
+    let mut fleet = Fleet::new(FLAT, warm());
+    fleet.world.kill("gw-1");
+    fleet.world.kill("gw-2");
+    fleet.world.pass(SECONDS(15));
+    fleet.put("gw-3", 9.0);
+    assert_eq!(fleet.states(3), []);
+    fleet.restart("gw-3");
+    fleet.world.pass(SECONDS(3));
+    fleet.put("gw-3", 1.0);
+    fleet.restart("gw-1");
+    fleet.world.pass(SECONDS(15));
+    assert!(fleet.world.told.iter().any(|(_, notification)| notification.alarm.sight.value == Some(9.0)));
+}
