@@ -32,17 +32,23 @@ impl Alarms {
         let receiver = incident.receiver.clone();
         let has_ended = incident.alarm.state != State::Ringing;
         if let Some(firing) = self.alarms.iter_mut().find(|alarm| incident.is_about(alarm) && alarm.is_on()) {
-            let counts_as_notified = firing.told.entry(receiver).or_default().news == firing.news;
-            if has_ended && counts_as_notified {
+            let delivery = firing.told.entry(receiver).or_default();
+            if !has_ended {
+                delivery.at = delivery.at.or(incident.alarm.rang);
+            } else if delivery.news == firing.news {
                 firing.tell(now);
             }
             return;
         }
-        let is_end_due = |alarm: &Alarm| {
-            alarm.last_wrong.is_some() && alarm.told.get(&receiver).is_some_and(|delivery| delivery.news < alarm.news)
-        };
-        if has_ended || self.alarms.iter().any(|alarm| incident.is_about(alarm) && is_end_due(alarm)) {
+        if has_ended {
             return;
+        }
+        for alarm in self.alarms.iter_mut().rev().filter(|alarm| incident.is_about(alarm) && alarm.last_wrong.is_some())
+        {
+            if let Some(delivery) = alarm.told.get_mut(&receiver).filter(|delivery| delivery.news < alarm.news) {
+                delivery.at = delivery.at.or(incident.alarm.rang);
+                return;
+            }
         }
         self.last += 1;
         self.alarms.push(Alarm {

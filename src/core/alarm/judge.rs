@@ -172,6 +172,13 @@ pub struct Delivery {
     pub due: Option<Wall>,
 }
 
+impl Delivery {
+    /// Whether the receiver knows that the alarm fires, if only by an unconfirmed message.
+    pub(crate) fn is_known(&self) -> bool {
+        self.news > 0 || self.at.is_some()
+    }
+}
+
 /// The state of an alarm. One that is quiet is not there.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
@@ -476,7 +483,7 @@ fn end(alarm: &mut Alarm, ending: Option<Ending>, now: Wall) -> bool {
     (alarm.state, alarm.over, alarm.ended, alarm.unsure) = (State::Over, Some(now), ending, None);
     match alarm.silenced {
         // Who has not heard of it need not hear of its end.
-        true => alarm.told.retain(|_, told| told.news > 0),
+        true => alarm.told.retain(|_, delivery| delivery.is_known()),
         false => alarm.last_wrong = Some(alarm.sight.clone()),
     }
     alarm.tell(now);

@@ -222,7 +222,10 @@ impl Alarms {
             let without_receivers = Alarm { told: BTreeMap::new(), ..alarm.clone() };
             let mut notifications = Vec::new();
             for (to, delivery) in alarm.told.iter().filter(|(_, delivery)| delivery.news < alarm.news) {
-                if busy.insert(to)
+                // One that waits for the receiver's hours must not hold back the end of an alarm that the receiver knows.
+                let is_postponed = !alarm.is_on() && delivery.by.is_none() && !delivery.is_known();
+                if !is_postponed
+                    && busy.insert(to)
                     && let Some(by) = &delivery.by
                 {
                     notifications.push(Notification {
@@ -283,6 +286,7 @@ fn next_message(mut alarm: Alarm, told: u64) -> Alarm {
 mod tests {
     use super::*;
     use crate::alarm::about::{About, Sight};
+    use crate::alarm::incident::Incident;
 
     fn node(name: &str) -> NodeId {
         NodeId::new(name).unwrap()
@@ -400,6 +404,18 @@ mod tests {
         let off = ReceiverStates { off_hours: ["day".to_owned()].into(), ..ReceiverStates::default() };
         alarms.route(&[node("a")], &[(node("a"), off)].into(), at(6));
         assert_eq!(alarms.letters("").count(), 0);
+    }
+
+    #[test]
+    fn the_end_of_an_alarm_that_was_sent_unconfirmed_comes_outside_the_hours_too() {
+        let mut alarms = ringing([("a", said(1, vec![rule(5.0, &[])], &["day"])), ("b", AlarmConfig::default())]);
+        let alarm = Alarm { number: None, ..alarms.alarms[0].clone() };
+        let region = RegionId::new("main").unwrap();
+        alarms.resume(node("a"), Incident { region, receiver: "day".into(), alarm, epoch: None, request: None }, at(1));
+        alarms.judge(&[], BTreeMap::new(), at(5));
+        let off = ReceiverStates { off_hours: ["day".to_owned()].into(), ..ReceiverStates::default() };
+        alarms.route(&[node("a")], &[(node("a"), off)].into(), at(6));
+        assert_eq!(alarms.letters("").map(|it| it.alarm.state).collect::<Vec<_>>(), [State::Over]);
     }
 
     #[test]

@@ -139,7 +139,7 @@ impl<'a> Senders<'a> {
         let is_firing = alarm.state == State::Ringing;
         for (name, delivery) in alarm.told.iter_mut().filter(|(_, delivery)| delivery.news < alarm.news) {
             let is_off_hours = self.is_off_hours(name);
-            if (is_off_hours && (is_firing || delivery.news == 0)) || (is_firing && alarm.silenced) {
+            if (is_off_hours && (is_firing || !delivery.is_known())) || (is_firing && alarm.silenced) {
                 *delivery = Delivery { news: delivery.news, at: delivery.at, ..Delivery::default() };
                 continue;
             }
