@@ -47,6 +47,10 @@ pub fn sources(node: &Node, pattern: &Pattern) -> Vec<Source> {
         .into_iter()
         .flat_map(|group| group.voters().iter().map(|voter| voter.node.clone()).collect::<Vec<_>>());
     members.extend(voters.filter(|voter| info_of(node, voter).is_none()));
+    // The same holds for the other gateways of a closed cluster, whose roster does not expire.
+    let is_flat = node.count_regions() <= 1 && node.params().initial_voters.contains_key(home);
+    let admitted = node.roster().members().into_iter().filter(|(_, region)| region.map_or(is_flat, |it| it == home));
+    members.extend(admitted.map(|(gateway, _)| gateway.clone()).filter(|gateway| info_of(node, gateway).is_none()));
     // After a restart, other regions give back the `@node` of a gateway that is cut off, but not its `@history`.
     let described = node.replica().of_channel(system::NODE).map(|(origin, _)| origin);
     let keeps_history =
@@ -81,13 +85,15 @@ pub fn sources(node: &Node, pattern: &Pattern) -> Vec<Source> {
         }
         let liveness = node.life_of(&origin);
         let is_kept = history.keepers_of(&origin).any(|keeper| keeper == me);
+        let info = info_of(node, &origin);
         Source {
             keepers,
             holders: Holders::new(held.get(&origin).map_or(&[], Vec::as_slice), usual),
-            info: info_of(node, &origin),
             synced: history.synced().get(&origin).copied(),
             last_seen: last_seen.get(&origin).copied(),
-            has_stopped: liveness == Some(Liveness::Left) || !members.contains(&origin),
+            // Its liveness cannot tell: a gateway of which only suspicions are known counts as left too.
+            has_stopped: info.as_ref().is_some_and(|info| info.left) || !members.contains(&origin),
+            info,
             has_joined,
             is_held: history.holds(&origin),
             is_alive: liveness == Some(Liveness::Alive),

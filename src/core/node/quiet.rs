@@ -54,7 +54,7 @@ impl Node {
         self.hierarchy.as_ref().is_some_and(|top| top.regions().is_quiet(top.group().newest().header()))
     }
 
-    pub(super) fn count_regions(&self) -> usize {
+    pub(crate) fn count_regions(&self) -> usize {
         let header = self.top().map(|top| top.newest().header());
         header.map_or(1, |header| header.voters.regions().len() + header.metered.len())
     }
