@@ -80,7 +80,8 @@ impl Node {
     pub(super) fn mind_uplink(&mut self, cx: &mut Cx<'_>) {
         self.mind_metering(cx);
         if self.sharing.is_metered() {
-            let (is_wanted, hubs) = (self.wants_uplink(cx.now.mono), self.hubs());
+            let is_wanted = self.wants_uplink(cx.now.mono) && !self.has_uplink_to_site();
+            let hubs = self.hubs();
             self.sharing.gossip_mut().want_uplink(cx, is_wanted, hubs);
         }
         if self.params.uplink.metered {
@@ -107,6 +108,15 @@ impl Node {
             Some(other) => self.own_uplink().is_some() && !is_outpost && (*me < other || self.is_outpost(&other)),
             None => self.is_leader() || self.metered.spared == Mono::ZERO || self.metered.spared + LEADER_FIRST <= now,
         }
+    }
+
+    /// True if our uplink leads to another site, whose address was only remembered. Nobody watches over such a link: if that
+    /// gateway is removed, this site never learns of it.
+    fn has_uplink_to_site(&self) -> bool {
+        let Some(peer) = self.own_uplink().and_then(|link| self.sessions.peer_on(link)) else { return false };
+        let hubs = self.preferred_regions();
+        let is_configured = peer.dialed.is_some_and(|addr| self.params.bootstrap.contains(&addr));
+        !is_configured && !hubs.is_empty() && !hubs.contains(&peer.region)
     }
 
     /// The hub that a living gateway has a link to, by its report.
