@@ -26,7 +26,9 @@ impl Cluster {
             return;
         }
         let line = |m: &super::state::Gateway| {
-            let place = Assignment { node: m.id.clone(), region: None };
+            // The tokens of a fleet's sites name their regions.
+            let place =
+                Assignment { node: m.id.clone(), region: self.plan.scenario.week.then(|| m.params.region.clone()) };
             (m.key, Line::new(Grant::Gateway(place), &m.id, Wall::default()))
         };
         let roster: Vec<Change> = self.members.iter().map(line).collect();
@@ -154,6 +156,8 @@ impl Cluster {
     /// The machine of a removed gateway is set up anew, with an empty disk and another key.
     pub(super) fn set_up(&mut self, m: usize) {
         if self.expelled.remove(&m) {
+            // Nobody has copied what it measured after its removal.
+            self.oracles.history.disturbed(self.queue.now());
             self.crash(m, true);
             self.lose_disk(m);
             self.queue.after(1_000, SimEvent::Start { member: m });

@@ -266,6 +266,7 @@ impl Cluster {
             self.start_delivery(m);
         }
         self.step(m, Event::Wake);
+        self.report_hours(m);
     }
 
     /// Tells the merge oracle which entries of other gateways the new process has taken from the checkpoints on its

@@ -8,7 +8,7 @@ use crate::oracles::history::Times;
 use crate::queue::SimEvent;
 use sensorctl_core::delivery::{ChainQueue, ChainTask, Delivery, Lane, PLAN_INTERVAL, Selection, channel};
 use sensorctl_core::event::Event;
-use sensorctl_core::id::{Index, RegionId};
+use sensorctl_core::id::{Index, NodeId, RegionId};
 use sensorctl_core::keeping::MemoryHistory;
 use sensorctl_core::series::{Dated, Series, Source};
 use sensorctl_core::system::{ChainProgress, OutputSettings};
@@ -95,11 +95,10 @@ impl Cluster {
                 delivery.on_down(now.mono + RETRY);
                 break;
             }
-            // A hub that restarts may repeat the last hour of a metered site.
-            if self.members[self.by_name[&task.progress.node]].params.region == member.params.region {
-                for reading in &sent {
-                    repeated = repeated.max(arrivals.insert(reading.clone(), at));
-                }
+            // A hub may repeat the last hour of a metered site.
+            let is_local = |node: &NodeId| self.members[self.by_name[node]].params.region == member.params.region;
+            for reading in sent.iter().filter(|((origin, _), _)| is_local(origin)) {
+                repeated = repeated.max(arrivals.insert(reading.clone(), at));
             }
             has.extend(sent);
             delivery.on_progress(&task.progress);

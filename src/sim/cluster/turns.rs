@@ -33,6 +33,7 @@ impl Cluster {
     /// It leaves, to come back soon.
     pub(super) fn on_leave(&mut self, m: usize, life: u32) {
         if self.members[m].life == life {
+            self.stop_delivery(m);
             self.step(m, Event::Leave);
         }
     }

@@ -1,4 +1,4 @@
-//! What a receiver has got over days, against what sensors have measured.
+//! What receivers have got over days, against what sensors have measured.
 //!
 //! A value holds the virtual time of its measurement, so evidence is compared without trusting any gateway's clock.
 
@@ -22,64 +22,73 @@ struct Spell {
     is_warm: bool,
     from: u64,
     to: u64,
-    is_notified: bool,
+    /// False once the receiver has heard of it, or a silence has applied to it.
+    is_due: bool,
 }
 
+/// What the temperature sensors have measured, by gateway.
 #[derive(Debug, Default)]
-pub(crate) struct Inbox {
-    /// By gateway.
+pub(crate) struct Measured {
     spells: BTreeMap<usize, Vec<Spell>>,
-    /// The alarms that fire as far as the receiver knows, by subject and reporting region.
-    open: BTreeMap<(About, RegionId), Alarm>,
+    /// Excursions in readings that came late, each with the time of its upload.
+    uploads: BTreeMap<usize, Vec<(u64, Spell)>>,
 }
 
-impl Inbox {
+impl Measured {
     /// Returns what the sensor of a gateway measures now.
     pub fn measure(&mut self, member: usize, process: u32, now: u64, is_warm: bool) -> f64 {
         let spells = self.spells.entry(member).or_default();
         match spells.last_mut() {
             Some(last) if last.is_warm == is_warm && last.process == process => last.to = now,
-            _ => spells.push(Spell { process, is_warm, from: now, to: now, is_notified: false }),
+            _ => spells.push(Spell { process, is_warm, from: now, to: now, is_due: is_warm }),
         }
         value_at(now, is_warm)
+    }
+
+    /// Invents an excursion of this length in the middle of the last good period that is three times as long. Returns the times
+    /// and values of its first and last reading.
+    pub fn upload(&mut self, member: usize, now: u64, length: u64) -> Option<[(u64, f64); 2]> {
+        let uploads = self.uploads.entry(member).or_default();
+        let good = self.spells.get(&member)?.iter().rfind(|it| !it.is_warm && it.from + 3 * length <= it.to)?;
+        if uploads.last().is_some_and(|(_, earlier)| good.from <= earlier.to) {
+            return None;
+        }
+        // No other reading has such a time.
+        let from = good.from + length + 7_000_000;
+        let to = from + length;
+        uploads.push((now, Spell { process: good.process, is_warm: true, from, to, is_due: true }));
+        Some([from, to].map(|time| (time, value_at(time, true))))
+    }
+
+    /// A gateway was killed, and has lost the late readings that came after this time.
+    pub fn excuse_uploads(&mut self, member: usize, after: u64) {
+        let uploads = self.uploads.get_mut(&member).into_iter().flatten();
+        uploads.filter(|(uploaded, _)| after < *uploaded).for_each(|(_, spell)| spell.is_due = false);
+    }
+
+    /// A silence applies to what a sensor has measured last.
+    pub fn excuse_last(&mut self, member: usize) {
+        if let Some(last) = self.spells.get_mut(&member).and_then(|spells| spells.last_mut()) {
+            last.is_due = false;
+        }
     }
 
     /// A gateway has lost its disk, and with it what it had not sent.
     pub fn excuse(&mut self, member: usize) {
         self.spells.remove(&member);
+        self.uploads.remove(&member);
     }
 
-    /// The receiver has got a notification. `sensor` is the gateway whose sensor it is about, if any.
-    ///
-    /// # Errors
-    /// If it is an all-clear without a good reading that is newer than the alarm's.
-    pub fn on_received(&mut self, region: &RegionId, alarm: &Alarm, sensor: Option<usize>) -> OracleResult {
-        let value = alarm.sight.value;
-        for spell in sensor.and_then(|member| self.spells.get_mut(&member)).into_iter().flatten() {
+    /// The receiver has got a notification about the sensor of a gateway.
+    pub fn on_notified(&mut self, member: usize, alarm: &Alarm) {
+        let late = self.uploads.get_mut(&member).into_iter().flatten().map(|(_, spell)| spell);
+        for spell in self.spells.get_mut(&member).into_iter().flatten().chain(late) {
             let values = value_at(spell.from, true)..=value_at(spell.to, true);
             let overlaps = alarm.since <= truth(spell.to) && Some(truth(spell.from)) <= alarm.over;
-            spell.is_notified |= overlaps || value.is_some_and(|value| values.contains(&value));
+            if overlaps || alarm.sight.value.is_some_and(|value| values.contains(&value)) {
+                spell.is_due = false;
+            }
         }
-        let key = (alarm.about.clone(), region.clone());
-        if alarm.state == State::Ringing {
-            self.open.insert(key, alarm.clone());
-            return Ok(());
-        }
-        if alarm.ended == Some(Ending::Past) {
-            return Ok(());
-        }
-        let fired = self.open.remove(&key).filter(|fired| fired.rang == alarm.rang).and_then(|fired| fired.sight.value);
-        let is_evidence =
-            |value: f64| value < WARM && fired.is_none_or(|fired| fired < WARM || fired - WARM < value - COLD);
-        if sensor.is_some() && alarm.ended.is_none() && !value.is_some_and(is_evidence) {
-            return Err(format!("{} has fired for {fired:?}, and is cleared by {value:?}", alarm.about));
-        }
-        Ok(())
-    }
-
-    /// The regions that have an open alarm about a subject.
-    pub fn reporters<'a>(&'a self, about: &'a About) -> impl Iterator<Item = &'a RegionId> {
-        self.open.keys().filter(move |(subject, _)| subject == about).map(|(_, region)| region)
     }
 
     /// Whether a sensor is too warm, if this process has measured the same for that long.
@@ -90,11 +99,52 @@ impl Inbox {
 
     /// The start of an excursion of at least this length, of which the receiver has not heard.
     pub fn missed(&self, member: usize, length: u64) -> Option<u64> {
-        let mut spells = self.spells.get(&member)?.iter();
-        spells.find(|it| it.is_warm && !it.is_notified && it.from + length <= it.to).map(|it| it.from)
+        self.spells.get(&member)?.iter().find(|it| it.is_due && it.from + length <= it.to).map(|it| it.from)
+    }
+
+    /// The same of the excursions that were uploaded before this time.
+    pub fn missed_upload(&self, member: usize, before: u64) -> Option<u64> {
+        let mut uploads = self.uploads.get(&member)?.iter();
+        uploads.find(|(uploaded, spell)| spell.is_due && *uploaded < before).map(|(_, spell)| spell.from)
     }
 }
 
 fn value_at(time: u64, is_warm: bool) -> f64 {
     time as f64 / VALUE_SCALE + if is_warm { WARM } else { COLD }
+}
+
+/// The alarms that fire as far as one receiver knows, by subject and reporting region, each with the time of its last message.
+#[derive(Debug, Default)]
+pub(crate) struct Inbox(BTreeMap<(About, RegionId), (Alarm, u64)>);
+
+impl Inbox {
+    /// The receiver has got a notification. `is_measured` if it is about a sensor of [`Measured`].
+    ///
+    /// # Errors
+    /// If it is an all-clear without a good reading that is newer than the alarm's.
+    pub fn on_received(&mut self, now: u64, region: &RegionId, alarm: &Alarm, is_measured: bool) -> OracleResult {
+        let key = (alarm.about.clone(), region.clone());
+        if alarm.state == State::Ringing {
+            self.0.insert(key, (alarm.clone(), now));
+            return Ok(());
+        }
+        if alarm.ended == Some(Ending::Past) {
+            return Ok(());
+        }
+        let fired = self.0.remove(&key).map(|(fired, _)| fired).filter(|fired| fired.rang == alarm.rang);
+        let fired = fired.and_then(|fired| fired.sight.value);
+        let is_evidence =
+            |value: f64| value < WARM && fired.is_none_or(|fired| fired < WARM || fired - WARM < value - COLD);
+        let value = alarm.sight.value;
+        if is_measured && alarm.ended.is_none() && !value.is_some_and(is_evidence) {
+            return Err(format!("{} has fired for {fired:?}, and is cleared by {value:?}", alarm.about));
+        }
+        Ok(())
+    }
+
+    /// The open alarms about a subject: the region that reports each, and when its last message came.
+    pub fn open<'a>(&'a self, about: &'a About) -> impl Iterator<Item = (&'a RegionId, &'a Alarm, u64)> {
+        let open = self.0.iter().filter(move |((subject, _), _)| subject == about);
+        open.map(|((_, region), (alarm, received))| (region, alarm, *received))
+    }
 }

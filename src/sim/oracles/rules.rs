@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::oracles::OracleResult;
+use sensorctl_core::alarm::silence::Silence;
 use sensorctl_core::fusion::params::Rules;
 use sensorctl_core::id::{GroupId, Index, Voter};
 use sensorctl_core::ledger::document::Document;
@@ -59,6 +60,11 @@ impl AgreedRules {
             }
         }
         Ok(())
+    }
+
+    /// Whether the newest committed set has a silence.
+    pub(crate) fn has_silence(&self, silence: &Silence) -> bool {
+        self.sets.values().next_back().is_some_and(|set| set.silences.contains(silence))
     }
 
     /// The number of the newest committed set.

@@ -1,68 +1,27 @@
-//! The guarantees about alarms: compares what the receiver knows with who is dead and what is too warm.
+//! The guarantees about alarms: compares what receivers know with who is dead and what is too warm.
 
-use super::load::SENSOR;
-use super::{CHECK_INTERVAL, MINUTE, SECOND, SENDERS, SETTLED_AFTER};
+use super::load::{PROBE, ProbeRun, SENSOR};
+use super::operator::{ACKNOWLEDGED_FOR, ESCALATE_AFTER, REPEAT, SILENT_FOR};
+use super::receivers::{DUTY, MANAGER, OFFICE, RECEIVERS, office_open_for};
+use super::{CHECK_INTERVAL, CLOCK_ERROR_MAX, MINUTE, SECOND, SETTLED_AFTER};
 use crate::clock::truth;
 use crate::cluster::state::Cluster;
 use crate::oracles::OracleResult;
-use crate::queue::SimEvent;
 use sensorctl_core::alarm::about::About;
-use sensorctl_core::alarm::judge::{Alarm, Ending, State};
-use sensorctl_core::alarm::post::Notification;
-use sensorctl_core::event::Event;
 
 /// An excursion of this length must be notified: twice the rule's delay, and an election.
 const EXCURSION_MIN: u64 = 60 * MINUTE;
 
 impl Cluster {
-    /// A gateway sends to the receiver.
-    pub(in crate::cluster) fn notify_receiver(&mut self, m: usize, letter: Box<Notification>) {
-        let now = self.queue.now();
-        if now < self.week.receiver_down_until {
-            return self.step(m, Event::Told { letter, outcome: Err("no route".to_owned()) });
-        }
-        let alarm = &letter.alarm;
-        let region = letter.region.clone().unwrap_or_else(|| self.members[m].params.region.clone());
-        let Alarm { about, state, sight, ended, number, .. } = alarm;
-        let kind = if letter.unconfirmed { "unconfirmed" } else { "agreed" };
-        self.trace.remark(
-            now,
-            self.members[m].id.as_str(),
-            format_args!(
-                "sends {kind} {region}:{number:?} {about} {state:?} {:?} {:?} {ended:?}",
-                sight.cause, sight.value
-            ),
-        );
-        let sensor = (0..self.members.len()).find(|m| self.sensor_subject(*m) == *about);
-        let evidence = self.week.inbox.on_received(&region, alarm, sensor);
-        self.check("all-clear", evidence);
-        let was_replaced = |m: usize| self.lost.iter().any(|voter| voter.node == self.members[m].id);
-        if *ended == Some(Ending::RuleRemoved)
-            || (*ended == Some(Ending::Gone) && sensor.is_some_and(|m| !was_replaced(m)))
-        {
-            self.check("all-clear", Err(format!("the alarm about {about} ends as {ended:?}, and nothing was removed")));
-        }
-        if region == self.members[m].params.region {
-            self.check("all-clear", self.is_back(alarm));
-        }
-        self.queue.after(SECOND / 100, SimEvent::Told { member: m, life: self.members[m].life, letter });
-    }
-
-    /// Fails if the hub, whose clocks are right, clears a subject that has been dead since its alarm began.
-    fn is_back(&self, alarm: &Alarm) -> OracleResult {
-        let is_subject = |m: &usize| [self.gateway_subject(*m), self.region_subject(*m)].contains(&alarm.about);
-        let subjects: Vec<usize> = (0..self.members.len()).filter(is_subject).collect();
-        let is_still_dead = |m: &usize| self.is_dead(*m) && truth(self.members[*m].died) < alarm.since;
-        if alarm.state == State::Over && !subjects.is_empty() && subjects.iter().all(is_still_dead) {
-            return Err(format!("{} is dead, and its alarm ends", alarm.about));
-        }
-        Ok(())
-    }
-
     /// Nothing has changed for a while.
     pub(super) fn check_alarms(&mut self) {
         for m in 0..self.members.len() {
             self.check("notified", self.check_sensor(m));
+            self.check("late readings", self.check_uploads(m));
+            self.check("hours", self.check_office(m));
+            self.check("repeated", self.check_repeated(m));
+            self.check("escalated", self.check_escalated(m));
+            self.check("silent", self.check_probe(m));
             self.check("lost", self.check_lost(m));
             self.check("resolved", self.check_resolved(m));
             self.check("heartbeat", self.check_heartbeat(m));
@@ -71,14 +30,14 @@ impl Cluster {
 
     fn check_sensor(&self, m: usize) -> OracleResult {
         let subject = self.sensor_subject(m);
-        if !self.can_notify(m) || self.is_open(&subject) {
+        if !self.can_notify(m, DUTY) || self.is_open(DUTY, &subject) || self.may_be_silenced(m) {
             return Ok(());
         }
         if self.is_warm(m) == Some(true) {
             return Err(format!("{subject} is too warm, and the receiver has no open alarm"));
         }
         // A minority may lack the document that has an excursion.
-        match self.week.inbox.missed(m, EXCURSION_MIN) {
+        match self.week.measured.missed(m, EXCURSION_MIN) {
             Some(from) if self.has_majority(m) => {
                 Err(format!("{subject} was too warm from {} s on, and the receiver has not heard of it", from / SECOND))
             }
@@ -86,31 +45,115 @@ impl Cluster {
         }
     }
 
+    fn check_uploads(&self, m: usize) -> OracleResult {
+        match self.week.measured.missed_upload(m, self.queue.now() - SETTLED_AFTER) {
+            Some(from) if self.can_notify(m, DUTY) && self.has_majority(m) => {
+                let subject = self.sensor_subject(m);
+                Err(format!(
+                    "late readings of {subject} are too warm from {} s on, and nobody is notified",
+                    from / SECOND
+                ))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// The office gets what still fires when its hours begin.
+    fn check_office(&self, m: usize) -> OracleResult {
+        let subject = self.sensor_subject(m);
+        let is_due = office_open_for(self.queue.now()) >= Some(SETTLED_AFTER) && self.must_fire_for(m, 0);
+        if is_due && self.can_notify(m, OFFICE) && !self.is_open(OFFICE, &subject) {
+            return Err(format!("{subject} is too warm, and the office has no open alarm during its hours"));
+        }
+        Ok(())
+    }
+
+    fn check_repeated(&self, m: usize) -> OracleResult {
+        let subject = self.sensor_subject(m);
+        let last = self.inbox(DUTY).open(&subject).map(|(_, _, received)| received).max();
+        let is_overdue = last.is_some_and(|last| last + REPEAT + self.delay_max(m) < self.queue.now());
+        if is_overdue && self.can_notify(m, DUTY) && self.is_unattended_for(m, REPEAT) {
+            return Err(format!("{subject} is too warm, and its alarm is not repeated"));
+        }
+        Ok(())
+    }
+
+    fn check_escalated(&self, m: usize) -> OracleResult {
+        let subject = self.sensor_subject(m);
+        if self.can_notify(m, MANAGER) && self.is_unattended_for(m, ESCALATE_AFTER) && !self.is_open(MANAGER, &subject)
+        {
+            return Err(format!("{subject} is too warm, and its alarm does not escalate"));
+        }
+        Ok(())
+    }
+
+    /// Whether a sensor has been too warm and not silenced for this long, and for the time that a notification may take.
+    fn must_fire_for(&self, m: usize, length: u64) -> bool {
+        let length = length + SETTLED_AFTER;
+        self.week.measured.steady_state(m, self.members[m].life, length) == Some(true)
+            && self.last_silence(m).is_none_or(|until| until + length < self.queue.now())
+    }
+
+    /// Whether an alarm must have fired for this long without a valid acknowledgement, and without any new fault.
+    fn is_unattended_for(&self, m: usize, length: u64) -> bool {
+        let length = length + self.delay_max(m);
+        let since = self.queue.now().saturating_sub(length);
+        self.must_fire_for(m, length)
+            && self.week.changed < since
+            && self.week.acknowledged.get(&m).is_none_or(|at| at + ACKNOWLEDGED_FOR < since)
+    }
+
+    /// By how much a timer of a gateway's region may be late.
+    fn delay_max(&self, m: usize) -> u64 {
+        SETTLED_AFTER + if self.has_had_wrong_clock(m) { CLOCK_ERROR_MAX } else { 0 }
+    }
+
+    fn check_probe(&self, m: usize) -> OracleResult {
+        let subject = self.probe_subject(m);
+        let Some(run) = self.week.probes.get(&m) else { return Ok(()) };
+        let is_silent = run.last + SILENT_FOR + self.delay_max(m) < self.queue.now();
+        if is_silent && self.can_notify(m, DUTY) && self.has_majority(m) && !self.is_open(DUTY, &subject) {
+            return Err(format!(
+                "{subject} is silent since {} s, and the receiver has no open alarm",
+                run.last / SECOND
+            ));
+        }
+        Ok(())
+    }
+
     fn check_lost(&self, m: usize) -> OracleResult {
         let region = self.region_of(m);
-        let hub_reports = self.region_of(0).into_iter().any(|hub| self.can_notify(hub) && self.has_majority(hub));
+        let hub_reports = self.region_of(0).into_iter().any(|hub| self.can_notify(hub, DUTY) && self.has_majority(hub));
         let is_site_lost = hub_reports && region.iter().all(|other| self.is_dead(*other));
-        let is_lost = is_site_lost || (self.is_dead(m) && region.iter().any(|other| self.can_notify(*other)));
+        let is_lost = is_site_lost || (self.is_dead(m) && region.iter().any(|other| self.can_notify(*other, DUTY)));
         for (subject, is_lost) in [(self.gateway_subject(m), is_lost), (self.region_subject(m), is_site_lost)] {
-            if is_lost && !self.is_open(&subject) {
+            if is_lost && !self.is_open(DUTY, &subject) {
                 return Err(format!("{subject} is dead, and the receiver has no open alarm"));
             }
         }
         Ok(())
     }
 
-    /// Fails if the receiver waits in vain for the end of an alarm.
+    /// Fails if a receiver waits in vain for the end of an alarm.
     fn check_resolved(&self, m: usize) -> OracleResult {
-        let is_whole =
-            |m: usize| self.region_of(m).into_iter().all(|other| self.can_notify(other) && self.reaches(other, 0));
+        let is_whole = |m: usize| {
+            self.region_of(m).into_iter().all(|other| self.can_notify(other, DUTY) && self.reaches(other, 0))
+        };
         if !is_whole(m) || !is_whole(0) {
             return Ok(());
         }
         let sensor = (self.is_warm(m) == Some(false)).then(|| self.sensor_subject(m));
-        for subject in [self.gateway_subject(m), self.region_subject(m)].into_iter().chain(sensor) {
-            for region in self.week.inbox.reporters(&subject) {
-                if self.members.iter().position(|member| member.params.region == *region).is_some_and(is_whole) {
-                    return Err(format!("{subject} is well, and the receiver has an open alarm of {region}"));
+        let works =
+            |run: &&ProbeRun| run.first + SETTLED_AFTER <= run.last && self.queue.now() < run.last + SETTLED_AFTER;
+        let probe = self.week.probes.get(&m).filter(works).map(|_| self.probe_subject(m));
+        for subject in [self.gateway_subject(m), self.region_subject(m)].into_iter().chain(sensor).chain(probe) {
+            // When the office opens, it gets one by one what could not be sent to it in its hours.
+            let is_catching_up = office_open_for(self.queue.now()).is_some_and(|time| time < 2 * SETTLED_AFTER);
+            for (receiver, _) in RECEIVERS.into_iter().filter(|(name, _)| *name != OFFICE || !is_catching_up) {
+                for (region, ..) in self.inbox(receiver).open(&subject) {
+                    if self.members.iter().position(|member| member.params.region == *region).is_some_and(is_whole) {
+                        return Err(format!("{subject} is well, and {receiver} has an open alarm of {region}"));
+                    }
                 }
             }
         }
@@ -125,7 +168,7 @@ impl Cluster {
         if !self.region_of(0).contains(&m) {
             return Ok(());
         }
-        let is_unheard = |other| self.is_warm(other) == Some(true) && !self.is_open(&self.sensor_subject(other));
+        let is_unheard = |other| self.must_fire_for(other, 0) && !self.is_open(DUTY, &self.sensor_subject(other));
         let mut reached = (0..self.members.len()).filter(|other| self.reaches(m, *other));
         let failing = reached.find(|other| is_unheard(*other) || self.target.is_down(*other, now));
         // A checkpoint at the start of a round has the stamp of an earlier one, since the clock's mark is not on disk yet.
@@ -134,7 +177,7 @@ impl Cluster {
             Some(other) if beats => {
                 Err(format!("the heartbeat of {} goes on while {} cannot deliver", member.id, self.members[other].id))
             }
-            None if !beats && self.is_connected() && self.can_notify(m) && self.is_at_rest() => {
+            None if !beats && self.is_connected() && self.can_notify(m, DUTY) && self.is_at_rest() => {
                 Err(format!("all is well, and {} sends no heartbeat", member.id))
             }
             _ => Ok(()),
@@ -146,32 +189,32 @@ impl Cluster {
         (0..self.members.len()).all(|m| self.is_warm(m).is_some())
     }
 
-    fn can_notify(&self, m: usize) -> bool {
-        self.week.receiver_down_until < self.queue.now() && SENDERS.into_iter().any(|sender| self.reaches(m, sender))
-    }
-
     /// Whether a gateway is down without having been stopped or removed.
-    fn is_dead(&self, m: usize) -> bool {
+    pub(super) fn is_dead(&self, m: usize) -> bool {
         self.members[m].node.is_none() && !self.week.stopped.contains_key(&m) && !self.week.removed.contains_key(&m)
     }
 
     fn is_warm(&self, m: usize) -> Option<bool> {
-        self.week.inbox.steady_state(m, self.members[m].life, SETTLED_AFTER)
+        self.week.measured.steady_state(m, self.members[m].life, SETTLED_AFTER)
     }
 
-    fn is_open(&self, subject: &About) -> bool {
-        self.week.inbox.reporters(subject).next().is_some()
+    fn is_open(&self, receiver: &str, subject: &About) -> bool {
+        self.inbox(receiver).open(subject).next().is_some()
     }
 
-    fn sensor_subject(&self, m: usize) -> About {
+    pub(super) fn sensor_subject(&self, m: usize) -> About {
         About { sensor: Some(format!("{}:{SENSOR}", self.members[m].id)), ..About::default() }
     }
 
-    fn gateway_subject(&self, m: usize) -> About {
+    pub(super) fn probe_subject(&self, m: usize) -> About {
+        About { sensor: Some(format!("{}:{PROBE}", self.members[m].id)), ..About::default() }
+    }
+
+    pub(super) fn gateway_subject(&self, m: usize) -> About {
         About { gateway: Some(self.members[m].id.to_string()), ..About::default() }
     }
 
-    fn region_subject(&self, m: usize) -> About {
+    pub(super) fn region_subject(&self, m: usize) -> About {
         About { other_region: Some(self.members[m].params.region.to_string()), ..About::default() }
     }
 }

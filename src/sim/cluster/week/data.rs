@@ -37,6 +37,10 @@ impl Cluster {
         let own = self.kept_by(m);
         for origin in self.region_of(m).into_iter().filter(|origin| !self.week.removed.contains_key(origin)) {
             let member = &self.members[origin];
+            // Who has heard that it stops cannot know that it has started again where nobody reaches it.
+            if member.node.is_some() && !self.reaches(m, origin) && self.week.announced.contains(&origin) {
+                continue;
+            }
             let source = sources.iter().find(|source| source.origin == member.id);
             let (asked, complete_until) = match source {
                 Some(source) => self.inquire(m, origin, source),

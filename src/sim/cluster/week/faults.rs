@@ -1,6 +1,6 @@
 //! The faults of a week, which last from seconds to days.
 
-use super::{CALM_MARGIN, HOUR, SECOND, SETTLED_AFTER};
+use super::{CALM_MARGIN, HOUR, ROUND, SECOND, SETTLED_AFTER};
 use crate::cluster::inject::pairs;
 use crate::cluster::state::{Cluster, Undo};
 use crate::fault::Fault;
@@ -49,12 +49,13 @@ impl Cluster {
             Fault::Wipe => {
                 self.kill_for(m, true, span.min(HOUR));
                 self.lose_disk(m);
-                self.week.inbox.excuse(m);
+                self.week.on_disk_lost(m);
             }
             Fault::Expel => self.remove_for(m, span.max(SETTLED_AFTER + HOUR / 2)),
             Fault::ClockMad => {
                 let by_ms = (30_000 + rng.below(3 * 3_600_000) as i64) * if rng.chance(0.5) { 1 } else { -1 };
                 self.members[m].clock.jump(by_ms);
+                self.week.wrong_clocks.insert(m);
                 self.lasting(Undo::Clock(m, -by_ms), span);
             }
             Fault::DelaySpike => {
@@ -102,6 +103,8 @@ impl Cluster {
 
     fn kill_for(&mut self, m: usize, closes_links: bool, span: u64) {
         if self.members[m].node.is_some() {
+            // Late readings are evaluated in the next round.
+            self.week.measured.excuse_uploads(m, self.queue.now() - 2 * ROUND);
             self.crash(m, closes_links);
             self.queue.after(span, SimEvent::Start { member: m });
         }
@@ -117,6 +120,9 @@ impl Cluster {
     pub(in crate::cluster) fn time_away(&mut self, m: usize) -> u64 {
         let away = self.week.stopped.get(&m).copied().unwrap_or(RESTART_TAKES);
         self.week.stopped.insert(m, away);
+        if self.region_of(m).into_iter().any(|other| other != m && !self.net.is_blocked(m, other)) {
+            self.week.announced.insert(m);
+        }
         away
     }
 
@@ -124,7 +130,7 @@ impl Cluster {
     pub(in crate::cluster) fn note_start(&mut self, m: usize) {
         self.week.stopped.remove(&m);
         if !self.expelled.contains(&m) && self.week.removed.remove(&m).is_some() {
-            self.week.inbox.excuse(m);
+            self.week.on_disk_lost(m);
         }
         self.note_change();
     }

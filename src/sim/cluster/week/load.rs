@@ -1,28 +1,46 @@
-//! What sensors, operators and the receiver do in a week.
+//! What sensors measure in a week, and the recordings that are uploaded.
 
 use std::time::Duration;
 
-use serde_json::json;
-
-use super::{CALM_MARGIN, HOUR, MINUTE, RECEIVER, ROUND, SECOND};
+use super::{CALM_MARGIN, HOUR, MINUTE, ROUND};
 use crate::clock::truth;
-use crate::cluster::state::{Cluster, Undo, exponential};
-use crate::queue::SimEvent;
+use crate::cluster::state::{Cluster, exponential};
 use sensorctl_core::event::{Ack, Command};
 use sensorctl_core::id::Channel;
-use sensorctl_core::ledger::rules::{ALARM, Table};
 use sensorctl_core::reading::Reading;
 use sensorctl_core::rng::Rng;
 
+/// Each gateway has a sensor that is too warm at times.
 pub(super) const SENSOR: &str = "temp";
-/// The mean times for which a sensor is too warm, and is not.
+/// The mean times for which it is too warm, and is not.
 const WARM_MEAN: u64 = 4 * HOUR;
 const COLD_MEAN: u64 = 10 * HOUR;
+/// These gateways have a second sensor, which works and fails for about a day each.
+pub(super) const PROBE: &str = "probe";
+pub(super) const WITH_PROBE: [usize; 3] = [2, 4, 6];
+const PROBE_MEAN: u64 = 28 * HOUR;
 /// Sensors stop this long before the end, so that all readings can be copied and delivered.
 const LAST_READING: u64 = 45 * MINUTE;
-/// The chance of an import, of a change of rules, and of an outage of the receiver, at each check.
-const CHANCE: f64 = 0.01;
 const IMPORT_READINGS: u64 = 1000;
+/// The length of the excursion in a late upload.
+const LATE_EXCURSION: u64 = 40 * MINUTE;
+
+/// Which of two states something is in, and until when.
+#[derive(Debug, Default)]
+pub(super) struct Alternating {
+    is_on: bool,
+    until: u64,
+}
+
+impl Alternating {
+    fn is_on_at(&mut self, now: u64, rng: &mut Rng, on_mean: u64, off_mean: u64) -> bool {
+        if self.until <= now {
+            self.is_on = !self.is_on;
+            self.until = now + exponential(rng, if self.is_on { on_mean } else { off_mean } as f64);
+        }
+        self.is_on
+    }
+}
 
 impl Cluster {
     /// Each sensor whose time has come writes a value that no other reading has.
@@ -34,16 +52,25 @@ impl Cluster {
         }
         for m in 0..self.members.len() {
             let mut rng = self.rng_for(1 + m as u64);
-            let (is_warm, until) = self.week.weather.entry(m).or_insert((true, 0));
-            if *until <= now {
-                *is_warm = !*is_warm;
-                *until = now + exponential(&mut rng, if *is_warm { WARM_MEAN } else { COLD_MEAN } as f64);
-            }
+            let is_warm = !self.week.is_cold.entry(m).or_default().is_on_at(now, &mut rng, COLD_MEAN, WARM_MEAN);
+            let has_probe = WITH_PROBE.contains(&m)
+                && self.week.probe_works.entry(m).or_default().is_on_at(now, &mut rng, PROBE_MEAN, PROBE_MEAN);
+            let is_silenced = self.may_be_silenced(m);
             let member = &self.members[m];
             let Some(node) = member.node.as_ref().filter(|node| node.group().is_some()) else { continue };
-            let value = self.week.inbox.measure(m, member.life, now, *is_warm);
             let time = node.believed(member.clock.now(now)).wall;
+            if is_silenced {
+                self.week.measured.excuse_last(m);
+            }
+            let value = self.week.measured.measure(m, member.life, now, is_warm);
+            if is_silenced {
+                self.week.measured.excuse_last(m);
+            }
             self.write(m, SENSOR, [Reading::new(value, time)]);
+            if has_probe {
+                self.week.probes.entry(m).or_default().on_reading(now, period);
+                self.write(m, PROBE, [Reading::new(now as f64, time)]);
+            }
         }
     }
 
@@ -59,62 +86,35 @@ impl Cluster {
         self.ask(m, request, Command::Put { readings, ack: Ack::Disk });
     }
 
-    /// Operators recover sites, change rules and import recordings, and the receiver fails now and then.
-    pub(super) fn operate(&mut self) {
-        let now = self.queue.now();
-        for m in 0..self.members.len() {
-            self.report_database(m);
-            if self.region_of(m).len() == 1 && self.members[m].node.as_ref().is_some_and(|node| !node.is_leader()) {
-                self.recover_region_of(m);
-            }
-        }
-        let mut rng = self.rng_for(0);
-        if rng.chance(CHANCE) || self.oracles.alarms.rules.newest() == 0 {
-            self.apply_rules();
-        }
-
-        let Some(span) = self.draw_outage(&mut rng) else { return };
-        if rng.chance(CHANCE) && self.week.receiver_down_until < now {
-            self.trace.remark(now, "sim", format_args!("the receiver is down for {} s", span / SECOND));
-            self.week.receiver_down_until = now + span;
-            self.note_change();
-            self.lasting(Undo::Nothing, span);
-        }
-        if rng.chance(CHANCE) {
-            let end = truth(now) - Duration::from_millis(rng.below(30 * 86_400_000) as u64);
-            let readings = (0..IMPORT_READINGS).rev().map(|age| Reading::new(1.0, end - Duration::from_secs(60 * age)));
-            self.write(rng.below(self.members.len()), "imported", readings);
-        }
+    /// Some gateway gets a recording of the last month, which no rule watches.
+    pub(super) fn import(&mut self, rng: &mut Rng) {
+        let end = truth(self.queue.now()) - Duration::from_millis(rng.below(30 * 86_400_000) as u64);
+        let readings = (0..IMPORT_READINGS).rev().map(|age| Reading::new(1.0, end - Duration::from_secs(60 * age)));
+        self.write(rng.below(self.members.len()), "imported", readings);
     }
 
-    /// Asks for rules with another limit, which still lies between the cold and the warm values.
-    fn apply_rules(&mut self) {
-        let Some(node) = &self.members[0].node else { return };
-        let rules = [
-            json!({ "name": "warm", "sensor": SENSOR, "above": 25.0 + self.rng.unit(), "for_ms": 300_000, "send": [RECEIVER] }),
-            json!({ "name": "gateway lost", "gateway": "*", "when": "lost" }),
-            json!({ "name": "site lost", "region": "*", "when": "lost" }),
-        ];
-        let table = |keys: &serde_json::Map<_, _>| Table {
-            kind: ALARM.to_owned(),
-            regions: [].into(),
-            keys: keys.clone(),
-            saved: None,
-        };
-        let tables = rules.iter().filter_map(|rule| rule.as_object()).map(table).collect();
-        let mut set = node.newest_rules().next(tables, truth(self.queue.now()), "operator".to_owned(), String::new());
-        // Every document would carry it.
-        set.history.clear();
-        self.queue.after(0, SimEvent::Operate { at: Some(0), command: Command::ApplyRules { set: set.into() } });
-    }
-
-    /// Tells a gateway whether its database is down, as its driver would.
-    fn report_database(&mut self, m: usize) {
-        let is_degraded = self.target.is_down(m, self.queue.now());
-        let state = (self.members[m].life, is_degraded);
-        if self.week.degraded.insert(m, state) != Some(state) {
-            let request = self.request();
-            self.ask(m, request, Command::SetDegraded { is_degraded });
+    /// A gateway gets late readings of its sensor, which show an excursion.
+    pub(super) fn upload_excursion(&mut self, m: usize) {
+        if self.members[m].node.is_some()
+            && let Some(readings) = self.week.measured.upload(m, self.queue.now(), LATE_EXCURSION)
+        {
+            self.write(m, SENSOR, readings.map(|(time, value)| Reading::new(value, truth(time))));
         }
+    }
+}
+
+/// The last readings of a probe that came in a row.
+#[derive(Debug, Default)]
+pub(super) struct ProbeRun {
+    pub first: u64,
+    pub last: u64,
+}
+
+impl ProbeRun {
+    fn on_reading(&mut self, now: u64, period: u64) {
+        if self.last + period < now {
+            self.first = now;
+        }
+        self.last = now;
     }
 }

@@ -3,24 +3,30 @@
 //! Time passes in rounds. Timers fire together at the start of a round, which makes a quiet day cheap, and on time only just
 //! after a fault. Messages and disks always take their usual time.
 //!
-//! [`faults`] has the outages, [`load`] the sensors and operators, [`alarms`] and [`data`] the checks.
+//! [`faults`] has the outages, [`load`] the sensors and [`operator`] what people do. The checks are in [`receivers`] for each
+//! notification, and in [`alarms`] and [`data`] for times without a change.
 
 mod alarms;
 mod data;
 mod faults;
 mod load;
+mod operator;
+mod receivers;
 
-use std::collections::BTreeMap;
-use std::ops::Range;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::cluster::state::{Cluster, Phase};
-use crate::oracles::inbox::Inbox;
+use crate::oracles::inbox::{Inbox, Measured};
 use crate::queue::SimEvent;
 use sensorctl_core::fusion::params::{FusionParams, Rules};
 use sensorctl_core::params::{HistoryParams, Params};
 use sensorctl_core::roster::{Line, Setting};
 use sensorctl_core::time::Wall;
+
+use load::{Alternating, ProbeRun};
+use operator::RequestedSilence;
+use receivers::RECEIVERS;
 
 /// Virtual time is in microseconds.
 const SECOND: u64 = 1_000_000;
@@ -37,10 +43,10 @@ const CHECK_INTERVAL: u64 = 20 * MINUTE;
 /// No fault lasts into the first and the last hours.
 const CALM_MARGIN: u64 = 3 * HOUR;
 
+/// A wrong clock is off by up to three hours, and a second fault can double that.
+const CLOCK_ERROR_MAX: u64 = 6 * HOUR;
+
 const HUB: &str = "r1";
-/// The first two gateways of the hub send to the receiver.
-const SENDERS: Range<usize> = 0..2;
-const RECEIVER: &str = "duty";
 
 /// The truth about a week.
 #[derive(Debug, Default)]
@@ -49,16 +55,35 @@ pub(super) struct Week {
     changed: u64,
     /// The last time of a fault that excuses duplicates: any but an orderly restart.
     pub disturbed: u64,
-    receiver_down_until: u64,
+    duty_down_until: u64,
     /// For how long each gateway stays away that stops in order, until it starts again.
     stopped: BTreeMap<usize, u64>,
+    /// The gateways that have announced their stop, and have not reached their whole region since.
+    announced: BTreeSet<usize>,
     /// When each gateway was removed that still runs with its old key.
     removed: BTreeMap<usize, u64>,
     /// What each gateway's process was last told about its database.
     degraded: BTreeMap<usize, (u32, bool)>,
-    /// Whether each gateway's sensor is too warm, and until when.
-    weather: BTreeMap<usize, (bool, u64)>,
-    inbox: Inbox,
+    /// And about the hours of the office.
+    off_hours: BTreeMap<usize, (u32, bool)>,
+    /// The gateways that have had a wrong clock.
+    wrong_clocks: BTreeSet<usize>,
+    is_cold: BTreeMap<usize, Alternating>,
+    probe_works: BTreeMap<usize, Alternating>,
+    measured: Measured,
+    probes: BTreeMap<usize, ProbeRun>,
+    silences: Vec<RequestedSilence>,
+    /// When an alarm about each gateway's temperature may last have been acknowledged.
+    acknowledged: BTreeMap<usize, u64>,
+    inboxes: BTreeMap<&'static str, Inbox>,
+}
+
+impl Week {
+    /// A gateway has lost its disk, and with it what only that had.
+    fn on_disk_lost(&mut self, member: usize) {
+        self.measured.excuse(member);
+        self.probes.remove(&member);
+    }
 }
 
 /// Stretches the short timers, and makes the first region the hub.
@@ -75,9 +100,8 @@ pub(super) fn configure(params: &mut Params, member: usize) {
     params.consensus.checkpoint_wait = params.consensus.checkpoint_interval;
     params.history = HistoryParams::default();
     params.fusion = Rules::new(FusionParams { ttl_ms: 3_000_000, ..FusionParams::default() }).expect("valid rules");
-    if SENDERS.contains(&member) {
-        params.alarms.sends.insert(RECEIVER.to_owned());
-    }
+    let own = RECEIVERS.into_iter().filter(|(_, senders)| senders.contains(&member));
+    params.alarms.sends = own.map(|(name, _)| name.to_owned()).collect();
 }
 
 impl Cluster {
@@ -88,6 +112,7 @@ impl Cluster {
         for member in &mut self.members {
             member.disk.enroll(vec![(token, line.clone())]);
         }
+        self.week.inboxes = RECEIVERS.map(|(name, _)| (name, Inbox::default())).into();
         self.queue.at(ROUND, SimEvent::Look);
     }
 
@@ -126,9 +151,13 @@ impl Cluster {
             return;
         }
         self.queue.after(ROUND, SimEvent::Look);
+        let is_back = |m: &usize| self.region_of(*m).into_iter().all(|other| self.reaches(*m, other));
+        self.week.announced =
+            self.week.announced.iter().copied().filter(|m| !(is_back(m) && self.is_settled())).collect();
         if !self.is_connected() {
             self.week.disturbed = now;
         }
+        (0..self.members.len()).for_each(|m| self.report_hours(m));
         if now.is_multiple_of(CHECK_INTERVAL) {
             if now >= CALM_MARGIN && self.is_settled() {
                 self.check_alarms();
@@ -162,6 +191,10 @@ impl Cluster {
     fn region_of(&self, m: usize) -> Vec<usize> {
         let region = &self.members[m].params.region;
         (0..self.members.len()).filter(|other| self.members[*other].params.region == *region).collect()
+    }
+
+    fn has_had_wrong_clock(&self, m: usize) -> bool {
+        self.region_of(m).iter().any(|other| self.week.wrong_clocks.contains(other))
     }
 
     fn has_majority(&self, m: usize) -> bool {

@@ -1,0 +1,157 @@
+//! What operators do in a week: they recover sites, change rules, silence and acknowledge alarms, and upload recordings.
+
+use std::ops::Range;
+
+use serde_json::json;
+
+use super::load::{PROBE, SENSOR};
+use super::receivers::{DUTY, MANAGER, OFFICE};
+use super::{CLOCK_ERROR_MAX, HOUR, MINUTE, SECOND, SETTLED_AFTER};
+use crate::clock::truth;
+use crate::cluster::state::{Cluster, Undo};
+use crate::queue::SimEvent;
+use sensorctl_core::alarm::silence::Silence;
+use sensorctl_core::event::Command;
+use sensorctl_core::ledger::rules::{ALARM, RuleSet, Table};
+
+/// The times of the rule on temperatures.
+const WARM_FOR: u64 = 5 * MINUTE;
+pub(super) const REPEAT: u64 = 4 * HOUR;
+pub(super) const ESCALATE_AFTER: u64 = 3 * HOUR;
+pub(super) const ACKNOWLEDGED_FOR: u64 = 8 * HOUR;
+/// The delay of the rule on probes, which is longer than readings are retained.
+pub(super) const SILENT_FOR: u64 = 30 * HOUR;
+const WARM_RULE: &str = "warm";
+/// The chance of each action at each check.
+const CHANCE: f64 = 0.01;
+
+/// A silence that an operator has asked for. It may not have been agreed on.
+#[derive(Debug)]
+pub(super) struct RequestedSilence {
+    pub member: usize,
+    pub times: Range<u64>,
+    pub silence: Silence,
+}
+
+impl Cluster {
+    pub(super) fn operate(&mut self) {
+        let now = self.queue.now();
+        for m in 0..self.members.len() {
+            self.report_database(m);
+            if self.region_of(m).len() == 1 && self.members[m].node.as_ref().is_some_and(|node| !node.is_leader()) {
+                self.recover_region_of(m);
+            }
+        }
+        let mut rng = self.rng_for(0);
+        if rng.chance(CHANCE) || self.oracles.alarms.rules.newest() == 0 {
+            self.apply_rules();
+        }
+
+        let Some(span) = self.draw_outage(&mut rng) else { return };
+        let m = rng.below(self.members.len());
+        if rng.chance(CHANCE) && self.week.duty_down_until < now {
+            self.trace.remark(now, "sim", format_args!("the receiver is down for {} s", span / SECOND));
+            self.week.duty_down_until = now + span;
+            self.note_change();
+            self.lasting(Undo::Nothing, span);
+        }
+        if rng.chance(2.0 * CHANCE) {
+            self.silence(m, now..now + span);
+        }
+        if rng.chance(10.0 * CHANCE) {
+            self.acknowledge(m);
+        }
+        // Only the hub's clocks are always right, and without that nobody can say which readings are late.
+        if rng.chance(3.0 * CHANCE) && self.region_of(0).contains(&m) && self.is_settled() && !self.was_silenced(m) {
+            self.upload_excursion(m);
+        }
+        if rng.chance(CHANCE) {
+            self.import(&mut rng);
+        }
+    }
+
+    /// Asks for rules with another limit, which still lies between the cold and the warm values.
+    fn apply_rules(&mut self) {
+        let rules = [
+            json!({
+                "name": WARM_RULE, "sensor": SENSOR, "above": 25.0 + self.rng.unit(), "for_ms": WARM_FOR / 1000,
+                "send": [DUTY, OFFICE], "repeat_ms": REPEAT / 1000, "seen_for_ms": ACKNOWLEDGED_FOR / 1000,
+                "escalate": [MANAGER], "escalate_after_ms": ESCALATE_AFTER / 1000,
+            }),
+            json!({ "name": "silent", "sensor": PROBE, "when": "silent", "for_ms": SILENT_FOR / 1000, "send": [DUTY] }),
+            json!({ "name": "gateway lost", "gateway": "*", "when": "lost", "send": [DUTY] }),
+            json!({ "name": "site lost", "region": "*", "when": "lost", "send": [DUTY] }),
+        ];
+        let table = |keys: &serde_json::Map<_, _>| Table {
+            kind: ALARM.to_owned(),
+            regions: [].into(),
+            keys: keys.clone(),
+            saved: None,
+        };
+        self.change_rule_set(|set| set.tables = rules.iter().filter_map(|rule| rule.as_object()).map(table).collect());
+    }
+
+    /// Asks for a silence of one gateway's temperature.
+    fn silence(&mut self, m: usize, times: Range<u64>) {
+        let silence = Silence {
+            alarm: WARM_RULE.to_owned(),
+            about: self.sensor_subject(m).sensor,
+            from: truth(times.start),
+            until: truth(times.end),
+            ..Silence::default()
+        };
+        let seconds = (times.end - times.start) / SECOND;
+        self.trace.remark(times.start, self.members[m].id.as_str(), format_args!("is silenced for {seconds} s"));
+        self.change_rule_set(|set| set.silences.push(silence.clone()));
+        self.week.silences.push(RequestedSilence { member: m, times, silence });
+    }
+
+    fn change_rule_set(&mut self, change: impl FnOnce(&mut RuleSet)) {
+        let Some(node) = &self.members[0].node else { return };
+        let newest = node.newest_rules();
+        let mut set = newest.next(newest.tables.clone(), truth(self.queue.now()), "operator".to_owned(), String::new());
+        // Every document would carry it.
+        set.history.clear();
+        change(&mut set);
+        self.queue.after(0, SimEvent::Operate { at: Some(0), command: Command::ApplyRules { set: set.into() } });
+    }
+
+    /// Whether a gateway's temperature may count as silenced by some clock of its region, or did so a short time ago.
+    pub(super) fn may_be_silenced(&self, m: usize) -> bool {
+        self.last_silence(m).is_some_and(|until| self.queue.now() < until + SETTLED_AFTER)
+    }
+
+    fn was_silenced(&self, m: usize) -> bool {
+        self.last_silence(m).is_some()
+    }
+
+    /// When the last silence of a gateway's temperature ends by the slowest clock that its region may have.
+    pub(super) fn last_silence(&self, m: usize) -> Option<u64> {
+        let margin = if self.has_had_wrong_clock(m) { CLOCK_ERROR_MAX } else { 0 };
+        self.week.silences.iter().filter(|it| it.member == m).map(|it| it.times.end + margin).max()
+    }
+
+    /// Acknowledges the alarm about a gateway's temperature, if the receiver on duty knows one.
+    fn acknowledge(&mut self, m: usize) {
+        let subject = self.sensor_subject(m);
+        let number = self.inbox(DUTY).open(&subject).find_map(|(_, alarm, _)| alarm.number);
+        let Some(number) = number else { return };
+        let now = self.queue.now();
+        self.trace.remark(now, self.members[m].id.as_str(), format_args!("has its alarm {number} acknowledged"));
+        // After a restart without a majority, the number may be that of another alarm of the region.
+        for other in self.region_of(m) {
+            self.week.acknowledged.insert(other, now);
+        }
+        self.queue.after(0, SimEvent::Operate { at: Some(m), command: Command::SeeAlarm { number } });
+    }
+
+    /// Tells a gateway whether its database is down, as its driver would.
+    fn report_database(&mut self, m: usize) {
+        let is_degraded = self.target.is_down(m, self.queue.now());
+        let state = (self.members[m].life, is_degraded);
+        if self.week.degraded.insert(m, state) != Some(state) {
+            let request = self.request();
+            self.ask(m, request, Command::SetDegraded { is_degraded });
+        }
+    }
+}

@@ -1,0 +1,146 @@
+//! The receivers of a week, and the checks of each notification that one of them gets.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+
+use super::{CLOCK_ERROR_MAX, HOUR, ROUND, SECOND, SETTLED_AFTER};
+use crate::clock::truth;
+use crate::cluster::state::Cluster;
+use crate::oracles::OracleResult;
+use crate::oracles::inbox::Inbox;
+use crate::queue::SimEvent;
+use sensorctl_core::alarm::judge::{Alarm, Ending, State};
+use sensorctl_core::alarm::post::Notification;
+use sensorctl_core::event::{Command, Event};
+
+/// Gets all alarms, and is down at times.
+pub(super) const DUTY: &str = "duty";
+/// Gets those about temperatures, during its hours.
+pub(super) const OFFICE: &str = "office";
+const OFFICE_HOURS: Range<u64> = 8 * HOUR..18 * HOUR;
+/// Gets those that escalate.
+pub(super) const MANAGER: &str = "manager";
+/// Each receiver, and the gateways of the hub that send to it.
+pub(super) const RECEIVERS: [(&str, Range<usize>); 3] = [(DUTY, 0..2), (OFFICE, 0..2), (MANAGER, 1..3)];
+
+/// For how long the office has been open. `None` outside its hours.
+pub(super) fn office_open_for(now: u64) -> Option<u64> {
+    let time_of_day = now % (24 * HOUR);
+    OFFICE_HOURS.contains(&time_of_day).then(|| time_of_day - OFFICE_HOURS.start)
+}
+
+impl Cluster {
+    pub(super) fn inbox(&self, receiver: &str) -> &Inbox {
+        &self.week.inboxes[receiver]
+    }
+
+    /// Whether the notifications of a gateway can reach a receiver.
+    pub(super) fn can_notify(&self, m: usize, receiver: &str) -> bool {
+        let mut senders = RECEIVERS.into_iter().filter(|(name, _)| *name == receiver).flat_map(|(_, senders)| senders);
+        !self.is_down(receiver) && senders.any(|sender| self.reaches(m, sender))
+    }
+
+    fn is_down(&self, receiver: &str) -> bool {
+        receiver == DUTY && self.queue.now() <= self.week.duty_down_until
+    }
+
+    /// Tells a gateway whether the office is closed, as its driver would.
+    pub(in crate::cluster) fn report_hours(&mut self, m: usize) {
+        let is_closed = office_open_for(self.queue.now()).is_none();
+        let state = (self.members[m].life, is_closed);
+        if self.members[m].params.alarms.sends.contains(OFFICE) && self.week.off_hours.insert(m, state) != Some(state) {
+            let receivers = BTreeSet::from_iter(is_closed.then(|| OFFICE.to_owned()));
+            let request = self.request();
+            self.ask(m, request, Command::OffHours { receivers });
+        }
+    }
+
+    /// A gateway sends to a receiver.
+    pub(in crate::cluster) fn notify_receiver(&mut self, m: usize, letter: Box<Notification>) {
+        let now = self.queue.now();
+        let Notification { to, alarm, .. } = &*letter;
+        if self.is_down(to) {
+            return self.step(m, Event::Told { letter, outcome: Err("no route".to_owned()) });
+        }
+        let region = letter.region.clone().unwrap_or_else(|| self.members[m].params.region.clone());
+        let Alarm { about, state, sight, ended, number, .. } = alarm;
+        let kind = if letter.unconfirmed { "unconfirmed" } else { "agreed" };
+        self.trace.remark(
+            now,
+            self.members[m].id.as_str(),
+            format_args!(
+                "sends {kind} {region}:{number:?} to {to}: {about} {state:?} {:?} {:?} {ended:?}",
+                sight.cause, sight.value
+            ),
+        );
+        let sensor = (0..self.members.len()).find(|m| self.sensor_subject(*m) == *about);
+        if let Some(sensor) = sensor {
+            self.check("hours", self.check_hours(to, alarm));
+            self.check("silences", self.check_silence(sensor, alarm));
+            if to == DUTY {
+                self.week.measured.on_notified(sensor, alarm);
+            }
+        }
+        let inbox = self.week.inboxes.get_mut(to.as_str()).expect("rules name only the receivers of the week");
+        let evidence = inbox.on_received(now, &region, alarm, sensor.is_some());
+        self.check("all-clear", evidence);
+        self.check("all-clear", self.check_ending(alarm));
+        if region == self.members[m].params.region {
+            self.check("all-clear", self.check_is_back(alarm));
+        }
+        self.queue.after(SECOND / 100, SimEvent::Told { member: m, life: self.members[m].life, letter });
+    }
+
+    /// Fails if the office is woken outside its hours. What was under way when it closed may still arrive.
+    fn check_hours(&self, receiver: &str, alarm: &Alarm) -> OracleResult {
+        let now = self.queue.now();
+        let is_closed = [now, now - ROUND].into_iter().all(|time| office_open_for(time).is_none());
+        if receiver == OFFICE && is_closed && (alarm.state == State::Ringing || alarm.ended == Some(Ending::Past)) {
+            return Err(format!("the office gets an alarm about {} outside its hours", alarm.about));
+        }
+        Ok(())
+    }
+
+    /// Fails if an alarm that has fired during a silence is sent before that ends, although its region must know it.
+    fn check_silence(&self, m: usize, alarm: &Alarm) -> OracleResult {
+        let now = self.queue.now();
+        let mut silences = self.week.silences.iter().filter(|it| it.member == m && now < it.times.end);
+        let is_silenced = silences.any(|it| {
+            self.week.disturbed < it.times.start
+                && alarm.rang > Some(truth(it.times.start + SETTLED_AFTER))
+                && self.oracles.alarms.rules.has_silence(&it.silence)
+        });
+        if is_silenced && alarm.state == State::Ringing && !self.has_had_wrong_clock(m) {
+            return Err(format!("{} is silenced, and its alarm is sent", alarm.about));
+        }
+        Ok(())
+    }
+
+    /// Fails if an alarm ends as if something had been removed, or about a probe that has not measured since.
+    fn check_ending(&self, alarm: &Alarm) -> OracleResult {
+        let Alarm { about, ended, .. } = alarm;
+        let owner = (0..self.members.len()).find(|m| [self.sensor_subject(*m), self.probe_subject(*m)].contains(about));
+        let was_replaced = |m: usize| self.lost.iter().any(|voter| voter.node == self.members[m].id);
+        let is_unexplained = |m: usize| !was_replaced(m) && !self.week.acknowledged.contains_key(&m);
+        if *ended == Some(Ending::RuleRemoved) || (*ended == Some(Ending::Gone) && owner.is_some_and(is_unexplained)) {
+            return Err(format!("the alarm about {about} ends as {ended:?}, and nothing was removed"));
+        }
+        let probe = owner.filter(|m| self.probe_subject(*m) == *about).and_then(|m| self.week.probes.get(&m));
+        let is_still_silent = probe.is_some_and(|run| truth(run.last.saturating_sub(CLOCK_ERROR_MAX)) < alarm.since);
+        if alarm.state == State::Over && ended.is_none() && is_still_silent {
+            return Err(format!("{about} is silent, and its alarm is cleared"));
+        }
+        Ok(())
+    }
+
+    /// Fails if the hub, whose clocks are right, clears a subject that has been dead since its alarm began.
+    fn check_is_back(&self, alarm: &Alarm) -> OracleResult {
+        let is_subject = |m: &usize| [self.gateway_subject(*m), self.region_subject(*m)].contains(&alarm.about);
+        let subjects: Vec<usize> = (0..self.members.len()).filter(is_subject).collect();
+        let is_still_dead = |m: &usize| self.is_dead(*m) && truth(self.members[*m].died) < alarm.since;
+        if alarm.state == State::Over && !subjects.is_empty() && subjects.iter().all(is_still_dead) {
+            return Err(format!("{} is dead, and its alarm ends", alarm.about));
+        }
+        Ok(())
+    }
+}
