@@ -1,38 +1,38 @@
 //! Sends messages as e-mail, to each address in a transaction of its own.
 //!
+//! Decides which address gets what, and when. `smtp` submits a mail, and `backlog` stores those that have to wait.
+//!
 //! Invariant: an address that is refused keeps the mail from no other, and makes no other get it twice.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+mod smtp;
+mod backlog;
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use lettre::address::Envelope;
-use lettre::message::{Mailbox, SinglePart};
-use lettre::transport::smtp::authentication::Credentials;
-use lettre::transport::smtp::client::{Certificate, CertificateStore, Tls, TlsParameters};
-use lettre::transport::smtp::extension::ClientId;
-use lettre::{SmtpTransport, Transport as _};
-use reqwest::Url;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
+use tracing::warn;
 
-use crate::alarms::message::{Message, one_line};
+use crate::alarms::message::Message;
 use crate::alarms::services::{and_more, line};
 use crate::config::SendConfig;
-use crate::config::receivers::read_secret;
-use crate::tls::ca_file;
-use sensorctl_runtime::{entropy, task};
+use crate::text::chain;
+
+use backlog::Deferred;
+use smtp::{Failure, Mail, mailbox, submit};
+
+pub(super) use backlog::Backlog;
 
 /// Once another address has a message, the notification stays due this long for one that is refused for now, which outlasts
 /// greylisting. The end of the alarm waits meanwhile. Then the mail joins that address's backlog.
 const DEFERRED_MAX: Duration = Duration::from_secs(15 * 60);
-/// Mails in the backlog of one address. Beyond that the oldest are dropped.
-const BACKLOG_MAX: usize = 1024;
-/// Replies that are about the server or the login, and not about an address (RFC 5321, 4.2.3; RFC 4954, 6).
-const SERVER_REPLIES: [&str; 5] = ["421", "454", "530", "534", "535"];
 
 /// The mail of one receiver.
-#[derive(Default)]
-pub(super) struct Mailer(Mutex<Progress>);
+pub(super) struct Mailer {
+    progress: Mutex<Progress>,
+    backlog: Backlog,
+}
 
 #[derive(Default)]
 struct Progress {
@@ -40,28 +40,22 @@ struct Progress {
     partial: BTreeMap<String, (Instant, BTreeSet<String>)>,
     /// The addresses whose last mail was refused, and why.
     refused: BTreeMap<String, String>,
-    /// The mails that wait for each address, oldest first. None is empty.
-    backlogs: BTreeMap<String, VecDeque<lettre::Message>>,
-}
-
-enum Failure {
-    /// No address would get the mail.
-    Server(String),
-    Address {
-        why: String,
-        is_permanent: bool,
-    },
 }
 
 impl Mailer {
+    pub fn new(backlog: Backlog) -> Self {
+        Self { progress: Mutex::default(), backlog }
+    }
+
     /// Sends each address one mail with those of the messages that it lacks.
     ///
     /// # Errors
-    /// If nobody has them, or an address is worth another attempt.
+    /// If nobody has them, an address is worth another attempt, or the backlog cannot be written.
     pub async fn send(&self, send: &SendConfig, messages: &[&Message]) -> Result<(), String> {
         self.send_deferred(send).await;
-        let Progress { partial, refused, backlogs } = &mut *self.0.lock().await;
+        let Progress { partial, refused } = &mut *self.progress.lock().await;
         partial.retain(|_, (since, _)| since.elapsed() < 4 * DEFERRED_MAX);
+        let waiting = self.backlog.refusals(&send.name).await;
         let mut deferred = Vec::new();
         for to in &send.to {
             let lacks =
@@ -70,12 +64,12 @@ impl Mailer {
             if lacking.is_empty() {
                 continue;
             }
-            let mail = mail(send, to, &lacking)?;
-            if backlogs.contains_key(to) {
-                deferred.push((to, mail));
+            let mail = compose(send, &lacking);
+            if let Some((refusal, _)) = waiting.get(to) {
+                deferred.push(Deferred { to: to.clone(), mail, refusal: refusal.clone() });
                 continue;
             }
-            match submit(send, mail.clone()).await {
+            match submit(send, to, &mail).await {
                 Ok(()) => {
                     refused.remove(to);
                     for message in lacking {
@@ -89,7 +83,7 @@ impl Mailer {
                 Err(Failure::Server(why)) => return Err(why),
                 Err(Failure::Address { why, is_permanent }) => {
                     if !is_permanent {
-                        deferred.push((to, mail));
+                        deferred.push(Deferred { to: to.clone(), mail, refusal: why.clone() });
                     }
                     refused.insert(to.clone(), why);
                 }
@@ -97,44 +91,41 @@ impl Mailer {
         }
         let ages: Option<Vec<Duration>> =
             messages.iter().map(|it| Some(partial.get(&it.identity())?.0.elapsed())).collect();
-        let is_deferred = deferred.iter().any(|(to, _)| !backlogs.contains_key(*to));
+        let is_deferred = deferred.iter().any(|it| !waiting.contains_key(&it.to));
         if ages.is_none_or(|ages| is_deferred && ages.iter().all(|age| *age < DEFERRED_MAX)) {
-            return Err(describe(refused));
+            return Err(self.describe_refusals(send, refused).await.join("; "));
         }
-        for (to, mail) in deferred {
-            let backlog = backlogs.entry(to.clone()).or_default();
-            backlog.drain(..backlog.len().saturating_sub(BACKLOG_MAX - 1));
-            backlog.push_back(mail);
-        }
+        self.backlog.push(&send.name, deferred).await.map_err(|error| chain(&error))?;
         for message in messages {
             partial.remove(&message.identity());
         }
         Ok(())
     }
 
-    /// Sends each backlog in order, as far as its address takes it. Returns true if any mail was sent.
+    /// Sends the backlog of each address in order, as far as it takes it. Returns true if any mail was sent.
     pub async fn send_deferred(&self, send: &SendConfig) -> bool {
-        let Progress { refused, backlogs, .. } = &mut *self.0.lock().await;
+        let refused = &mut self.progress.lock().await.refused;
         let mut has_sent = false;
-        for (to, backlog) in backlogs.iter_mut() {
-            while let Some(mail) = backlog.front() {
-                match submit(send, mail.clone()).await {
+        for to in &send.to {
+            while let Some(mail) = self.backlog.front(&send.name, to).await {
+                match submit(send, to, &mail).await {
                     Ok(()) => {
                         refused.remove(to);
                         has_sent = true;
                     }
                     Err(Failure::Address { why, is_permanent: true }) => {
+                        warn!(to = send.name, address = to, err = %why, "deferred mail is dropped: it is refused for good");
                         refused.insert(to.clone(), why);
                     }
                     Err(Failure::Address { why, .. } | Failure::Server(why)) => {
-                        refused.insert(to.clone(), why);
+                        self.backlog.set_refusal(&send.name, to, why).await;
                         break;
                     }
                 }
-                backlog.pop_front();
+                self.backlog.remove(&send.name, to, &mail).await;
             }
         }
-        backlogs.retain(|_, backlog| !backlog.is_empty());
+        self.backlog.flush().await;
         has_sent
     }
 
@@ -142,9 +133,20 @@ impl Mailer {
     ///
     /// # Errors
     /// Those that did not, and why.
-    pub async fn check_addresses(&self) -> Result<(), String> {
-        let refused = &self.0.lock().await.refused;
-        if refused.is_empty() { Ok(()) } else { Err(describe(refused)) }
+    pub async fn check_addresses(&self, send: &SendConfig) -> Result<(), String> {
+        let refused = &self.progress.lock().await.refused;
+        let refusals = self.describe_refusals(send, refused).await;
+        if refusals.is_empty() { Ok(()) } else { Err(refusals.join("; ")) }
+    }
+
+    /// One text for each address that is in `refused` or has a backlog.
+    async fn describe_refusals(&self, send: &SendConfig, refused: &BTreeMap<String, String>) -> Vec<String> {
+        let mut refusals = refused.clone();
+        for (to, (why, dropped)) in self.backlog.refusals(&send.name).await {
+            let why = if dropped > 0 { format!("{why} (its backlog is full; mails dropped: {dropped})") } else { why };
+            refusals.insert(to, why);
+        }
+        refusals.iter().map(|(to, why)| format!("{to}: {why}")).collect()
     }
 }
 
@@ -152,81 +154,27 @@ impl Mailer {
 impl Mailer {
     /// As if [`DEFERRED_MAX`] had passed.
     pub async fn outlast_greylisting(&self) {
-        self.0.lock().await.partial.values_mut().for_each(|(since, _)| *since -= DEFERRED_MAX);
+        self.progress.lock().await.partial.values_mut().for_each(|(since, _)| *since -= DEFERRED_MAX);
     }
 }
 
-fn describe(refused: &BTreeMap<String, String>) -> String {
-    refused.iter().map(|(to, why)| format!("{to}: {why}")).collect::<Vec<_>>().join("; ")
+/// Fits the backlog to the receivers in effect. Mail stays with its receiver while that has its address, or else goes to the
+/// first one that has, as after a change of name. If none has, it is dropped.
+pub(super) async fn adopt_backlog(backlog: &Backlog, sends: &[&SendConfig]) {
+    let address = |text: &str| mailbox(text).ok().map(|mailbox| mailbox.email);
+    let successor = |receiver: &str, to: &str| {
+        let all = sends.iter().flat_map(|send| send.to.iter().map(|to| (send.name.as_str(), to.as_str())));
+        let same = all.filter(|(_, other)| address(other) == address(to));
+        same.min_by_key(|(name, other)| (*name != receiver, *other != to))
+    };
+    backlog.reassign(successor).await;
+    backlog.flush().await;
 }
 
-async fn submit(send: &SendConfig, mail: lettre::Message) -> Result<(), Failure> {
-    let send = send.clone();
-    let sending = task::spawn_blocking(move || {
-        let Err(error) = transport(&send).map_err(Failure::Server)?.send(&mail) else { return Ok(()) };
-        let why = one_line(&format!("the mail server {}: {error}", send.server));
-        if error.status().is_none_or(|code| SERVER_REPLIES.contains(&code.to_string().as_str())) {
-            return Err(Failure::Server(why));
-        }
-        Err(Failure::Address { why, is_permanent: error.is_permanent() })
-    });
-    sending.await.map_err(|error| Failure::Server(error.to_string()))?
-}
-
-/// The mail for one address. Its header names all, so that people see who else knows.
-fn mail(send: &SendConfig, to: &str, messages: &[&Message]) -> Result<lettre::Message, String> {
-    let from = mailbox(&send.from)?;
-    let envelope =
-        Envelope::new(Some(from.email.clone()), vec![mailbox(to)?.email]).map_err(|error| error.to_string())?;
-    let id = format!("<{:032x}@{}>", entropy::bits(), own_domain(send)?);
-    let subject = and_more(&messages[0].text, messages);
-    let mut mail = lettre::Message::builder().envelope(envelope).from(from).subject(subject).message_id(Some(id));
-    for to in &send.to {
-        mail = mail.to(mailbox(to)?);
-    }
+fn compose(send: &SendConfig, messages: &[&Message]) -> Mail {
     let mut lines: Vec<String> = messages.iter().map(|message| line(send.kind, message)).collect();
     if messages[0].link.is_none() {
         lines.extend(messages[0].fields["page"].as_str().map(str::to_owned));
     }
-    mail.singlepart(SinglePart::plain(lines.join("\n"))).map_err(|error| error.to_string())
-}
-
-fn mailbox(text: &str) -> Result<Mailbox, String> {
-    text.parse().map_err(|error| format!("{text:?} is no e-mail address: {error}"))
-}
-
-/// The sender's domain in ASCII, for the greeting and the `Message-ID`. A gateway seldom has a name that others can resolve.
-fn own_domain(send: &SendConfig) -> Result<String, String> {
-    let address = mailbox(&send.from)?.email;
-    let url = format!("http://{}", address.domain()).parse::<Url>().ok();
-    Ok(url.as_ref().and_then(Url::domain).unwrap_or(address.domain()).to_owned())
-}
-
-fn transport(send: &SendConfig) -> Result<SmtpTransport, String> {
-    let url: Url = send.server.parse().map_err(|_| "the server is no address".to_owned())?;
-    let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
-    let (port, tls) = match url.scheme() {
-        "smtps" => (465, Tls::Wrapper(tls(host, &send.ca_file)?)),
-        "smtp+plain" => (25, Tls::None),
-        _ => (587, Tls::Required(tls(host, &send.ca_file)?)),
-    };
-    // The host is named, and the next step sets TLS.
-    let mut builder = SmtpTransport::builder_dangerous(host).tls(tls).port(url.port().unwrap_or(port));
-    if !send.user.is_empty() {
-        builder = builder.credentials(Credentials::new(send.user.clone(), read_secret(&send.password_file)?));
-    }
-    Ok(builder.hello_name(ClientId::Domain(own_domain(send)?)).timeout(Some(send.attempt_timeout())).build())
-}
-
-/// Trusts the authorities of a file, or without one those of this machine.
-fn tls(host: &str, authorities: &str) -> Result<TlsParameters, String> {
-    let mut builder = TlsParameters::builder(host.to_owned());
-    if !authorities.is_empty() {
-        builder = builder.certificate_store(CertificateStore::None);
-        for der in ca_file::read(authorities.as_ref())? {
-            builder =
-                builder.add_root_certificate(Certificate::from_der(der.to_vec()).map_err(|error| error.to_string())?);
-        }
-    }
-    builder.build().map_err(|error| error.to_string())
+    Mail::new(and_more(&messages[0].text, messages), lines.join("\n"))
 }

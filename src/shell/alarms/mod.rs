@@ -27,6 +27,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
+use crate::config::receivers::Service;
 use crate::config::{NodeConfig, SendConfig};
 use sensorctl_core::alarm::judge::State;
 use sensorctl_core::alarm::post::Notification;
@@ -36,6 +37,7 @@ use sensorctl_runtime::runner::{LiveRules, NodeHandle, Notify};
 use sensorctl_runtime::task;
 
 use links::{LinkSigner, LinkedAlarm};
+use mail::Backlog;
 use message::{Context, Kind, Message};
 use queue::Receiver;
 
@@ -47,6 +49,8 @@ const WATCHER: &str = "the heartbeat watcher";
 const RECEIVER: &str = "the receiver";
 /// The name of a report about single mail addresses ends with this.
 const ADDRESS: &str = "has an address that";
+/// The name of the report about a damaged file of deferred mail.
+const BACKLOG: &str = "an address with deferred mail";
 /// Time between attempts to send deferred mail.
 const MAIL_RETRY: Duration = Duration::from_secs(60);
 
@@ -78,6 +82,7 @@ struct Shared {
     page: Option<String>,
     /// The public address of the page, and who signs links to it.
     public: Option<(String, LinkSigner)>,
+    backlog: Backlog,
     report: OnceLock<Box<Report>>,
 }
 
@@ -85,34 +90,40 @@ struct Shared {
 type Report = dyn Fn(&str, Result<(), String>) + Send + Sync;
 
 impl Notifier {
-    /// For a gateway whose page people find at `page`.
+    /// For a gateway whose page people find at `page`. Deferred mail waits in memory.
     pub fn new(receivers: Vec<SendConfig>, names: Names, page: Option<String>) -> Self {
-        let receivers = receivers.into_iter().map(Receiver::new).collect();
-        Self(Arc::new(Shared { receivers, names, page, ..Shared::default() }))
+        Self::from_shared(Shared { names, page, ..Shared::default() }, receivers)
     }
 
-    /// Like [`Notifier::new`]. Messages get links if the configuration has a public address, signed by `identity`.
+    /// Like [`Notifier::new`], with the deferred mail of the data directory. Messages get links if the configuration has a public
+    /// address, signed by `identity`.
     pub(crate) fn of(config: &NodeConfig, page: Option<String>, identity: &Identity) -> Self {
-        let receivers = config.sends.iter().cloned().map(Receiver::new).collect();
         let public = config.public_url.clone().map(|url| (url, LinkSigner::new(identity)));
-        Self(Arc::new(Shared { receivers, names: Names::of(&config.params), page, public, ..Shared::default() }))
+        let backlog = config.data_dir.as_deref().map(Backlog::open).unwrap_or_default();
+        let shared = Shared { names: Names::of(&config.params), page, public, backlog, ..Shared::default() };
+        Self::from_shared(shared, config.sends.clone())
     }
 
     /// The same gateway's notifier for other receivers.
     pub(crate) fn with_receivers(&self, receivers: &[SendConfig]) -> Self {
-        let Shared { names, page, public, .. } = &*self.0;
-        let receivers = receivers.iter().cloned().map(Receiver::new).collect();
-        Self(Arc::new(Shared {
-            receivers,
+        let Shared { names, page, public, backlog, .. } = &*self.0;
+        let shared = Shared {
             names: names.clone(),
             page: page.clone(),
             public: public.clone(),
+            backlog: backlog.clone(),
             ..Shared::default()
-        }))
+        };
+        Self::from_shared(shared, receivers.to_vec())
+    }
+
+    fn from_shared(shared: Shared, sends: Vec<SendConfig>) -> Self {
+        let receivers = sends.into_iter().map(|send| Receiver::new(send, shared.backlog.clone())).collect();
+        Self(Arc::new(Shared { receivers, ..shared }))
     }
 
     /// Follows a node until it stops: takes labels from its rules, tells it the hours of receivers, and sends heartbeats and
-    /// regular test messages. `report` gets their outcomes, and those of single mail addresses.
+    /// regular test messages. Retries deferred mail. `report` gets the outcomes, also those of single mail addresses.
     pub(crate) fn follow(
         &self,
         node: &NodeHandle,
@@ -126,9 +137,7 @@ impl Notifier {
         if !limited.is_empty() {
             tasks.push(task::spawn(hours::follow(node.clone(), limited)));
         }
-        if sends().any(|send| send.to.len() > 1) {
-            tasks.push(task::spawn(self.clone().retry_mail(node.clone())));
-        }
+        tasks.push(task::spawn(self.clone().retry_mail(node.clone())));
         for send in sends() {
             let notifier = self.clone();
             let node = node.clone();
@@ -151,28 +160,45 @@ impl Notifier {
 
     /// Whether a name is one that [`Notifier::follow`] reports.
     pub(crate) fn reports(name: &str) -> bool {
-        name.starts_with(WATCHER) || name.starts_with(RECEIVER)
+        name.starts_with(WATCHER) || name.starts_with(RECEIVER) || name == BACKLOG
     }
 
     /// Whether a name is that of a heartbeat or a test message, whose failure keeps no alarm from anybody.
     pub(crate) fn is_self_test(name: &str) -> bool {
-        Self::reports(name) && !name.ends_with(ADDRESS)
+        Self::reports(name) && !name.ends_with(ADDRESS) && name != BACKLOG
     }
 
-    /// Sends the deferred mail of all receivers again and again, until the node stops.
+    /// Sends the deferred mail of all receivers at once, and then again and again until the node stops.
     async fn retry_mail(self, node: NodeHandle) {
-        let mut due = Instant::now() + MAIL_RETRY;
+        let backlog = &self.0.backlog;
+        if self.mail_receivers().next().is_none() && backlog.is_empty().await && backlog.damaged_file().is_none() {
+            return;
+        }
+        let mut due = Instant::now();
         while node.inspect(|_, _| ()).await.is_ok() {
+            if due <= Instant::now() {
+                self.send_deferred_mail().await;
+                due = Instant::now() + MAIL_RETRY;
+            }
             sleep(heartbeat::LOOK_INTERVAL).await;
-            if Instant::now() < due {
-                continue;
+        }
+    }
+
+    /// Makes one attempt for each address that has a backlog, and reports what is left.
+    async fn send_deferred_mail(&self) {
+        let sends: Vec<&SendConfig> = self.mail_receivers().map(|receiver| &receiver.send).collect();
+        mail::adopt_backlog(&self.0.backlog, &sends).await;
+        self.report_damaged_backlog();
+        // A server that does not answer must not delay the report of what a start or reload has found.
+        for receiver in self.mail_receivers() {
+            self.report_addresses(receiver).await;
+        }
+        for receiver in self.mail_receivers() {
+            if receiver.mailer.send_deferred(&receiver.send).await {
+                self.report_reached(receiver).await;
+            } else {
+                self.report_addresses(receiver).await;
             }
-            for receiver in &self.0.receivers {
-                if receiver.mailer.send_deferred(&receiver.send).await {
-                    self.report_reached(receiver).await;
-                }
-            }
-            due = Instant::now() + MAIL_RETRY;
         }
     }
 
@@ -204,14 +230,25 @@ impl Notifier {
             return Some(Err(why));
         }
         self.report_reached(receiver).await;
-        Some(receiver.mailer.check_addresses().await)
+        Some(receiver.mailer.check_addresses(&receiver.send).await)
     }
 
     /// A receiver has taken a message, though perhaps not for all its addresses.
     async fn report_reached(&self, receiver: &Receiver) {
-        let name = &receiver.send.name;
-        self.report(&format!("{RECEIVER} {name:?}"), Ok(()));
-        self.report(&format!("{RECEIVER} {name:?} {ADDRESS}"), receiver.mailer.check_addresses().await);
+        self.report(&format!("{RECEIVER} {:?}", receiver.send.name), Ok(()));
+        self.report_addresses(receiver).await;
+    }
+
+    async fn report_addresses(&self, receiver: &Receiver) {
+        let outcome = receiver.mailer.check_addresses(&receiver.send).await;
+        self.report(&format!("{RECEIVER} {:?} {ADDRESS}", receiver.send.name), outcome);
+    }
+
+    fn report_damaged_backlog(&self) {
+        let problem = self.0.backlog.damaged_file().map(|path| {
+            format!("the mail backlog was damaged; see what is left in {}, then delete that file", path.display())
+        });
+        self.report(BACKLOG, problem.map_or(Ok(()), Err));
     }
 
     fn report(&self, what: &str, outcome: Result<(), String>) {
@@ -241,6 +278,10 @@ impl Notifier {
         }
         let region = notification.region.clone().or_else(|| RegionId::new(self.0.names.own_region()).ok())?;
         Some(signer.link(url, &notification.by, &LinkedAlarm { region, number: alarm.number?, fired: alarm.rang? }))
+    }
+
+    fn mail_receivers(&self) -> impl Iterator<Item = &Receiver> {
+        self.0.receivers.iter().filter(|receiver| receiver.send.kind == Some(Service::Email))
     }
 
     fn receiver(&self, name: &str) -> Option<&Receiver> {

@@ -10,7 +10,7 @@ use tokio::sync::{Mutex as AsyncMutex, oneshot};
 use tokio::time::{Instant, sleep, sleep_until};
 use tracing::warn;
 
-use crate::alarms::mail::Mailer;
+use crate::alarms::mail::{Backlog, Mailer};
 use crate::alarms::message::Message;
 use crate::alarms::web::WebClient;
 use crate::alarms::{Refusal, bundle, command, services};
@@ -61,11 +61,11 @@ struct Pace {
 }
 
 impl Receiver {
-    pub fn new(send: SendConfig) -> Self {
+    pub fn new(send: SendConfig, backlog: Backlog) -> Self {
         Self {
             send,
             client: WebClient::default(),
-            mailer: Mailer::default(),
+            mailer: Mailer::new(backlog),
             waiting: Mutex::default(),
             pace: AsyncMutex::default(),
         }

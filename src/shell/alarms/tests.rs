@@ -1,5 +1,7 @@
 //! Each kind of receiver against a local mock, which takes what the documentation of its service allows.
 
+use std::collections::BTreeMap;
+use std::path::Path;
 use std::sync::Mutex;
 
 use axum::Router;
@@ -295,13 +297,140 @@ async fn an_address_that_is_refused_for_long_gets_its_mails_later_and_holds_up_n
     for (number, rule) in [(1, "warm"), (2, "cold")] {
         notifier.send(&notification(number, rule)).await.unwrap();
     }
-    assert!(receiver.mailer.check_addresses().await.is_err());
+    assert!(receiver.mailer.check_addresses(&receiver.send).await.is_err());
 
     assert!(receiver.mailer.send_deferred(&receiver.send).await);
-    assert_eq!(receiver.mailer.check_addresses().await, Ok(()));
+    assert_eq!(receiver.mailer.check_addresses(&receiver.send).await, Ok(()));
     let lines = heard.lock().unwrap();
     let subjects = lines.iter().filter(|line| line.starts_with("Subject:"));
     assert_eq!(subjects.map(|line| line.contains("warm")).collect::<Vec<_>>(), [true, false, true, false]);
+}
+
+const FULL_AND_OTHER: &[&str] = &["full@example.org", "b@example.org"];
+
+fn mail_receiver(name: &str, port: u16, to: &[&str]) -> SendConfig {
+    let server = format!("server = 'smtp+plain://127.0.0.1:{port}'");
+    toml::from_str(&format!("name = '{name}'\nkind = 'email'\n{server}\nfrom = 'a@example.org'\nto = {to:?}")).unwrap()
+}
+
+/// The notifier of a gateway that starts on this data directory.
+fn start_mailing(dir: &Path, port: u16) -> Notifier {
+    let shared = Shared { backlog: Backlog::open(dir), ..Shared::default() };
+    Notifier::from_shared(shared, vec![mail_receiver("duty", port, FULL_AND_OTHER)])
+}
+
+/// Sends an alarm, and again after greylisting would be over. `full@` refuses it twice.
+async fn defer_mail(notifier: &Notifier) -> Result<(), String> {
+    notifier.send(&notification(1, "warm")).await.unwrap_err();
+    notifier.receiver("duty").unwrap().mailer.outlast_greylisting().await;
+    notifier.send(&notification(1, "warm")).await
+}
+
+/// Collects what `status` would show, by name.
+fn problems_of(notifier: &Notifier) -> Arc<Mutex<BTreeMap<String, String>>> {
+    let problems = Arc::new(Mutex::new(BTreeMap::new()));
+    let reported = problems.clone();
+    let report = move |name: &str, outcome: Result<(), String>| {
+        let mut reported = reported.lock().unwrap();
+        match outcome {
+            Ok(()) => reported.remove(name),
+            Err(why) => reported.insert(name.to_owned(), why),
+        };
+    };
+    notifier.0.report.get_or_init(|| Box::new(report));
+    problems
+}
+
+/// The envelope's recipient of each mail that the mock has taken.
+fn recipients(lines: &Mutex<Vec<String>>) -> Vec<String> {
+    let lines = lines.lock().unwrap();
+    let taken = lines.windows(2).filter(|pair| pair[1] == "DATA");
+    taken.map(|pair| pair[0].trim_start_matches("RCPT TO:<").trim_end_matches('>').to_owned()).collect()
+}
+
+#[tokio::test]
+async fn deferred_mail_and_its_refusal_survive_a_restart_and_it_is_sent_once() {
+    let (port, lines) = mail_server().await;
+    let dir = tempfile::tempdir().unwrap();
+    defer_mail(&start_mailing(dir.path(), port)).await.unwrap();
+
+    let restarted = start_mailing(dir.path(), port);
+    let receiver = restarted.receiver("duty").unwrap();
+    assert!(receiver.mailer.check_addresses(&receiver.send).await.is_err(), "the refusal is known before any attempt");
+    let problems = problems_of(&restarted);
+    restarted.send_deferred_mail().await;
+    let (name, why) = problems.lock().unwrap().pop_first().unwrap();
+    assert!(why.starts_with("full@example.org: ") && why.contains("452"), "{why}");
+    assert!(!Notifier::is_self_test(&name), "the heartbeat stops");
+
+    restarted.send_deferred_mail().await;
+    assert!(problems.lock().unwrap().is_empty());
+    start_mailing(dir.path(), port).send_deferred_mail().await;
+    assert_eq!(recipients(&lines), ["b@example.org", "full@example.org"]);
+    assert_eq!(lines.lock().unwrap().iter().filter(|line| line.starts_with("Subject: alarm 1 rings: warm")).count(), 2);
+}
+
+#[tokio::test]
+async fn deferred_mail_follows_its_address_through_a_reload() {
+    for (name, to) in [("duty", "full@example.org"), ("renamed", "Night shift <full@example.org>")] {
+        let (port, lines) = mail_server().await;
+        let dir = tempfile::tempdir().unwrap();
+        let notifier = start_mailing(dir.path(), port);
+        defer_mail(&notifier).await.unwrap();
+
+        let reloaded = notifier.with_receivers(&[mail_receiver(name, port, &[to])]);
+        let problems = problems_of(&reloaded);
+        reloaded.send_deferred_mail().await;
+        assert!(problems.lock().unwrap().contains_key(&format!("{RECEIVER} {name:?} {ADDRESS}")));
+        reloaded.send_deferred_mail().await;
+        assert_eq!(recipients(&lines), ["b@example.org", "full@example.org"]);
+    }
+}
+
+#[tokio::test]
+async fn deferred_mail_is_dropped_with_its_address() {
+    let (port, lines) = mail_server().await;
+    let dir = tempfile::tempdir().unwrap();
+    let notifier = start_mailing(dir.path(), port);
+    defer_mail(&notifier).await.unwrap();
+
+    let reloaded = notifier.with_receivers(&[mail_receiver("duty", port, &["b@example.org"])]);
+    let problems = problems_of(&reloaded);
+    reloaded.send_deferred_mail().await;
+    assert!(problems.lock().unwrap().is_empty());
+    assert!(Backlog::open(dir.path()).is_empty().await);
+    assert_eq!(recipients(&lines), ["b@example.org"]);
+}
+
+#[tokio::test]
+async fn a_notification_stays_due_while_its_mail_cannot_be_written_to_the_backlog() {
+    let (port, lines) = mail_server().await;
+    let root = tempfile::tempdir().unwrap();
+    let dir = root.path().join("missing");
+    let notifier = start_mailing(&dir, port);
+    assert!(defer_mail(&notifier).await.unwrap_err().starts_with("deferred mail cannot be written to "));
+    assert!(notifier.0.backlog.is_empty().await);
+
+    std::fs::create_dir(&dir).unwrap();
+    notifier.send(&notification(1, "warm")).await.unwrap();
+    start_mailing(&dir, port).send_deferred_mail().await;
+    assert_eq!(recipients(&lines), ["b@example.org", "full@example.org"]);
+}
+
+#[tokio::test]
+async fn a_damaged_backlog_is_reported_until_its_file_is_deleted() {
+    let (port, _) = mail_server().await;
+    let dir = tempfile::tempdir().unwrap();
+    std::fs::write(dir.path().join("mail-backlog.json"), [0; 64]).unwrap();
+    let notifier = start_mailing(dir.path(), port);
+    let problems = problems_of(&notifier);
+    notifier.send_deferred_mail().await;
+    assert!(problems.lock().unwrap()[BACKLOG].contains("mail-backlog.damaged"));
+    assert!(!Notifier::is_self_test(BACKLOG), "the heartbeat stops");
+
+    std::fs::remove_file(dir.path().join("mail-backlog.damaged")).unwrap();
+    notifier.send_deferred_mail().await;
+    assert!(problems.lock().unwrap().is_empty());
 }
 
 #[tokio::test]

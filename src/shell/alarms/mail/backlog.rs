@@ -1,0 +1,283 @@
+//! The mail that waits for temporarily refused addresses, in one file of the data directory for all receivers.
+//!
+//! Sends nothing, and does not decide when a mail joins (see `mail`).
+//!
+//! Invariant: a mail that [`Backlog::push`] has accepted is on disk. It may still be there after it was sent, so a crash can
+//! repeat a mail, but loses none.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::{fs, io};
+
+use serde::{Deserialize, Serialize};
+use tokio::sync::Mutex;
+use tracing::warn;
+
+use crate::alarms::mail::smtp::Mail;
+use crate::offload::offload;
+use sensorctl_runtime::file;
+
+const FILE: &str = "mail-backlog.json";
+/// A file that cannot be read gets this name.
+const DAMAGED_FILE: &str = "mail-backlog.damaged";
+/// Mails that wait for one address of one receiver. Beyond that the oldest are dropped.
+const MAILS_MAX: usize = 1024;
+
+/// The deferred mail of a gateway. Clones share it. The default has no file.
+#[derive(Clone, Default)]
+pub(in crate::alarms) struct Backlog {
+    state: Arc<Mutex<State>>,
+    /// Where a damaged file would be.
+    damaged: Option<PathBuf>,
+}
+
+#[derive(Default)]
+struct State {
+    path: Option<PathBuf>,
+    queues: Queues,
+    /// Whether the file is behind `queues`.
+    is_dirty: bool,
+}
+
+/// The content of the file: a queue by receiver and address. None is empty.
+#[derive(Clone, Default, Serialize, Deserialize)]
+struct Queues {
+    receivers: BTreeMap<String, BTreeMap<String, Queue>>,
+}
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+struct Queue {
+    /// Why the last attempt failed.
+    refusal: String,
+    /// Oldest first.
+    mails: VecDeque<Mail>,
+}
+
+/// A mail that has to wait.
+pub(super) struct Deferred {
+    pub to: String,
+    pub mail: Mail,
+    pub refusal: String,
+}
+
+/// The file was not replaced, which is the fault of the disk.
+#[derive(Debug, thiserror::Error)]
+#[error("deferred mail cannot be written to {}", path.display())]
+pub(super) struct WriteError {
+    path: PathBuf,
+    source: io::Error,
+}
+
+impl Backlog {
+    /// Reads the backlog of a data directory. A file that cannot be read is set aside: see [`Backlog::damaged_file`].
+    pub fn open(dir: &Path) -> Self {
+        let path = dir.join(FILE);
+        let mut damaged = dir.join(DAMAGED_FILE);
+        let queues = read(&path).unwrap_or_else(|error| {
+            warn!(path = %path.display(), err = %error, "the file of deferred mail is damaged; its mails are not sent");
+            if let Err(error) = fs::rename(&path, &damaged) {
+                warn!(path = %path.display(), err = %error, "the file of deferred mail cannot be set aside");
+                damaged.clone_from(&path);
+            }
+            Queues::default()
+        });
+        let state = State { path: Some(path), queues, is_dirty: false };
+        Self { state: Arc::new(Mutex::new(state)), damaged: Some(damaged) }
+    }
+
+    /// The file that this start or an earlier one could not read, until somebody deletes it.
+    pub fn damaged_file(&self) -> Option<&Path> {
+        self.damaged.as_deref().filter(|path| path.exists())
+    }
+
+    pub async fn is_empty(&self) -> bool {
+        self.state.lock().await.queues.receivers.is_empty()
+    }
+
+    /// Appends mails to the queues of a receiver, durably.
+    ///
+    /// # Errors
+    /// If the file cannot be written. Then none of them has joined.
+    pub(super) async fn push(&self, receiver: &str, deferred: Vec<Deferred>) -> Result<(), WriteError> {
+        if deferred.is_empty() {
+            return Ok(());
+        }
+        let receiver = receiver.to_owned();
+        let mut state = self.state.clone().lock_owned().await;
+        // The lock goes with the write, so that a caller that is cancelled lets no second write begin.
+        offload(async move {
+            let mut queues = state.queues.clone();
+            for Deferred { to, mail, refusal } in deferred {
+                queues.append(&receiver, &to, Queue { refusal, mails: [mail].into() });
+            }
+            state.write(&queues)?;
+            state.queues = queues;
+            state.is_dirty = false;
+            Ok(())
+        })
+        .await
+    }
+
+    /// The oldest mail that waits for an address.
+    pub(super) async fn front(&self, receiver: &str, to: &str) -> Option<Mail> {
+        self.state.lock().await.queues.get_mut(receiver, to)?.mails.front().cloned()
+    }
+
+    /// Removes a mail, if it still waits. [`Backlog::flush`] makes that durable.
+    pub(super) async fn remove(&self, receiver: &str, to: &str, mail: &Mail) {
+        let State { queues, is_dirty, .. } = &mut *self.state.lock().await;
+        let Some(queue) = queues.get_mut(receiver, to) else { return };
+        queue.mails.retain(|other| other.id != mail.id);
+        queues.remove_empty();
+        *is_dirty = true;
+    }
+
+    /// Notes why an address has not taken its oldest mail. Replies often differ in an id, so this alone causes no write.
+    pub(super) async fn set_refusal(&self, receiver: &str, to: &str, refusal: String) {
+        if let Some(queue) = self.state.lock().await.queues.get_mut(receiver, to) {
+            queue.refusal = refusal;
+        }
+    }
+
+    /// The addresses of a receiver for which mail waits, each with its last refusal and the number of mails that were dropped.
+    pub(super) async fn refusals(&self, receiver: &str) -> BTreeMap<String, (String, u64)> {
+        let state = self.state.lock().await;
+        let queues = state.queues.receivers.get(receiver).into_iter().flatten();
+        let dropped = |queue: &Queue| queue.mails.iter().map(|mail| mail.dropped_before).fold(0, u64::saturating_add);
+        queues.map(|(to, queue)| (to.clone(), (queue.refusal.clone(), dropped(queue)))).collect()
+    }
+
+    /// Moves each queue to the receiver and address that `successor` names for it, and drops one that has none.
+    pub(super) async fn reassign<'a>(&self, successor: impl Fn(&str, &str) -> Option<(&'a str, &'a str)>) {
+        let State { queues, is_dirty, .. } = &mut *self.state.lock().await;
+        for (receiver, addresses) in std::mem::take(&mut queues.receivers) {
+            for (to, queue) in addresses {
+                let next = successor(&receiver, &to);
+                *is_dirty |= next != Some((receiver.as_str(), to.as_str()));
+                if let Some((receiver, to)) = next {
+                    queues.append(receiver, to, queue);
+                } else {
+                    let mails = queue.mails.len();
+                    warn!(to = receiver, address = to, mails, "deferred mail is dropped: no receiver has its address");
+                }
+            }
+        }
+    }
+
+    /// Writes the file if it is behind. After a failure the next call tries again.
+    pub(super) async fn flush(&self) {
+        let mut state = self.state.clone().lock_owned().await;
+        if !state.is_dirty {
+            return;
+        }
+        let written = offload(async move {
+            state.write(&state.queues)?;
+            state.is_dirty = false;
+            Ok(())
+        });
+        if let Err(WriteError { path, source }) = written.await {
+            warn!(path = %path.display(), err = %source, "sent mail stays in the backlog's file; a restart would repeat it");
+        }
+    }
+}
+
+impl State {
+    fn write(&self, queues: &Queues) -> Result<(), WriteError> {
+        let Some(path) = &self.path else { return Ok(()) };
+        let bytes = serde_json::to_vec(queues).expect("our own types are JSON");
+        // The links in a mail acknowledge alarms without a login.
+        let options = file::Options { mode: 0o600, ..file::Options::default() };
+        file::replace_with(path, &bytes, &options).map_err(|source| WriteError { path: path.clone(), source })
+    }
+}
+
+impl Queues {
+    fn get_mut(&mut self, receiver: &str, to: &str) -> Option<&mut Queue> {
+        self.receivers.get_mut(receiver)?.get_mut(to)
+    }
+
+    /// If the queue overflows, the oldest mail that stays counts those that are dropped.
+    fn append(&mut self, receiver: &str, to: &str, more: Queue) {
+        let queue = self.receivers.entry(receiver.to_owned()).or_default().entry(to.to_owned()).or_default();
+        queue.refusal = more.refusal;
+        queue.mails.extend(more.mails);
+        while queue.mails.len() > MAILS_MAX {
+            let oldest = queue.mails.pop_front().expect("the queue is too long");
+            let next = &mut queue.mails[0];
+            next.dropped_before = next.dropped_before.saturating_add(oldest.dropped_before).saturating_add(1);
+            warn!(
+                to = receiver,
+                address = to,
+                subject = oldest.subject,
+                "deferred mail is dropped: the backlog is full"
+            );
+        }
+    }
+
+    fn remove_empty(&mut self) {
+        self.receivers.retain(|_, addresses| {
+            addresses.retain(|_, queue| !queue.mails.is_empty());
+            !addresses.is_empty()
+        });
+    }
+}
+
+fn read(path: &Path) -> io::Result<Queues> {
+    let bytes = match fs::read(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Queues::default()),
+        bytes => bytes?,
+    };
+    let mut queues: Queues = serde_json::from_slice(&bytes)?;
+    queues.remove_empty();
+    Ok(queues)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::PermissionsExt as _;
+
+    use super::*;
+
+    const TO: &str = "full@example.org";
+
+    #[tokio::test]
+    async fn an_overflow_drops_the_oldest_mails_and_their_number_survives_a_restart() {
+        let dir = tempfile::tempdir().unwrap();
+        let backlog = Backlog::open(dir.path());
+        backlog.push("duty", deferred(0..MAILS_MAX + 1)).await.unwrap();
+        backlog.push("duty", deferred(MAILS_MAX + 1..MAILS_MAX + 3)).await.unwrap();
+
+        let restarted = Backlog::open(dir.path());
+        assert_eq!(restarted.refusals("duty").await[TO], ("452 full".to_owned(), 3));
+        let oldest = restarted.front("duty", TO).await.unwrap();
+        assert_eq!(oldest.subject, "3");
+        assert!(oldest.body().ends_with("Earlier mails to this address that were dropped while it was refused: 3"));
+    }
+
+    #[tokio::test]
+    async fn a_damaged_file_is_set_aside_and_reported_until_it_is_deleted() {
+        let dir = tempfile::tempdir().unwrap();
+        fs::write(dir.path().join(FILE), r#"{"receivers":{"du"#).unwrap();
+        Backlog::open(dir.path()).push("duty", deferred(0..1)).await.unwrap();
+
+        let restarted = Backlog::open(dir.path());
+        assert!(!restarted.is_empty().await);
+        let damaged = restarted.damaged_file().unwrap();
+        assert_eq!(fs::read_to_string(damaged).unwrap(), r#"{"receivers":{"du"#);
+        fs::remove_file(damaged).unwrap();
+        assert_eq!(restarted.damaged_file(), None);
+    }
+
+    #[tokio::test]
+    async fn only_the_owner_can_read_the_file() {
+        let dir = tempfile::tempdir().unwrap();
+        Backlog::open(dir.path()).push("duty", deferred(0..1)).await.unwrap();
+        assert_eq!(fs::metadata(dir.path().join(FILE)).unwrap().permissions().mode() & 0o777, 0o600);
+    }
+
+    fn deferred(numbers: std::ops::Range<usize>) -> Vec<Deferred> {
+        let mail = |number: usize| Mail::new(number.to_string(), String::new());
+        numbers.map(|number| Deferred { to: TO.into(), mail: mail(number), refusal: "452 full".into() }).collect()
+    }
+}

@@ -1,0 +1,130 @@
+//! One mail, and its submission to one address over SMTP.
+
+use std::time::{Duration, UNIX_EPOCH};
+
+use jiff::Timestamp;
+use lettre::address::Envelope;
+use lettre::message::{Mailbox, SinglePart};
+use lettre::transport::smtp::authentication::Credentials;
+use lettre::transport::smtp::client::{Certificate, CertificateStore, Tls, TlsParameters};
+use lettre::transport::smtp::extension::ClientId;
+use lettre::{SmtpTransport, Transport as _};
+use reqwest::Url;
+use serde::{Deserialize, Serialize};
+
+use crate::alarms::message::one_line;
+use crate::config::SendConfig;
+use crate::config::receivers::read_secret;
+use crate::tls::ca_file;
+use sensorctl_runtime::{entropy, task};
+
+/// Replies that are about the server or the login, and not about an address (RFC 5321, 4.2.3; RFC 4954, 6).
+const SERVER_REPLIES: [&str; 5] = ["421", "454", "530", "534", "535"];
+
+/// What stays the same between attempts. Sender and server come from the settings at the time of each.
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct Mail {
+    /// The local part of the `Message-ID`.
+    pub id: String,
+    /// When it was written, in seconds since 1970.
+    date_s: u32,
+    pub subject: String,
+    text: String,
+    /// The number of older mails to the same address that a full backlog has dropped.
+    pub dropped_before: u64,
+}
+
+pub(super) enum Failure {
+    /// No address would get the mail.
+    Server(String),
+    Address {
+        why: String,
+        is_permanent: bool,
+    },
+}
+
+impl Mail {
+    pub fn new(subject: String, text: String) -> Self {
+        let date_s = u32::try_from(Timestamp::now().as_second()).unwrap_or_default();
+        Self { id: format!("{:032x}", entropy::bits()), date_s, subject, text, dropped_before: 0 }
+    }
+
+    pub fn body(&self) -> String {
+        let Self { text, dropped_before, .. } = self;
+        if *dropped_before == 0 {
+            return text.clone();
+        }
+        format!("{text}\n\nEarlier mails to this address that were dropped while it was refused: {dropped_before}")
+    }
+}
+
+pub(super) async fn submit(send: &SendConfig, to: &str, mail: &Mail) -> Result<(), Failure> {
+    let message = encode(send, to, mail).map_err(Failure::Server)?;
+    let send = send.clone();
+    let sending = task::spawn_blocking(move || {
+        let Err(error) = transport(&send).map_err(Failure::Server)?.send(&message) else { return Ok(()) };
+        let why = one_line(&format!("the mail server {}: {error}", send.server));
+        if error.status().is_none_or(|code| SERVER_REPLIES.contains(&code.to_string().as_str())) {
+            return Err(Failure::Server(why));
+        }
+        Err(Failure::Address { why, is_permanent: error.is_permanent() })
+    });
+    sending.await.map_err(|error| Failure::Server(error.to_string()))?
+}
+
+/// The mail for one address. Its header names all, so that people see who else knows.
+fn encode(send: &SendConfig, to: &str, mail: &Mail) -> Result<lettre::Message, String> {
+    let from = mailbox(&send.from)?;
+    let envelope =
+        Envelope::new(Some(from.email.clone()), vec![mailbox(to)?.email]).map_err(|error| error.to_string())?;
+    let mut builder = lettre::Message::builder()
+        .envelope(envelope)
+        .from(from)
+        .subject(&mail.subject)
+        .date(UNIX_EPOCH + Duration::from_secs(mail.date_s.into()))
+        .message_id(Some(format!("<{}@{}>", mail.id, own_domain(send)?)));
+    for to in &send.to {
+        builder = builder.to(mailbox(to)?);
+    }
+    builder.singlepart(SinglePart::plain(mail.body())).map_err(|error| error.to_string())
+}
+
+pub(super) fn mailbox(text: &str) -> Result<Mailbox, String> {
+    text.parse().map_err(|error| format!("{text:?} is no e-mail address: {error}"))
+}
+
+/// The sender's domain in ASCII, for the greeting and the `Message-ID`. A gateway seldom has a name that others can resolve.
+fn own_domain(send: &SendConfig) -> Result<String, String> {
+    let address = mailbox(&send.from)?.email;
+    let url = format!("http://{}", address.domain()).parse::<Url>().ok();
+    Ok(url.as_ref().and_then(Url::domain).unwrap_or(address.domain()).to_owned())
+}
+
+fn transport(send: &SendConfig) -> Result<SmtpTransport, String> {
+    let url: Url = send.server.parse().map_err(|_| "the server is no address".to_owned())?;
+    let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
+    let (port, tls) = match url.scheme() {
+        "smtps" => (465, Tls::Wrapper(tls(host, &send.ca_file)?)),
+        "smtp+plain" => (25, Tls::None),
+        _ => (587, Tls::Required(tls(host, &send.ca_file)?)),
+    };
+    // The host is named, and the next step sets TLS.
+    let mut builder = SmtpTransport::builder_dangerous(host).tls(tls).port(url.port().unwrap_or(port));
+    if !send.user.is_empty() {
+        builder = builder.credentials(Credentials::new(send.user.clone(), read_secret(&send.password_file)?));
+    }
+    Ok(builder.hello_name(ClientId::Domain(own_domain(send)?)).timeout(Some(send.attempt_timeout())).build())
+}
+
+/// Trusts the authorities of a file, or without one those of this machine.
+fn tls(host: &str, authorities: &str) -> Result<TlsParameters, String> {
+    let mut builder = TlsParameters::builder(host.to_owned());
+    if !authorities.is_empty() {
+        builder = builder.certificate_store(CertificateStore::None);
+        for der in ca_file::read(authorities.as_ref())? {
+            builder =
+                builder.add_root_certificate(Certificate::from_der(der.to_vec()).map_err(|error| error.to_string())?);
+        }
+    }
+    builder.build().map_err(|error| error.to_string())
+}
