@@ -1,5 +1,7 @@
 //! `sensorctl rules`: the fusion groups, sensor settings and alarms that the cluster has agreed on.
 
+mod compat;
+
 use std::io::Write as _;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -138,7 +140,7 @@ async fn agreed(client: &Client) -> Result<AgreedRules, CliError> {
 async fn show(cx: &Context) -> Result<(), CliError> {
     let mut agreed = agreed(&cx.client()?).await?;
     if !agreed.has_modes {
-        agreed.text = saved::render_file(&[], saved::newest(&parse(&agreed).unwrap_or_default())) + &agreed.text;
+        agreed.text = compat::text_with_header(&agreed);
     }
     if !cx.format.is_for_people() {
         return output::print(cx.format, &agreed, std::slice::from_ref(&agreed), &[]);
@@ -179,12 +181,7 @@ async fn replace(cx: &Context, args: &FileArgs, dry_run: bool) -> Result<(), Cli
         let mode = (!args.prune).then_some(ReplaceMode::Keep);
         change(&client, Method::PUT, &ReplaceRules { text, base: None, dry_run, mode }).await?
     } else {
-        // A gateway of an older version replaces all rules, so it is sent the kept ones too.
-        let base = parse(&before)?;
-        let kept = saved::kept(&base, &read);
-        let text = rules::render(&saved::after_apply(&base, &read, &kept));
-        let wanted = ReplaceRules { text, base: Some(before.number), dry_run, mode: None };
-        RulesApplied { kept: saved::names(&kept), ..change(&client, Method::PUT, &wanted).await? }
+        compat::replace_keeping_saved(&client, &before, &read, dry_run).await?
     };
     print_differences(cx, &applied)?;
     print_kept(&applied.kept);

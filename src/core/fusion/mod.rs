@@ -32,6 +32,7 @@ pub mod derived;
 pub mod params;
 mod synonyms;
 mod template;
+mod compat;
 mod places;
 pub mod groups;
 pub mod document;

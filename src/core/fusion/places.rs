@@ -9,6 +9,7 @@ use std::borrow::Cow;
 use glob::Pattern as Glob;
 
 use crate::fusion::calibration::Record;
+use crate::fusion::compat;
 use crate::fusion::estimate::Subject;
 use crate::fusion::kind::Kind;
 use crate::fusion::params::{Edition, GroupRule, Rules};
@@ -94,7 +95,7 @@ pub(super) fn places<'a>(
         true => None,
         false => given.or_else(|| Kind::told(name, unit)),
     };
-    let own = (is_first || !is_of_machine(channel, reading)).then(|| {
+    let own = (is_first || !compat::is_of_machine(channel, reading)).then(|| {
         let quantity = if is_first { quantity(channel) } else { channel.as_str() };
         let group = GroupRef { quantity, measures: unit.map(measures), rule: None, kind: kind(quantity, unit) };
         (group, None)
@@ -125,11 +126,6 @@ pub(super) fn places<'a>(
 /// What a unit measures, in a word; an unknown unit measures itself.
 pub(super) fn measures(unit: &str) -> &str {
     units::find(unit).map_or(unit.trim(), |unit| unit.measures)
-}
-
-/// Whether a machine measures this of itself. Gateways of earlier versions do not say so, but they name such channels.
-fn is_of_machine(channel: &Channel, reading: &Reading) -> bool {
-    reading.machine || ["hwmon/", "thermal/"].iter().any(|source| channel.as_str().starts_with(source))
 }
 
 /// What a channel measures: the last part of its name.

@@ -14,7 +14,6 @@ use crate::node::clients::{RegionChange, put, refuse, reply};
 use crate::reading::Reading;
 use crate::roster::NotAdmitted;
 use crate::state::entry::Key;
-use crate::system::Feature;
 use crate::view::Liveness as Life;
 
 type Readings = Vec<(Channel, Reading)>;
@@ -281,9 +280,7 @@ impl Node {
         };
         hierarchy.regions_mut().add(region.clone(), voters);
         hierarchy.regions_mut().set_wish(region.clone(), is_metered);
-        if nodes.iter().filter_map(|node| self.sharing.info_of(node)).any(|info| !info.supports(Feature::Uplinks)) {
-            hierarchy.regions_mut().set_outdated(region.clone());
-        }
+        self.mark_region_if_outdated(&region, nodes);
         self.clients.await_region(request, region, RegionChange::Add);
         self.plan_regions(cx);
     }

@@ -11,7 +11,7 @@ use crate::ledger::document::Document;
 use crate::node::Node;
 use crate::node::clients::RegionChange;
 use crate::state::entry::Scope;
-use crate::system::{Feature, RegionVoters};
+use crate::system::RegionVoters;
 use crate::time::Wall;
 use crate::view::Liveness;
 
@@ -49,25 +49,14 @@ impl Node {
             return Err(RefusedCommand::HasMajority(region.clone()));
         }
 
-        let mut outdated = Vec::new();
-        let mut candidates = Vec::new();
-        for (node, info) in self.sharing.members() {
-            let gateway = Voter { node: node.clone(), store: info.store };
-            let runs_there = self.runs_in(region, &gateway);
-            // As the top's leader, a version without epochs would leave them out of its documents.
-            let may_lead_top = info.region != *region && global.header().voters.contains(&gateway);
-            if !info.supports(Feature::Epochs) && (runs_there || may_lead_top) {
-                outdated.push(node.as_str());
-            }
-            if runs_there && !self.is_outpost(node) {
-                candidates.push(gateway);
-            }
-        }
+        let outdated = self.members_without_epochs(region, global);
         if !outdated.is_empty() {
             return Err(RefusedCommand::NotUpgraded(outdated.join(", ")));
         }
+        let gateways = self.sharing.members().map(|(node, info)| Voter { node: node.clone(), store: info.store });
+        let candidates = gateways.filter(|gateway| self.runs_in(region, gateway) && !self.is_outpost(&gateway.node));
         // A voter that is left holds the most.
-        let voter = candidates.into_iter().min_by_key(|candidate| !voters.contains(candidate));
+        let voter = candidates.min_by_key(|candidate| !voters.contains(candidate));
         let voter = voter.ok_or_else(|| RefusedCommand::NoCandidate(region.clone()))?;
 
         let last = global.header().regions.get(region);
@@ -83,7 +72,7 @@ impl Node {
         2 * voters.iter().filter(|voter| self.runs_in(region, voter)).count() > voters.len()
     }
 
-    fn runs_in(&self, region: &RegionId, gateway: &Voter) -> bool {
+    pub(super) fn runs_in(&self, region: &RegionId, gateway: &Voter) -> bool {
         let is_running = gateway.node == self.me.node
             || matches!(self.sharing.life_of(&gateway.node), Some(Liveness::Alive | Liveness::Suspect));
         is_running

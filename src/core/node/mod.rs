@@ -34,6 +34,7 @@ mod spreading;
 mod top;
 mod turns;
 mod upgrade;
+mod compat;
 mod commands;
 mod delivery;
 mod history;

@@ -2,16 +2,11 @@
 //!
 //! Decides when the next one is due. What is in it, and who agrees to it, is decided elsewhere (see `region`).
 
-use std::time::Duration;
-
 use crate::cx::Cx;
-use crate::node::Node;
+use crate::node::{Node, compat};
 use crate::state::entry::{Key, Value};
 use crate::system;
 use crate::system::Waiting;
-
-/// A gateway that does not say how long it is content without a checkpoint complains after three times this.
-const UNSAID: Duration = Duration::from_secs(5);
 
 impl Node {
     /// If writes of clients wait for a checkpoint, tells the leader. Called again after each checkpoint that did not
@@ -58,7 +53,7 @@ impl Node {
     /// wants it.
     pub(super) fn keep_pace(&mut self) {
         let members = self.sharing.members_at_home().filter(|(_, info)| !info.left);
-        let patience = members.map(|(_, info)| info.checkpoint_ms.map_or(UNSAID, Duration::from_millis)).min();
+        let patience = members.map(|(_, info)| compat::checkpoint_interval(&info)).min();
         // An older version takes a region for stale that is silent for long.
         let has_news = !self.quiet.awaits_change || !(self.is_quiet() || self.sharing.is_metered());
         let others = (self.hierarchy.is_some() && has_news).then(|| self.params.consensus.checkpoint_interval_min());

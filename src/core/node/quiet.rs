@@ -113,8 +113,7 @@ impl Node {
         hierarchy.on_region_leader(&claim.region, claim.term, origin);
         hierarchy.regions_mut().describe(claim);
         if was_quiet && !self.is_quiet() {
-            // An older version waits for a checkpoint that gossip tells of.
-            self.region.group_mut().into_iter().for_each(|group| group.hasten(cx));
+            self.checkpoint_for_outdated_region(cx);
         }
         self.mind_top(cx);
     }

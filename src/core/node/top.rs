@@ -13,7 +13,7 @@ use crate::node::Node;
 use crate::node::agreement::hear;
 use crate::node::clients::{refuse, reply};
 use crate::state::entry::Value;
-use crate::system::{CheckpointRef, Feature, Meaning, Outline, TopClaim};
+use crate::system::{CheckpointRef, Meaning, Outline, TopClaim};
 use crate::view::Liveness;
 use crate::{consensus, hierarchy, system};
 
@@ -44,12 +44,6 @@ impl Node {
             self.quiet.is_leader_deposed = false;
             self.mind_top(cx);
         }
-    }
-
-    /// True if the candidate runs an older version, whose documents would leave out the metered regions (M2).
-    fn would_drop_metered(&self, candidate: &NodeId) -> bool {
-        self.top().is_some_and(|top| !top.newest().header().metered.is_empty())
-            && self.sharing.info_of(candidate).is_some_and(|info| !info.supports(Feature::Uplinks))
     }
 
     #[inline(never)]

@@ -13,9 +13,7 @@ use crate::system::Upgrade;
 impl Node {
     /// Tells all gateways that nobody goes back. One that has not been upgraded would be left behind.
     pub(super) fn on_finish_upgrade(&mut self, cx: &mut Cx<'_>, request: RequestId) {
-        // The first release had no keys, and its stores are what this is about.
-        let outdated = self.sharing.members().filter(|(_, info)| info.key.is_none() && !info.left);
-        let outdated: Vec<&str> = outdated.map(|(node, _)| node.as_str()).collect();
+        let outdated = self.members_without_keys();
         if !outdated.is_empty() {
             return refuse(cx, request, RefusedCommand::NotUpgraded(outdated.join(", ")));
         }

@@ -2,6 +2,14 @@
 //!
 //! A new feature raises [`LEVEL`] and adds no field. Version 0.1.0 has no level: it announces each feature by a field of its own,
 //! and reads those fields of newer gateways.
+//!
+//! Three releases call themselves 0.1.0. The `compat` modules, which hold the fallbacks for them, name them by their order:
+//!
+//! | release | commit | brought, among other things |
+//! |---|---|---|
+//! | first 0.1.0 | `e12b3b7` | |
+//! | second 0.1.0 | `0da8aeb` | keys, and a checkpoint interval for each gateway |
+//! | third 0.1.0 | `c5c4d82` | every [`Feature`] but epochs; agreed rules, signatures and mirrored writes |
 
 use crate::system::NodeInfo;
 

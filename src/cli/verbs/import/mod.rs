@@ -6,6 +6,7 @@ mod conflicts;
 mod stored;
 mod overlap;
 mod upload;
+mod compat;
 mod undo;
 
 use std::collections::BTreeSet;
@@ -13,11 +14,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
-use futures_util::stream;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use reqwest::Method;
-use serde::Serialize;
 use tokio::sync::mpsc;
 
 use crate::client::Client;
@@ -25,22 +24,17 @@ use crate::context::Context;
 use crate::error::{CliError, Kind};
 use crate::print::output::say;
 use crate::verbs::put::lines;
-use sensorctl_core::reading::Quality;
 use sensorctl_core::time::Wall;
 use sensorctl_runtime::task;
 use sensorctl_shell::api::import::ImportBatch;
 use sensorctl_shell::api::model::StreamReply;
-use sensorctl_shell::api::rfc3339;
-use sensorctl_shell::formats::json::CLOCKS_SET;
 use sensorctl_shell::formats::logger::{Options, Settings};
 use sensorctl_shell::formats::times::{Order, zone_named};
 
 use overlap::Overlap;
 use plan::Plan;
-use source::{Row, Source};
+use source::Source;
 
-/// Rows that are sent together.
-const BATCH: usize = 1000;
 /// Batches that are read ahead.
 const AHEAD: usize = 8;
 /// How long the gateway's disk may take.
@@ -139,13 +133,13 @@ pub async fn run(cx: &Context, args: ImportArgs) -> Result<(), CliError> {
     let client = cx.client()?.settled().await?.0;
     let mut source = check_stored(cx, &client, source, &plan, args.replace).await?;
     let is_compact = upload::is_supported(&client).await;
-    let read = if is_compact { read_batches } else { read_lines };
+    let read = if is_compact { read_batches } else { compat::read_lines };
     let (batches, waiting) = mpsc::channel::<Vec<u8>>(AHEAD);
     let reader = task::spawn_blocking(move || read(&mut source, &batches));
     let sent = if is_compact {
         upload::send(&client, waiting).await.and_then(|reply| lines::report(cx, &reply))
     } else {
-        send_lines(cx, waiting).await
+        compat::send_lines(cx, waiting).await
     };
     let skipped = reader.await.map_err(|error| CliError::because("reading the file", &error))?;
     let skipped = skipped.map_err(named)?;
@@ -182,25 +176,6 @@ async fn check_stored(
     let imported = imported.map_err(CliError::usage)?;
     stored::confirm(client, &writer.node, &imported, Overlap::load(&record), replace).await?.save(&record);
     Ok(source)
-}
-
-/// Sends to a gateway of a released version.
-async fn send_lines(cx: &Context, batches: mpsc::Receiver<Vec<u8>>) -> Result<(), CliError> {
-    let ack = safest_ack(cx).await?;
-    let rows = stream::unfold(batches, |mut batches| async { batches.recv().await.map(|batch| (Ok(batch), batches)) });
-    lines::send(cx, &format!("ack={ack}&timeout_ms={}", DISK_TIMEOUT.as_millis()), DISK_TIMEOUT, rows).await
-}
-
-/// The level at which rows survive the loss of any one disk, if the gateway knows it.
-async fn safest_ack(cx: &Context) -> Result<&'static str, CliError> {
-    let client = cx.client()?.settled().await?.0;
-    let asked =
-        client.command::<StreamReply>(Method::POST, "/v1/readings/stream?ack=mirrored", None::<&()>, DISK_TIMEOUT);
-    if asked.await.is_err_and(|error| error.message.contains("is none of")) {
-        say("this gateway runs an older version: until the next full hour the rows are on its disk alone");
-        return Ok("disk");
-    }
-    Ok("mirrored")
 }
 
 /// Rows that cannot be read.
@@ -241,28 +216,6 @@ fn read_batches(source: &mut Source, batches: &mpsc::Sender<Vec<u8>>) -> Result<
     outcome.map(|()| skipped)
 }
 
-/// The same as lines.
-fn read_lines(source: &mut Source, batches: &mpsc::Sender<Vec<u8>>) -> Result<u64, String> {
-    let (mut batch, mut rows, mut skipped) = (Vec::new(), 0, 0);
-    // The readings of one row have the same time.
-    let mut time = (i64::MIN, String::new());
-    let outcome = source.read(|row| {
-        match row {
-            Ok(row) => {
-                if time.0 != row.time_ms {
-                    time = (row.time_ms, rfc3339(wall(row.time_ms)));
-                }
-                write_line(&row, &time.1, &mut batch);
-                rows += 1;
-            }
-            Err(_) => skipped += 1,
-        }
-        rows % BATCH != 0 || batch.is_empty() || batches.blocking_send(std::mem::take(&mut batch)).is_ok()
-    });
-    let _ = batches.blocking_send(batch);
-    outcome.map(|()| skipped)
-}
-
 fn wall(ms: i64) -> Wall {
     Wall::from_millis(u64::try_from(ms).unwrap_or(0))
 }
@@ -270,41 +223,6 @@ fn wall(ms: i64) -> Wall {
 /// The latest time at which a logger can have measured, in milliseconds since 1970.
 fn latest_ms() -> i64 {
     Timestamp::now().as_millisecond() + FAST_MAX_MS
-}
-
-/// A reading as the gateway takes it. For a value that is null, the gateway would add a note of its own.
-#[derive(Serialize)]
-struct Line<'a> {
-    time: &'a str,
-    channel: &'a str,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    value: Option<f64>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    unit: Option<&'a str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    sigma: Option<f64>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    quality: Option<&'a str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    note: Option<&'a str>,
-    /// Gateways of older versions do not know this word, and need it for no later time.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    recorded: bool,
-}
-
-fn write_line(Row { time_ms, channel, reading, .. }: &Row, time: &str, into: &mut Vec<u8>) {
-    let line = Line {
-        time,
-        channel: &channel.written(),
-        value: reading.value,
-        unit: reading.unit.as_deref(),
-        sigma: reading.sigma,
-        quality: (reading.quality != Quality::Good).then_some(reading.quality.as_str()),
-        note: reading.note.as_deref(),
-        recorded: wall(*time_ms) < CLOCKS_SET,
-    };
-    serde_json::to_writer(&mut *into, &line).expect("a reading is JSON");
-    into.push(b'\n');
 }
 
 #[cfg(test)]

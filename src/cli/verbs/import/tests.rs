@@ -1,11 +1,14 @@
 use serde_json::json;
 use tempfile::NamedTempFile;
 
+use super::compat::write_line;
 use super::conflicts::Conflicts;
+use super::source::Row;
 use super::*;
 use sensorctl_core::reading::{Quality, Reading};
 use sensorctl_shell::api::history_csv;
 use sensorctl_shell::api::model::HistoryRow;
+use sensorctl_shell::api::rfc3339;
 use sensorctl_shell::formats::json::read_line;
 
 #[test]

@@ -4,7 +4,7 @@
 //! that do not know `QUERY` are asked over HTTP.
 
 mod links;
-mod over_http;
+mod compat;
 pub mod regions;
 
 use std::time::Duration;
@@ -93,7 +93,7 @@ pub async fn send(api: &Api, node: &NodeId, request: &Request, timeout: Duration
         false => "it runs an older version, which is asked only over HTTP, and only to read".to_owned(),
     };
     match info.api.filter(|_| request.method == Method::GET) {
-        Some(addr) => over_http::get(api, node, &addr, &request.path, timeout)
+        Some(addr) => compat::get_over_http(api, node, &addr, &request.path, timeout)
             .await
             .map_err(|more| RemoteError::new(node, format!("{why}; {addr}: {more}"))),
         None => Err(RemoteError::new(node, why)),

@@ -9,12 +9,11 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
 use crate::http::error::Failure;
-use crate::http::remote::{self, AT_ONCE};
+use crate::http::remote::{self, AT_ONCE, compat};
 use crate::http::state::Api;
 use sensorctl_core::id::{NodeId, RegionId};
 use sensorctl_core::node::Node;
 use sensorctl_core::pattern::Pattern;
-use sensorctl_core::state::entry::Scope;
 use sensorctl_core::view::{Liveness, MemberView, RegionView, View};
 use sensorctl_runtime::backoff::Backoff;
 use sensorctl_runtime::task;
@@ -48,8 +47,7 @@ impl Region {
     fn of(api: &Api, view: &View, region: &RegionView) -> Self {
         let params = api.node.params();
         let mut there: Vec<&MemberView> = view.members.iter().filter(|member| member.region == region.id).collect();
-        // An older version does not say its scope, which is usually the same everywhere.
-        let keeps = |member: &&MemberView| member.regional || (!member.queries && params.scope == Scope::Region);
+        let keeps = |member: &&MemberView| compat::is_regional(member, params.scope);
         let keeps_readings = view.metered || there.is_empty() || there.iter().any(keeps);
         let staying: Vec<_> = there.iter().filter(|member| member.liveness != Liveness::Left).collect();
         let only =

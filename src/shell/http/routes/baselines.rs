@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 use crate::api::baselines::{BaselineRow, Baselines, DiagnosisRow};
 use crate::http::error::Failure;
 use crate::http::remote;
+use crate::http::routes::compat;
 use crate::http::state::Api;
 use sensorctl_core::fusion::diagnosis::Baseline;
 use sensorctl_core::id::{Channel, NodeId};
@@ -87,10 +88,7 @@ async fn reset_on_its_gateway(api: &Api, key: &Key) -> Result<(), Failure> {
     let request = remote::Request { method: Method::DELETE, role: Role::Admin, ..remote::Request::get(path) };
     match remote::send(api, node, &request, TIMEOUT).await?.status() {
         StatusCode::OK => Ok(()),
-        StatusCode::NOT_FOUND => {
-            let why = format!("{node} runs an older version, which cannot reset a baseline");
-            Err(Failure::new(StatusCode::CONFLICT, "refused", why).hint("upgrade it first"))
-        }
+        StatusCode::NOT_FOUND => Err(compat::cannot_reset_baseline(node)),
         status => Err(Failure::new(status, "refused", format!("{node} has not reset the baseline: {status}"))),
     }
 }

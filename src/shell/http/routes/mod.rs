@@ -8,6 +8,7 @@ mod baselines;
 mod calibrations;
 mod checkpoints;
 mod commands;
+mod compat;
 mod config;
 mod corrections;
 mod disk;

@@ -14,13 +14,13 @@ use crate::config::rules;
 use crate::http::auth::access::Caller;
 use crate::http::error::Failure;
 use crate::http::remote;
+use crate::http::routes::compat;
 use crate::http::state::Api;
 use sensorctl_core::event::{Command, RefusedCommand, Reply};
 use sensorctl_core::ledger::rules::{RuleSet, Table};
 use sensorctl_core::roster::Role;
 use sensorctl_core::spelling::encode;
 use sensorctl_core::time::Wall;
-use sensorctl_core::view::Liveness;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// An answer waits this long for this gateway to use the new rules, and looks this often.
@@ -97,7 +97,7 @@ impl<'a> Change<'a> {
         next: RuleSet,
         forward: Forward<'_, impl Serialize + Sync>,
     ) -> Result<RulesApplied, Failure> {
-        self.refuse_older_versions().await?;
+        compat::require_agreed_rules(self.api).await?;
         let applied = RulesApplied { number: next.number, changed: true, ..self.compare(&next.tables) };
         let applied = match self.api.node.ask(Command::ApplyRules { set: Arc::new(next) }, TIMEOUT).await? {
             Reply::Redirect { .. } => self.forward(forward).await?,
@@ -106,15 +106,6 @@ impl<'a> Change<'a> {
         };
         self.wait_until_in_use(applied.number).await;
         Ok(applied)
-    }
-
-    /// A leader of an older version would leave the rules out of its documents.
-    async fn refuse_older_versions(&self) -> Result<(), Failure> {
-        let view = self.api.node.view().await?;
-        // Agreed rules came with the same version as queries.
-        let older = view.members.iter().filter(|member| !member.queries && member.liveness != Liveness::Left);
-        let older: Vec<&str> = older.map(|member| member.node.as_str()).collect();
-        if older.is_empty() { Ok(()) } else { Err(RefusedCommand::NotUpgraded(older.join(", ")).into()) }
     }
 
     /// Sends the request to the gateway that decides, with the name of who has asked.

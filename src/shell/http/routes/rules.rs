@@ -12,6 +12,7 @@ use crate::config::did_you_mean;
 use crate::config::rules::{self, saved};
 use crate::http::auth::access::Caller;
 use crate::http::error::Failure;
+use crate::http::routes::compat;
 use crate::http::routes::rule_changes::{ActorQuery, Change};
 use crate::http::routes::sensor_edits;
 use crate::http::state::Api;
@@ -74,10 +75,8 @@ async fn apply(api: &Api, change: &Change<'_>, wanted: ReplaceRules) -> Result<R
     warnings.extend(saved::superseded(&file.tables, &kept));
     check_regions(api, &file.tables).await?;
     let applied = match agree(change, &tables, &same).await {
-        // A leader of an older version knows no `mode`, and is sent the result.
-        Err(failure) if failure.is_bad_request() && same.mode.is_some() => {
-            let base = same.base.or(Some(change.base.number));
-            agree(change, &tables, &ReplaceRules { text: rules::render(&tables), base, mode: None, ..same }).await?
+        Err(failure) if compat::may_lack_modes(&failure, &same) => {
+            agree(change, &tables, &compat::without_mode(same, &tables, change.base.number)).await?
         }
         outcome => outcome?,
     };

@@ -1,4 +1,4 @@
-//! A request to the API address of a gateway of an older version.
+//! Fallbacks for asking gateways of released versions, which `system::compat` of the core names.
 
 use std::time::Duration;
 
@@ -11,9 +11,13 @@ use crate::http::state::Api;
 use crate::text::chain;
 use crate::tls::by_key::UnknownKey;
 use sensorctl_core::id::NodeId;
+use sensorctl_core::state::entry::Scope;
+use sensorctl_core::view::MemberView;
 
 /// Asks `addr`, once it has shown to be `node`: a loopback or private address may lead to another gateway from here.
-pub(super) async fn get(
+///
+/// Needed for the first and second 0.1.0, which neither answer nor forward `QUERY`.
+pub(super) async fn get_over_http(
     api: &Api,
     node: &NodeId,
     addr: &str,
@@ -33,6 +37,13 @@ pub(super) async fn get(
         head = head.header(CONTENT_TYPE, kind);
     }
     head.body(Body::from_stream(answer.bytes_stream())).map_err(|error| error.to_string())
+}
+
+/// Whether the readings of a gateway stay in its region.
+///
+/// Needed for the first and second 0.1.0, which do not announce their scope. It is usually the same as `own_scope`.
+pub(super) fn is_regional(member: &MemberView, own_scope: Scope) -> bool {
+    member.regional || (!member.queries && own_scope == Scope::Region)
 }
 
 fn explain(error: reqwest::Error) -> String {

@@ -1,0 +1,75 @@
+//! What a node does differently while gateways of a released version are in its cluster.
+//!
+//! `system::compat` names the releases, and says which features a gateway has.
+
+use std::time::Duration;
+
+use crate::cx::Cx;
+use crate::id::{NodeId, RegionId, Voter};
+use crate::ledger::document::Document;
+use crate::node::Node;
+use crate::system::{Feature, NodeInfo};
+
+impl Node {
+    /// True if the candidate for the top's leader would leave the metered regions out of its documents (M2).
+    ///
+    /// Needed for the first and second 0.1.0.
+    pub(super) fn would_drop_metered(&self, candidate: &NodeId) -> bool {
+        self.top().is_some_and(|top| !top.newest().header().metered.is_empty())
+            && self.sharing.info_of(candidate).is_some_and(|info| !info.supports(Feature::Uplinks))
+    }
+
+    /// Notes that a new region keeps the cluster from being quiet, if one of its voters does (H12).
+    ///
+    /// Needed for the first and second 0.1.0.
+    pub(super) fn mark_region_if_outdated(&mut self, region: &RegionId, voters: &[NodeId]) {
+        let is_outdated =
+            voters.iter().filter_map(|node| self.sharing.info_of(node)).any(|info| !info.supports(Feature::Uplinks));
+        if is_outdated && let Some(hierarchy) = &mut self.hierarchy {
+            hierarchy.regions_mut().set_outdated(region.clone());
+        }
+    }
+
+    /// Begins a checkpoint of this region, once the cluster has ceased to be quiet (H12).
+    ///
+    /// Needed for the first and second 0.1.0, which wait for a checkpoint that gossip announces.
+    pub(super) fn checkpoint_for_outdated_region(&mut self, cx: &mut Cx<'_>) {
+        if let Some(group) = self.region.group_mut() {
+            group.hasten(cx);
+        }
+    }
+
+    /// The gateways that prevent a new epoch of `region`: its own would not follow, and a voter of `global` would leave epochs
+    /// out of its documents if it led the top (H17).
+    ///
+    /// Needed for every 0.1.0.
+    pub(super) fn members_without_epochs(&self, region: &RegionId, global: &Document) -> Vec<&str> {
+        let mut outdated = Vec::new();
+        for (node, info) in self.sharing.members() {
+            let gateway = Voter { node: node.clone(), store: info.store };
+            let may_lead_top = info.region != *region && global.header().voters.contains(&gateway);
+            if !info.supports(Feature::Epochs) && (self.runs_in(region, &gateway) || may_lead_top) {
+                outdated.push(node.as_str());
+            }
+        }
+        outdated
+    }
+
+    /// The gateways that prevent the end of an upgrade, since they cannot read the newest layout of the store.
+    ///
+    /// Needed for the first 0.1.0, which is the only one without keys.
+    pub(super) fn members_without_keys(&self) -> Vec<&str> {
+        let outdated = self.sharing.members().filter(|(_, info)| info.key.is_none() && !info.left);
+        outdated.map(|(node, _)| node.as_str()).collect()
+    }
+}
+
+/// A gateway that announces no checkpoint interval complains after three times this.
+const UNANNOUNCED_INTERVAL: Duration = Duration::from_secs(5);
+
+/// The time between checkpoints that a gateway expects.
+///
+/// Needed for the first 0.1.0, which does not announce it.
+pub(super) fn checkpoint_interval(info: &NodeInfo) -> Duration {
+    info.checkpoint_ms.map_or(UNANNOUNCED_INTERVAL, Duration::from_millis)
+}
