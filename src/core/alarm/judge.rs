@@ -122,7 +122,7 @@ pub struct Alarm {
     /// Whether a silence holds back its messages.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub silenced: bool,
-    /// The time of the newest reading that showed its condition.
+    /// The time of the newest reading that showed its condition, or of the one that has resolved it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub evidence: Option<Wall>,
     /// Since when nothing is known of its subject.
@@ -428,6 +428,7 @@ fn step(alarm: &mut Alarm, rule: &Checked, finding: Finding, now: Wall, last: &m
         Verdict::Right => {
             let is_kept = end(alarm, None, now);
             alarm.sight = Sight { limit: alarm.sight.limit, ..finding.sight };
+            alarm.evidence = finding.evidence.map(|time| time.min(now));
             return is_kept;
         }
         Verdict::Between if !is_ringing => return false,

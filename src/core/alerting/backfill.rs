@@ -91,12 +91,19 @@ struct FiredAlarms(BTreeMap<(String, About), Times>);
 type Times = BTreeMap<(u64, Wall), (Wall, Wall)>;
 
 impl FiredAlarms {
-    fn note<'a>(&mut self, alarms: impl Iterator<Item = &'a Alarm>, now: Wall) {
+    /// Those that still fire do so until `now`. Without that, as in a document of unknown age, only until their last reading.
+    fn note<'a>(&mut self, alarms: impl Iterator<Item = &'a Alarm>, now: Option<Wall>) {
         for alarm in alarms.filter(|alarm| alarm.last_wrong.as_ref().unwrap_or(&alarm.sight).is_beyond_limit()) {
             let Some(number) = alarm.number else { continue };
             let since = alarm.evidence.map_or(alarm.since, |time| time.min(alarm.since));
             let times = self.0.entry((alarm.rule.clone(), alarm.about.clone())).or_default();
-            times.entry((number, alarm.since)).or_insert((since, now)).1 = alarm.over.unwrap_or(now);
+            let until = match (alarm.over, alarm.ended) {
+                (None, _) => now.or(alarm.evidence).unwrap_or(since),
+                // The reading that has resolved it may be much older than its end.
+                (Some(over), None) => alarm.evidence.unwrap_or(over),
+                (Some(over), Some(_)) => over,
+            };
+            times.entry((number, alarm.since)).or_insert((since, until)).1 = until;
         }
     }
 
@@ -167,12 +174,12 @@ impl Backfill {
     pub fn note_unconfirmed(&mut self, alarms: &Alarms, now: Wall) {
         let is_delivered =
             |alarm: &&Alarm| !alarm.told.is_empty() && alarm.told.values().all(|delivery| delivery.news > 0);
-        self.fired.note(alarms.alarms.iter().filter(is_delivered), now);
+        self.fired.note(alarms.alarms.iter().filter(is_delivered), Some(now));
     }
 
     pub fn tick(&mut self, now: Now, inputs: &Inputs<'_>, facts: &mut Vec<Fact>) {
         if self.index.replace(inputs.index) != Some(inputs.index) {
-            self.on_committed(now.wall, inputs);
+            self.on_committed(inputs);
         }
         let stable_for = self.follow_leader(now.mono, inputs);
         if self.rules.is_empty() {
@@ -204,7 +211,7 @@ impl Backfill {
         inputs.publish_if_changed(system::MISSED, &self.listed, facts);
     }
 
-    fn on_committed(&mut self, now: Wall, inputs: &Inputs<'_>) {
+    fn on_committed(&mut self, inputs: &Inputs<'_>) {
         let Alarms { said, units, .. } = inputs.committed;
         let mut known = Alarms {
             said: said.clone(),
@@ -225,7 +232,7 @@ impl Backfill {
         }
         self.rules = rules;
         self.fired.prune(inputs.committed.last);
-        self.fired.note(inputs.committed.alarms.iter(), now);
+        self.fired.note(inputs.committed.alarms.iter(), None);
     }
 
     /// For how long the region has had the same leader, without doubt.
@@ -369,7 +376,7 @@ impl Backfill {
     pub fn adopt(&self, now: Wall, inputs: &Inputs<'_>, rules: &[Checked], alarms: &mut Alarms) {
         // Alarms that are not committed yet count only while this gateway leads.
         let mut current = FiredAlarms::default();
-        current.note(alarms.alarms.iter(), now);
+        current.note(alarms.alarms.iter(), Some(now));
         for (node, missed) in inputs.read_all::<Missed>(system::MISSED) {
             if inputs.info(node).is_none_or(|info| info.region != inputs.params.region) {
                 continue;
