@@ -24,7 +24,8 @@ impl Cluster {
             self.check("silent", self.check_probe(m));
             self.check("lost", self.check_lost(m));
             self.check("resolved", self.check_resolved(m));
-            self.check("heartbeat", self.check_heartbeat(m));
+            let heartbeat = self.check_heartbeat(m);
+            self.check("heartbeat", heartbeat);
         }
     }
 
@@ -125,8 +126,12 @@ impl Cluster {
         let region = self.region_of(m);
         let hub_reports = self.region_of(0).into_iter().any(|hub| self.can_notify(hub, DUTY) && self.has_majority(hub));
         let is_site_lost = hub_reports && region.iter().all(|other| self.is_dead(*other));
+        // Nobody misses a replacement that has never reached its cluster.
+        let has_joined = self.members[m].disk.store().cluster.is_some();
         let is_lost = is_site_lost || (self.is_dead(m) && region.iter().any(|other| self.can_notify(*other, DUTY)));
-        for (subject, is_lost) in [(self.gateway_subject(m), is_lost), (self.region_subject(m), is_site_lost)] {
+        for (subject, is_lost) in
+            [(self.gateway_subject(m), is_lost && has_joined), (self.region_subject(m), is_site_lost)]
+        {
             if is_lost && !self.is_open(DUTY, &subject) {
                 return Err(format!("{subject} is dead, and the receiver has no open alarm"));
             }
@@ -147,8 +152,7 @@ impl Cluster {
             |run: &&ProbeRun| run.first + SETTLED_AFTER <= run.last && self.queue.now() < run.last + SETTLED_AFTER;
         let probe = self.week.probes.get(&m).filter(works).map(|_| self.probe_subject(m));
         for subject in [self.gateway_subject(m), self.region_subject(m)].into_iter().chain(sensor).chain(probe) {
-            // When the office opens, it gets one by one what could not be sent to it in its hours.
-            let is_catching_up = office_open_for(self.queue.now()).is_some_and(|time| time < 2 * SETTLED_AFTER);
+            let is_catching_up = self.is_office_catching_up();
             for (receiver, _) in RECEIVERS.into_iter().filter(|(name, _)| *name != OFFICE || !is_catching_up) {
                 for (region, ..) in self.inbox(receiver).open(&subject) {
                     if self.members.iter().position(|member| member.params.region == *region).is_some_and(is_whole) {
@@ -161,7 +165,7 @@ impl Cluster {
     }
 
     /// The heartbeat of a hub gateway stops while an alarm or a database is not served, and runs while all is well.
-    fn check_heartbeat(&self, m: usize) -> OracleResult {
+    fn check_heartbeat(&mut self, m: usize) -> OracleResult {
         let now = self.queue.now();
         let member = &self.members[m];
         let Some(node) = member.node.as_ref() else { return Ok(()) };
@@ -173,20 +177,32 @@ impl Cluster {
         let failing = reached.find(|other| is_unheard(*other) || self.target.is_down(*other, now));
         // A checkpoint at the start of a round has the stamp of an earlier one, since the clock's mark is not on disk yet.
         let beats = node.keeps_guarantees(truth(now - 2 * CHECK_INTERVAL));
-        match failing {
-            Some(other) if beats => {
-                Err(format!("the heartbeat of {} goes on while {} cannot deliver", member.id, self.members[other].id))
-            }
-            None if !beats && self.is_connected() && self.can_notify(m, DUTY) && self.is_at_rest() => {
-                Err(format!("all is well, and {} sends no heartbeat", member.id))
-            }
-            _ => Ok(()),
+        if beats && let Some(other) = failing {
+            return Err(format!(
+                "the heartbeat of {} goes on while {} cannot deliver",
+                member.id, self.members[other].id
+            ));
         }
+        // With stretched timers, a notification that is on its way takes longer than the heartbeat allows.
+        if beats
+            || failing.is_some()
+            || !self.is_connected()
+            || !self.can_notify(m, DUTY)
+            || self.is_office_catching_up()
+        {
+            self.week.without_heartbeat.remove(&m);
+            return Ok(());
+        }
+        let since = *self.week.without_heartbeat.entry(m).or_insert(now);
+        if since.max(self.week.changed + SETTLED_AFTER) + SETTLED_AFTER <= now {
+            return Err(format!("all is well, and {} sends no heartbeat", member.id));
+        }
+        Ok(())
     }
 
-    /// Whether no notification is on its way. With stretched timers one can take longer than the heartbeat allows.
-    fn is_at_rest(&self) -> bool {
-        (0..self.members.len()).all(|m| self.is_warm(m).is_some())
+    /// When the office opens, it gets one by one what could not be sent to it in its hours.
+    fn is_office_catching_up(&self) -> bool {
+        office_open_for(self.queue.now()).is_some_and(|time| time < 2 * SETTLED_AFTER)
     }
 
     /// Whether a gateway is down without having been stopped or removed.

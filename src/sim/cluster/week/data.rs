@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::{HOUR, MINUTE, SETTLED_AFTER};
-use crate::clock::truth;
+use crate::clock::{EPOCH_MS, truth};
 use crate::cluster::state::Cluster;
 use crate::oracles::OracleResult;
 use crate::oracles::history::Times;
@@ -48,7 +48,10 @@ impl Cluster {
             };
             let others: Vec<Times> = asked.iter().filter(|it| **it != m).map(|it| self.kept_by(*it)).collect();
             let last_run = if member.node.is_some() { self.queue.now() } else { member.died };
-            let mut due = self.oracles.history.acknowledged_before(&member.id, last_run - COPIED_WITHIN);
+            // Nobody can know of a recording that a gateway has taken since it was last heard.
+            let last_heard = complete_until.as_millis().saturating_sub(EPOCH_MS) * 1000;
+            let mut due =
+                self.oracles.history.acknowledged_before(&member.id, last_heard.min(last_run - COPIED_WITHIN));
             let is_shown = |it| (asked.contains(&m) && own.contains(it)) || others.iter().any(|held| held.contains(it));
             if let Some(((_, channel), time)) = due.find(|it| it.1 < complete_until && !is_shown(*it)) {
                 return Err(format!(

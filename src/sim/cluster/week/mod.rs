@@ -66,6 +66,8 @@ pub(super) struct Week {
     degraded: BTreeMap<usize, (u32, bool)>,
     /// And about the hours of the office.
     off_hours: BTreeMap<usize, (u32, bool)>,
+    /// Since when each gateway of the hub has sent no heartbeat although all was well.
+    without_heartbeat: BTreeMap<usize, u64>,
     /// The gateways that have had a wrong clock.
     wrong_clocks: BTreeSet<usize>,
     is_cold: BTreeMap<usize, Alternating>,
