@@ -1,18 +1,12 @@
-//! Looks for something wrong: runs seeds of every scenario, then walks the model, until one judge objects or the time
-//! is over. `tools/mutants/run` gives every mutant to it.
+//! Runs seeds of scenarios and then walks the model, until something fails. `tools/mutants/run` gives every mutant to it.
 //!
-//!     judge [--first] SECONDS SEEDS SCENARIO.toml[:FIRST_SEED]...
+//!     judge SECONDS SEEDS SCENARIO.toml[:FIRST_SEED]...
 //!
-//! SECONDS are of processor time: a busy machine changes nothing. Prints `sim` and `model` lines, each `killed WHAT` or
-//! `survives`, and ends with 0 if at least one has killed. With `--first` it uses one thread, and walks the model only if
-//! the simulator finds nothing.
-
-#![allow(clippy::disallowed_methods, reason = "scenarios take turns by real time")]
+//! SECONDS are of processor time, so a busy machine changes nothing. Prints what has failed and ends with 0, or ends with 1.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::process::ExitCode;
-use std::sync::Mutex;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use sensorctl::sim::cluster::run;
 use sensorctl::sim::model::{Bounds, walk};
@@ -53,36 +47,22 @@ const fn world(voters: usize, terms: u64, checkpoints: u64, crashes: u8, late: u
 }
 
 fn main() -> ExitCode {
-    let mut args = std::env::args().skip(1).peekable();
-    let stops_at_first = args.next_if_eq("--first").is_some();
+    let mut args = std::env::args().skip(1);
     let seconds = args.next().and_then(|text| text.parse().ok()).expect("seconds");
     let seeds: u64 = args.next().and_then(|text| text.parse().ok()).expect("seeds");
     let scenarios: Vec<(Scenario, u64)> = args.map(|path| load(&path)).collect();
     std::panic::set_hook(Box::new(|_| ()));
-    let search = Search::new(&scenarios, seeds, Duration::from_secs(seconds));
-    let model = std::thread::scope(|scope| {
-        if stops_at_first {
-            search.sim();
-            let has_killed = search.turns.lock().expect("no holder panics").killer.is_some();
-            return if has_killed { Ok("0 states".into()) } else { search.model() };
-        }
-        // Whoever is done with the model goes on with seeds.
-        let model = scope.spawn(|| {
-            let verdict = search.model();
-            search.sim();
-            verdict
-        });
-        search.sim();
-        model.join().unwrap_or_else(|_| Err("?".into()))
-    });
-    let sim = search.verdict();
-    let line = |judge: &str, verdict: &Result<String, String>| match verdict {
-        Ok(tried) => println!("{judge} survives {tried}"),
-        Err(killer) => println!("{judge} killed {killer}"),
+    let limit = Duration::from_secs(seconds);
+    // The model has only the agreement on checkpoints, which no long scenario is about.
+    let has_model = !scenarios.iter().any(|(scenario, _)| scenario.week);
+    let killer = if has_model {
+        simulate(&scenarios, seeds, limit / 2).or_else(|| walk_model(limit))
+    } else {
+        simulate(&scenarios, seeds, limit)
     };
-    line("sim", &sim);
-    line("model", &model);
-    if sim.is_err() || model.is_err() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    let Some(killer) = killer else { return ExitCode::FAILURE };
+    println!("{killer}");
+    ExitCode::SUCCESS
 }
 
 /// A scenario, and the seed to begin with.
@@ -94,21 +74,7 @@ fn load(argument: &str) -> (Scenario, u64) {
     (scenario, seed.parse().expect("a seed"))
 }
 
-/// What is looked at by all threads together.
-struct Search<'a> {
-    scenarios: &'a [(Scenario, u64)],
-    seeds: u64,
-    end: Duration,
-    turns: Mutex<Turns>,
-}
-
-struct Turns {
-    /// Of each scenario: time spent on it, and seeds tried or being tried.
-    spent: Vec<(Duration, u64)>,
-    killer: Option<(String, Duration)>,
-}
-
-/// What this process has used of all processors.
+/// The processor time that this process has used.
 fn processor_time() -> Duration {
     let stat = std::fs::read_to_string("/proc/self/stat").expect("the system tells what a process has used");
     let mut after_name = stat.rsplit(')').next().unwrap_or_default().split_whitespace().skip(11);
@@ -116,88 +82,32 @@ fn processor_time() -> Duration {
     Duration::from_millis((ticks() + ticks()) * 10)
 }
 
-/// How much longer the model is walked once the simulator has killed.
-const MODEL_AFTER: Duration = Duration::from_secs(8);
-
-impl<'a> Search<'a> {
-    fn new(scenarios: &'a [(Scenario, u64)], seeds: u64, end: Duration) -> Self {
-        let turns = Mutex::new(Turns { spent: vec![(Duration::ZERO, 0); scenarios.len()], killer: None });
-        Self { scenarios, seeds, end, turns }
-    }
-
-    /// The next seed of the scenario that has had the least time; nothing once one has killed or the time is over.
-    fn next(&self) -> Option<(usize, u64, u64)> {
-        let mut turns = self.turns.lock().expect("no holder panics");
-        if turns.killer.is_some() || processor_time() >= self.end {
-            return None;
-        }
-        let open = turns.spent.iter().enumerate().filter(|(_, (_, tried))| *tried < self.seeds);
-        let (at, _) = open.min_by_key(|(_, spent)| **spent)?;
-        turns.spent[at].1 += 1;
-        Some((at, self.scenarios[at].1 + turns.spent[at].1 - 1, turns.spent.iter().map(|(_, tried)| tried).sum()))
-    }
-
-    /// Seeds of all scenarios, the same time for each, until one kills.
-    fn sim(&self) {
-        while let Some((at, seed, tried)) = self.next() {
-            let (scenario, _) = &self.scenarios[at];
-            let begun = Instant::now();
-            let report = run(&Plan::draw(scenario, seed, &Cut::default()), Trace::default());
-            let verdict = report.violation.map(|broken| match broken.oracle {
-                "assertion" => assertion(&broken.detail),
-                oracle => oracle.to_owned(),
-            });
-            let mut turns = self.turns.lock().expect("no holder panics");
-            turns.spent[at].0 += begun.elapsed();
-            if let Some(oracle) = verdict {
-                let found = format!("{oracle} | `{}` seed {seed} | {tried}", scenario.name);
-                turns.killer.get_or_insert((found, processor_time()));
-            }
-        }
-    }
-
-    fn verdict(self) -> Result<String, String> {
-        let turns = self.turns.into_inner().expect("no holder panics");
-        match turns.killer {
-            Some((found, _)) => Err(found),
-            None => Ok(format!("{} seeds", turns.spent.iter().map(|(_, tried)| tried).sum::<u64>())),
-        }
-    }
-
-    fn model(&self) -> Result<String, String> {
-        let mut states = 0;
-        for bounds in &WORLDS {
-            let mut walked = 0;
-            let verdict = caught(|| {
-                let report = walk(bounds, &mut |_| ());
-                walked = report.states;
-                report.violation.map(|(broken, path)| format!("{broken} | {} steps", path.len()))
-            });
-            states += walked;
-            if let Some(found) = verdict {
-                return Err(format!("{found} | {states}"));
-            }
-            let killed = self.turns.lock().expect("no holder panics").killer.as_ref().map(|(_, at)| *at);
-            if processor_time() >= killed.map_or(self.end, |at| self.end.min(at + MODEL_AFTER)) {
-                break;
-            }
-        }
-        Ok(format!("{states} states"))
-    }
+/// Runs seeds of all scenarios in turn, until an oracle fails.
+fn simulate(scenarios: &[(Scenario, u64)], seeds: u64, limit: Duration) -> Option<String> {
+    let runs = (0..seeds).flat_map(|offset| scenarios.iter().map(move |(scenario, first)| (scenario, first + offset)));
+    runs.take_while(|_| processor_time() < limit).find_map(|(scenario, seed)| {
+        let violation = run(&Plan::draw(scenario, seed, &Cut::default()), Trace::default()).violation?;
+        let oracle = match violation.oracle {
+            "assertion" => assertion(&violation.detail),
+            oracle => format!("oracle `{oracle}`"),
+        };
+        Some(format!("{oracle}, in `{}` seed {seed}", scenario.name))
+    })
 }
 
-/// A mutant that stops itself in the model is found, too.
-fn caught(judge: impl FnOnce() -> Option<String>) -> Option<String> {
-    match catch_unwind(AssertUnwindSafe(judge)) {
-        Ok(verdict) => verdict,
-        Err(panic) => {
-            let said = panic.downcast_ref::<String>().cloned();
-            let said = said.or_else(|| panic.downcast_ref::<&str>().map(|text| (*text).to_owned()));
-            Some(assertion(&said.unwrap_or_default()))
+/// Walks the worlds of the model, until a property fails.
+fn walk_model(limit: Duration) -> Option<String> {
+    WORLDS.iter().take_while(|_| processor_time() < limit).find_map(|bounds| {
+        match catch_unwind(AssertUnwindSafe(|| walk(bounds, &mut |_| ()).violation)) {
+            Ok(violation) => violation.map(|(broken, path)| format!("the model, after {} steps: {broken}", path.len())),
+            Err(panic) => {
+                let text = panic.downcast_ref::<String>().map(String::as_str);
+                Some(assertion(text.or_else(|| panic.downcast_ref().copied()).unwrap_or_default()))
+            }
         }
-    }
+    })
 }
 
-fn assertion(said: &str) -> String {
-    format!("an assertion: {}", said.lines().next().unwrap_or_default().replace('|', "/"))
+fn assertion(text: &str) -> String {
+    format!("an assertion: {}", text.lines().next().unwrap_or_default().replace('|', "/"))
 }
