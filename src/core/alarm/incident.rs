@@ -12,7 +12,7 @@ pub(crate) struct Incident {
     pub region: RegionId,
     pub receiver: String,
     pub alarm: Alarm,
-    /// The epoch of the region whose documents have it. `None` if it was unconfirmed.
+    /// The epoch of the region whose documents have it. `None` if it was unconfirmed, or may have been overtaken.
     pub epoch: Option<u64>,
     /// Its id while the region is asked to resume it. The ids of one sender rise.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -13,7 +13,7 @@ use crate::alerting::receivers::Receivers;
 use crate::alerting::{Fact, Inputs, Leadership};
 use crate::cx::Cx;
 use crate::effect::Effect;
-use crate::id::{Index, RegionId, Term};
+use crate::id::{Index, NodeId, RegionId, Term};
 use crate::state::entry::Value;
 use crate::system;
 use crate::system::LeaderClaim;
@@ -31,6 +31,8 @@ pub(super) struct Dispatcher {
     /// The newest document that was committed before this start, once that is known.
     index_at_start: Option<Option<Index>>,
     in_flight: BTreeSet<DeliveryId>,
+    /// Those of them whose receiver was reported as failing.
+    retried: BTreeSet<DeliveryId>,
     receipts: BTreeMap<DeliveryId, Receipt>,
     /// The receipts that the alarm's region has not noted yet.
     unnoted: BTreeSet<DeliveryId>,
@@ -93,9 +95,17 @@ impl Dispatcher {
         let is_new_alarm = notification.alarm.state == State::Ringing || notification.alarm.news == 1;
         let must_wait = self.receivers.is_waiting(&id.receiver, cx.now.mono)
             || (is_new_alarm && self.receivers.off_hours.contains(&id.receiver));
-        if !is_sent && !must_wait && self.in_flight.insert(id) {
+        if !is_sent && !must_wait && self.in_flight.insert(id.clone()) {
+            if self.receivers.is_reported(&id.receiver) {
+                self.retried.insert(id);
+            }
             cx.fx.push(Effect::Tell { letter: Box::new(notification) });
         }
+    }
+
+    /// Whether the leader may have named another sender for a notification that is under way, since this one has failed.
+    pub fn may_be_overtaken(&self, notification: &Notification) -> bool {
+        self.retried.contains(&DeliveryId::of(notification))
     }
 
     pub fn on_sent(
@@ -107,6 +117,7 @@ impl Dispatcher {
     ) {
         let id = DeliveryId::of(notification);
         self.in_flight.remove(&id);
+        self.retried.remove(&id);
         self.receivers.on_outcome(&id.receiver, outcome, now);
         if outcome.is_err() {
             return;
@@ -275,7 +286,7 @@ fn requested_of_us(inputs: &Inputs<'_>) -> Vec<Notification> {
         let is_superseded = || {
             inputs
                 .read(origin, system::LEADER)
-                .is_some_and(|it: LeaderClaim| Some(it.term) < newest_term(inputs, &it.region))
+                .is_some_and(|it: LeaderClaim| Some(it.term) < newest_term(inputs, &it.region, origin))
         };
         if !request.letters.is_empty() && !is_superseded() {
             requested.extend(request.letters);
@@ -289,8 +300,9 @@ fn requested_of_us(inputs: &Inputs<'_>) -> Vec<Notification> {
     requested
 }
 
-/// The highest term in which a living gateway has claimed to lead a region.
-fn newest_term(inputs: &Inputs<'_>, region: &RegionId) -> Option<Term> {
+/// The highest term in which a gateway has claimed to lead a region. Against a living `rival`, only living gateways count.
+fn newest_term(inputs: &Inputs<'_>, region: &RegionId, rival: &NodeId) -> Option<Term> {
+    let counts = |node: &NodeId| inputs.is_alive(node) || !inputs.is_alive(rival);
     let claims = inputs.read_all::<LeaderClaim>(system::LEADER);
-    claims.filter(|(node, claim)| claim.region == *region && inputs.is_alive(node)).map(|(_, claim)| claim.term).max()
+    claims.filter(|(node, claim)| claim.region == *region && counts(node)).map(|(_, claim)| claim.term).max()
 }

@@ -1,10 +1,12 @@
 //! The incidents that this gateway has opened at its receivers, which it keeps on disk (W13).
 //!
 //! A region may lose an alarm that a receiver knows: an unconfirmed one in a restart, an agreed one with its epoch. The sender
-//! then asks the region to resume it, so that it ends on evidence like any other.
+//! then asks the region to resume it, so that it ends on evidence like any other. It does the same after a notification that may
+//! have arrived after newer ones of another sender.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use crate::alarm::about::About;
 use crate::alarm::incident::Incident;
@@ -16,7 +18,7 @@ use crate::ledger::epoch::ALARM_SPAN;
 use crate::ledger::rules_report::{self, RulesReport};
 use crate::state::entry::{VALUE_BYTES_MAX, Value};
 use crate::system;
-use crate::time::Wall;
+use crate::time::{Mono, Now};
 
 /// Incidents in memory, at most. The disk has the newest ones that fit into an entry.
 const INCIDENTS_MAX: usize = 4096;
@@ -24,6 +26,8 @@ const INCIDENTS_MAX: usize = 4096;
 const STORED_AT_ONCE_MAX: usize = 32;
 /// Room for the requests in a report, in bytes.
 const REQUEST_BYTES_MAX: usize = 8 * 1024;
+/// The request for a notification that may have been overtaken waits this long for the next one, which makes it needless.
+const NEXT_WITHIN: Duration = Duration::from_secs(60);
 
 /// A region, a rule, its subject, and a receiver.
 type IncidentKey = (RegionId, String, About, String);
@@ -31,6 +35,8 @@ type IncidentKey = (RegionId, String, About, String);
 #[derive(Debug, Default)]
 pub(super) struct Incidents {
     all: BTreeMap<IncidentKey, Incident>,
+    /// Until when the requests for some of them wait.
+    postponed: BTreeMap<IncidentKey, Mono>,
     last_request: u64,
     has_changed: bool,
 }
@@ -45,21 +51,33 @@ impl Incidents {
         }
     }
 
-    /// A receiver has got a notification. `home` is this gateway's region.
-    pub fn on_sent(&mut self, home: &RegionId, notification: &Notification, facts: &mut Vec<Fact>) {
+    /// A receiver has got a notification. `home` is this gateway's region. `overtaken_at` is the time, if another sender may
+    /// have been faster.
+    pub fn on_sent(
+        &mut self,
+        home: &RegionId,
+        notification: &Notification,
+        overtaken_at: Option<Mono>,
+        facts: &mut Vec<Fact>,
+    ) {
         let Alarm { rule, about, state, since, sight, number, rang, severity, evidence, ended, .. } =
             notification.alarm.clone();
         if ended == Some(Ending::Past) {
             return;
         }
+        let is_doubtful = notification.unconfirmed || overtaken_at.is_some();
         let incident = Incident {
             region: notification.region.as_ref().unwrap_or(home).clone(),
             receiver: notification.to.clone(),
             alarm: Alarm { rule, about, state, since, sight, rang, severity, evidence, ..Alarm::default() },
-            epoch: if notification.unconfirmed { None } else { number.map(|number| number / ALARM_SPAN) },
+            epoch: if is_doubtful { None } else { number.map(|number| number / ALARM_SPAN) },
             request: None,
         };
-        if state == State::Ringing || notification.unconfirmed {
+        match overtaken_at {
+            Some(at) if !notification.unconfirmed => self.postponed.insert(key_of(&incident), at + NEXT_WITHIN),
+            _ => self.postponed.remove(&key_of(&incident)),
+        };
+        if state == State::Ringing || is_doubtful {
             self.all.insert(key_of(&incident), incident);
         } else {
             self.all.remove(&key_of(&incident));
@@ -71,12 +89,14 @@ impl Incidents {
     }
 
     /// Makes a request of each incident that its region's documents lack, until they have it.
-    pub fn tick(&mut self, now: Wall, inputs: &Inputs<'_>, facts: &mut Vec<Fact>) {
+    pub fn tick(&mut self, now: Now, inputs: &Inputs<'_>, facts: &mut Vec<Fact>) {
         let mut epochs = BTreeMap::new();
         let mut confirmed = BTreeMap::new();
-        self.all.retain(|(region, ..), incident| {
+        self.postponed.retain(|_, until| now.mono < *until);
+        self.all.retain(|key, incident| {
+            let (region, ..) = key;
             let epoch = *epochs.entry(region.clone()).or_insert_with(|| inputs.cluster.epoch_of(region));
-            if incident.epoch >= Some(epoch) {
+            if incident.epoch >= Some(epoch) || self.postponed.contains_key(key) {
                 return true;
             }
             let resumed = *confirmed.entry(region.clone()).or_insert_with(|| last_resumed(inputs, region));
@@ -87,7 +107,7 @@ impl Incidents {
                     incident.epoch = Some(epoch);
                 }
                 None => {
-                    self.last_request = now.as_millis().max(self.last_request.max(resumed).saturating_add(1));
+                    self.last_request = now.wall.as_millis().max(self.last_request.max(resumed).saturating_add(1));
                     incident.request = Some(self.last_request);
                 }
             }

@@ -79,7 +79,7 @@ impl Alerting {
             self.backfill.note_unconfirmed(&unconfirmed.alarms, cx.now.wall);
         }
         self.backfill.tick(cx.now, inputs, &mut self.facts);
-        self.incidents.tick(cx.now.wall, inputs, &mut self.facts);
+        self.incidents.tick(cx.now, inputs, &mut self.facts);
         self.evaluator.tick(cx, inputs, &mut self.facts);
         self.dispatch(cx, inputs);
     }
@@ -104,7 +104,8 @@ impl Alerting {
     /// A notification was sent. One that was not stays due, here or on the gateway that the leader names next (W8).
     pub fn on_sent(&mut self, now: Now, home: &RegionId, notification: &Notification, outcome: &Result<(), String>) {
         if outcome.is_ok() {
-            self.incidents.on_sent(home, notification, &mut self.facts);
+            let overtaken_at = self.dispatcher.may_be_overtaken(notification).then_some(now.mono);
+            self.incidents.on_sent(home, notification, overtaken_at, &mut self.facts);
         }
         if outcome.is_ok() && notification.unconfirmed && notification.region.is_none() {
             self.evaluator.on_sent_unconfirmed(notification.mark(now.wall, Ok(())));

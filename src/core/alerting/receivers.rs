@@ -53,6 +53,11 @@ impl Receivers {
         self.failing.get(name).is_some_and(|failing| now < failing.retry_due)
     }
 
+    /// Whether the other gateways are told that it fails.
+    pub fn is_reported(&self, name: &str) -> bool {
+        self.failing.get(name).is_some_and(|failing| failing.attempts >= REPORTED_AFTER)
+    }
+
     /// What the other gateways are to know.
     pub fn states(&mut self, now: Mono) -> ReceiverStates {
         self.failing.retain(|_, failing| now < failing.retry_due + FORGOTTEN_AFTER);

@@ -15,7 +15,9 @@ use crate::ledger::document::Document;
 use crate::ledger::rules_report::{self, RulesReport};
 use crate::node::Node;
 use crate::node::clients::reply;
+use crate::state::entry::Key;
 use crate::system;
+use crate::system::NodeInfo;
 use crate::time::{Mono, Wall};
 use crate::view::Liveness;
 use crate::work::Looked;
@@ -68,7 +70,7 @@ impl Node {
     fn reports_of_living(&self) -> impl Iterator<Item = RulesReport> {
         self.replica()
             .of_channel(rules_report::CHANNEL)
-            .filter(|(node, _)| matches!(self.sharing.life_of(node), Some(Liveness::Alive | Liveness::Suspect)))
+            .filter(|(node, _)| self.is_running(node))
             .filter_map(|(_, entry)| entry.value.read().ok())
     }
 
@@ -164,11 +166,25 @@ impl Node {
     fn leadership(&self) -> Leadership<'_> {
         match self.region.leader() {
             _ if self.is_leader() => Leadership::Own,
-            Some(node) if matches!(self.sharing.life_of(node), Some(Liveness::Alive | Liveness::Suspect)) => {
-                Leadership::Other(node)
-            }
+            Some(node) if self.is_running(node) && !self.observes_lost_majority() => Leadership::Other(node),
             _ => Leadership::None,
         }
+    }
+
+    fn is_running(&self, node: &NodeId) -> bool {
+        matches!(self.sharing.life_of(node), Some(Liveness::Alive | Liveness::Suspect))
+    }
+
+    /// Whether this gateway has no vote, and at least half of the voters are gone. It knows its leader only by a claim, which
+    /// stays when that has lost its majority.
+    fn observes_lost_majority(&self) -> bool {
+        let Some(voters) = self.group().filter(|group| !group.is_voter()).map(Group::voters) else { return false };
+        let has_same_store = |voter: &Voter| {
+            let entry = self.replica().get(&Key::new(voter.node.clone(), system::channel(system::NODE)));
+            entry.and_then(|entry| entry.value.read().ok()).is_some_and(|info: NodeInfo| info.store == voter.store)
+        };
+        let running = voters.iter().filter(|voter| self.is_running(&voter.node) && has_same_store(voter));
+        2 * running.count() <= voters.iter().count()
     }
 
     fn route_alerting_facts(&mut self, cx: &mut Cx<'_>) {

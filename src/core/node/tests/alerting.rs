@@ -431,7 +431,10 @@ fn a_reading_of_a_clock_that_has_jumped_ahead_does_not_count_as_current_for_hour
     let (mut fleet, _, follower) = pair_with_clocks_ahead(Duration::ZERO);
     fleet.world.ahead.insert(follower.to_owned(), SECONDS(3 * 3600));
     fleet.put_reading(follower, "temp", Reading::new(1.0, fleet.world.now.wall + SECONDS(3 * 3600)));
-    assert_eq!(fleet.states(60), [State::Ringing]);
+    fleet.world.pass(SECONDS(60));
+    // The follower takes its leader for dead for a moment, and sends an unconfirmed alarm too.
+    fleet.world.told.retain(|(_, notification)| !notification.unconfirmed);
+    assert_eq!(fleet.states(0), [State::Ringing]);
 }
 
 #[test]
@@ -455,4 +458,18 @@ fn an_excursion_that_nobody_could_be_notified_of_outlasts_a_crash_without_a_majo
     fleet.restart("gw-1");
     fleet.world.pass(SECONDS(15));
     assert!(fleet.world.told.iter().any(|(_, notification)| notification.alarm.sight.value == Some(9.0)));
+}
+
+#[test]
+fn a_gateway_without_a_vote_notifies_when_its_leader_has_lost_the_majority() {
+    let voters = ["gw-2", "gw-3", "gw-4"];
+    let mut fleet = Fleet::new(&[("main", &voters)], warm());
+    fleet.world.start_in("gw-1", "main", &fleet.voters, 9);
+    fleet.world.pass(SECONDS(10));
+    let leader = fleet.world.leader().unwrap();
+    voters.iter().filter(|node| **node != leader).for_each(|node| fleet.world.kill(node));
+    fleet.world.pass(SECONDS(15));
+    assert!(!fleet.world.nodes["gw-1"].group().unwrap().is_voter());
+    fleet.put("gw-1", 9.0);
+    assert_eq!(fleet.states(20), [State::Ringing]);
 }
