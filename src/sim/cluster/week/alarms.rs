@@ -31,7 +31,11 @@ impl Cluster {
 
     fn check_sensor(&self, m: usize) -> OracleResult {
         let subject = self.sensor_subject(m);
-        if !self.can_notify(m, DUTY) || self.is_open(DUTY, &subject) || self.may_be_silenced(m) {
+        if !self.can_notify(m, DUTY)
+            || self.is_open(DUTY, &subject)
+            || self.may_be_silenced(m)
+            || self.has_backlog(&subject)
+        {
             return Ok(());
         }
         if self.is_warm(m) == Some(true) {
@@ -63,7 +67,7 @@ impl Cluster {
     fn check_office(&self, m: usize) -> OracleResult {
         let subject = self.sensor_subject(m);
         let is_due = office_open_for(self.queue.now()) >= Some(SETTLED_AFTER) && self.must_fire_for(m, 0);
-        if is_due && self.can_notify(m, OFFICE) && !self.is_open(OFFICE, &subject) {
+        if is_due && self.can_notify(m, OFFICE) && !self.is_open(OFFICE, &subject) && !self.has_backlog(&subject) {
             return Err(format!("{subject} is too warm, and the office has no open alarm during its hours"));
         }
         Ok(())
@@ -132,7 +136,7 @@ impl Cluster {
         for (subject, is_lost) in
             [(self.gateway_subject(m), is_lost && has_joined), (self.region_subject(m), is_site_lost)]
         {
-            if is_lost && !self.is_open(DUTY, &subject) {
+            if is_lost && !self.is_open(DUTY, &subject) && !self.has_backlog(&subject) {
                 return Err(format!("{subject} is dead, and the receiver has no open alarm"));
             }
         }
@@ -152,6 +156,9 @@ impl Cluster {
             |run: &&ProbeRun| run.first + SETTLED_AFTER <= run.last && self.queue.now() < run.last + SETTLED_AFTER;
         let probe = self.week.probes.get(&m).filter(works).map(|_| self.probe_subject(m));
         for subject in [self.gateway_subject(m), self.region_subject(m)].into_iter().chain(sensor).chain(probe) {
+            if self.has_backlog(&subject) {
+                continue;
+            }
             let is_catching_up = self.is_office_catching_up();
             for (receiver, _) in RECEIVERS.into_iter().filter(|(name, _)| *name != OFFICE || !is_catching_up) {
                 for (region, ..) in self.inbox(receiver).open(&subject) {

@@ -19,6 +19,7 @@ use std::time::Duration;
 use crate::cluster::state::{Cluster, Phase};
 use crate::oracles::inbox::{Inbox, Measured};
 use crate::queue::SimEvent;
+use sensorctl_core::alarm::about::About;
 use sensorctl_core::fusion::params::{FusionParams, Rules};
 use sensorctl_core::params::{HistoryParams, Params};
 use sensorctl_core::roster::{Line, Setting};
@@ -78,6 +79,8 @@ pub(super) struct Week {
     /// When an alarm about each gateway's temperature may last have been acknowledged.
     acknowledged: BTreeMap<usize, u64>,
     inboxes: BTreeMap<&'static str, Inbox>,
+    /// When a notification about each subject last arrived that had waited for a long time.
+    backlog: BTreeMap<About, u64>,
 }
 
 impl Week {

@@ -9,6 +9,7 @@ use crate::cluster::state::Cluster;
 use crate::oracles::OracleResult;
 use crate::oracles::inbox::Inbox;
 use crate::queue::SimEvent;
+use sensorctl_core::alarm::about::About;
 use sensorctl_core::alarm::judge::{Alarm, Ending, State};
 use sensorctl_core::alarm::post::Notification;
 use sensorctl_core::event::{Command, Event};
@@ -38,6 +39,11 @@ impl Cluster {
     pub(super) fn can_notify(&self, m: usize, receiver: &str) -> bool {
         let mut senders = RECEIVERS.into_iter().filter(|(name, _)| *name == receiver).flat_map(|(_, senders)| senders);
         !self.is_down(receiver) && senders.any(|sender| self.reaches(m, sender))
+    }
+
+    /// Whether old notifications about a subject are still arriving. Each takes two rounds.
+    pub(super) fn has_backlog(&self, subject: &About) -> bool {
+        self.week.backlog.get(subject).is_some_and(|last| self.queue.now() < last + 4 * ROUND)
     }
 
     fn is_down(&self, receiver: &str) -> bool {
@@ -80,6 +86,9 @@ impl Cluster {
             if to == DUTY {
                 self.week.measured.on_notified(sensor, alarm);
             }
+        }
+        if alarm.news_at.is_some_and(|due| due < truth(now.saturating_sub(SETTLED_AFTER))) {
+            self.week.backlog.insert(about.clone(), now);
         }
         let inbox = self.week.inboxes.get_mut(to.as_str()).expect("rules name only the receivers of the week");
         let evidence = inbox.on_received(now, &region, alarm, sensor.is_some());
