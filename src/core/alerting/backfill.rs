@@ -1,4 +1,5 @@
-//! Excursions that no leader has seen: those measured while a gateway had none, and those in late readings (W11, W12).
+//! Excursions that no leader has seen: those measured while a gateway had none, and those in late or skipped readings
+//! (W11, W12).
 //!
 //! Each gateway finds them itself, and lists them in `@missed` until a committed document has taken them over. The leader makes
 //! an alarm of each, unless one has fired for the same time.
@@ -11,7 +12,8 @@ use serde::{Deserialize, Serialize};
 use crate::alarm::about::{About, Sight};
 use crate::alarm::judge::{Alarm, Alarms, Delivery, Ending, State};
 use crate::alarm::rule::Checked;
-use crate::alerting::episodes::{Episode, Tracker};
+use crate::alerting::episodes::{Episode, LATE_MIN, Tracker};
+use crate::alerting::skipped::Skipped;
 use crate::alerting::{Fact, Inputs, Leadership};
 use crate::id::{Channel, Index, NodeId};
 use crate::reading::Reading;
@@ -25,8 +27,7 @@ const LOOKBACK: Duration = Duration::from_secs(20);
 const RECENT_MAX: usize = 20_000;
 /// A new leader sees all readings after this time.
 const HANDOVER: Duration = Duration::from_secs(5);
-/// A reading is late if its age is between these. Older ones are archives, and notify nobody.
-const LATE_MIN: Duration = Duration::from_secs(10);
+/// Readings that are older than this are archives, and notify nobody.
 const LATE_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
 /// Late readings that may wait, and readings that are evaluated in one tick.
 const WAITING_MAX: usize = 200_000;
@@ -34,6 +35,8 @@ const READINGS_PER_TICK: usize = 2000;
 /// Late readings are evaluated together once none has come for the first time, or the oldest has waited for the second.
 const UPLOAD_PAUSE: Duration = Duration::from_secs(3);
 const UPLOAD_MAX: Duration = Duration::from_secs(60);
+/// An excursion in skipped readings belongs to an alarm that has fired within this time of it.
+const SAME_ALARM_WITHIN: Duration = Duration::from_secs(1);
 /// An open episode is given up after this time without a late reading, or with a leader.
 const OPEN_MAX: Duration = Duration::from_secs(6 * 3600);
 /// Episodes in one entry. Beyond that number, those of one subject are merged.
@@ -65,6 +68,7 @@ pub(super) struct Backfill {
     /// Follows the readings since the leader was lost.
     gap: Option<Tracker>,
     late: Late,
+    skipped: Skipped,
     fired: FiredAlarms,
     /// Episodes without room in `listed`.
     waiting: VecDeque<Episode>,
@@ -116,9 +120,13 @@ impl FiredAlarms {
     }
 
     fn covers(&self, episode: &Episode) -> bool {
+        self.covers_within(episode, Duration::ZERO)
+    }
+
+    fn covers_within(&self, episode: &Episode, margin: Duration) -> bool {
         let times = self.0.get(&(episode.rule.clone(), episode.about.clone()));
         times.is_some_and(|times| {
-            times.values().any(|(since, until)| *since <= episode.until && episode.since <= *until)
+            times.values().any(|(since, until)| *since <= episode.until + margin && episode.since <= *until + margin)
         })
     }
 }
@@ -147,6 +155,7 @@ impl Backfill {
             let late = readings.iter().filter(|(_, reading)| times.contains(&reading.time) && reading.check().is_ok());
             let room = WAITING_MAX.saturating_sub(self.late.arrived.len() + self.late.upload.len());
             self.late.arrived.extend(late.take(room).cloned());
+            self.skipped.on_own_readings(now, readings);
         }
     }
 
@@ -179,7 +188,7 @@ impl Backfill {
 
     pub fn tick(&mut self, now: Now, inputs: &Inputs<'_>, facts: &mut Vec<Fact>) {
         if self.index.replace(inputs.index) != Some(inputs.index) {
-            self.on_committed(inputs);
+            self.on_committed(now.wall, inputs);
         }
         let stable_for = self.follow_leader(now.mono, inputs);
         if self.rules.is_empty() {
@@ -190,6 +199,7 @@ impl Backfill {
             self.follow_gap(now, inputs, stable_for);
             self.follow_late(now.mono, inputs, UPLOAD_PAUSE);
         }
+        self.follow_skipped(now, inputs, UPLOAD_PAUSE);
         self.list_open(STORED_EVERY);
         self.list(now.wall, inputs);
         inputs.publish_if_changed(system::MISSED, &self.listed, facts);
@@ -206,12 +216,13 @@ impl Backfill {
         while !(self.late.arrived.is_empty() && self.late.upload.is_empty() && self.late.sorted.is_empty()) {
             self.follow_late(now.mono, inputs, Duration::ZERO);
         }
+        self.follow_skipped(now, inputs, Duration::ZERO);
         self.list_open(Duration::ZERO);
         self.list(now.wall, inputs);
         inputs.publish_if_changed(system::MISSED, &self.listed, facts);
     }
 
-    fn on_committed(&mut self, inputs: &Inputs<'_>) {
+    fn on_committed(&mut self, now: Wall, inputs: &Inputs<'_>) {
         let Alarms { said, units, .. } = inputs.committed;
         let mut known = Alarms {
             said: said.clone(),
@@ -229,6 +240,7 @@ impl Backfill {
                 of(&rules) != of(&self.rules)
             };
             self.gap.iter_mut().chain(&mut self.late.tracker).for_each(|tracker| tracker.drop_open(is_changed));
+            self.skipped.set_rules(now, &rules, is_changed);
         }
         self.rules = rules;
         self.fired.prune(inputs.committed.last);
@@ -271,7 +283,7 @@ impl Backfill {
             // The leader sees what has begun since. An older episode may end before the leader has seen it for its delay.
             let handed_over = now.wall - (stable_for - HANDOVER);
             tracker.drop_open(|episode| stable_for > OPEN_MAX || self.fired.covers(episode));
-            if !tracker.has_open_before(handed_over) {
+            if tracker.open().all(|episode| handed_over < episode.since) {
                 self.gap = None;
             }
         }
@@ -346,6 +358,25 @@ impl Backfill {
                 push_or_merge(&mut merged, Episode { resolved: None, ..episode }, true);
             }
             self.waiting.extend(merged);
+        }
+    }
+
+    /// Takes the excursions in skipped readings that neither the leader, within `pause`, nor another tracker has found.
+    fn follow_skipped(&mut self, now: Now, inputs: &Inputs<'_>, pause: Duration) {
+        self.skipped.tick(now, inputs);
+        let late = &self.late;
+        let is_due =
+            |at| at + pause <= now.mono && late.sorted.is_empty() && (late.upload.is_empty() || at < late.first);
+        let mut merged = VecDeque::new();
+        for episode in self.skipped.take_ended(is_due) {
+            let mut known = self.listed.episodes.iter().map(|(_, known)| known).chain(&self.waiting);
+            if !self.fired.covers_within(&episode, SAME_ALARM_WITHIN) && !known.any(|known| known.overlaps(&episode)) {
+                push_or_merge(&mut merged, Episode { resolved: None, ..episode }, true);
+            }
+        }
+        for episode in merged {
+            let is_full = self.waiting.len() >= LISTED_MAX;
+            push_or_merge(&mut self.waiting, episode, is_full);
         }
     }
 

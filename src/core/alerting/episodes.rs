@@ -14,6 +14,9 @@ use crate::reading::Reading;
 use crate::state::entry::Key;
 use crate::time::Wall;
 
+/// A reading is late if it is older than this when it arrives.
+pub(super) const LATE_MIN: Duration = Duration::from_secs(10);
+
 /// A time in which a value was beyond a limit.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
@@ -32,6 +35,10 @@ pub(super) struct Episode {
 impl Episode {
     pub fn is_same(&self, other: &Self) -> bool {
         self.since == other.since && self.rule == other.rule && self.about == other.about
+    }
+
+    pub fn overlaps(&self, other: &Self) -> bool {
+        self.since <= other.until && other.since <= self.until && self.rule == other.rule && self.about == other.about
     }
 
     pub fn raise_peak(&mut self, other: Sight) {
@@ -80,8 +87,8 @@ impl Tracker {
         Self { groups, open: BTreeMap::new(), begins_from, fired: Vec::new() }
     }
 
-    pub fn has_open_before(&self, time: Wall) -> bool {
-        self.open.values().any(|open| open.episode.since <= time)
+    pub fn open(&self) -> impl Iterator<Item = &Episode> {
+        self.open.values().map(|open| &open.episode)
     }
 
     /// Readings from this time on follow. Keeps the open episodes that they continue.

@@ -171,7 +171,7 @@ impl Evaluator {
     }
 
     pub fn tick(&mut self, cx: &mut Cx<'_>, inputs: &Inputs<'_>, facts: &mut Vec<Fact>) {
-        self.follow_leadership(cx.now.mono, inputs);
+        self.follow_leadership(cx.now.mono, inputs, facts);
         if self.is_running || cx.now.mono < self.next {
             return;
         }
@@ -192,13 +192,16 @@ impl Evaluator {
         self.start(cx, inputs, rules);
     }
 
-    fn follow_leadership(&mut self, now: Mono, inputs: &Inputs<'_>) {
+    fn follow_leadership(&mut self, now: Mono, inputs: &Inputs<'_>, facts: &mut Vec<Fact>) {
         if let Some(unconfirmed) = &mut self.unconfirmed {
             unconfirmed.alarms.mark_all(&std::mem::take(&mut unconfirmed.sent));
         }
         if inputs.leadership == Leadership::None {
             self.expired_until = now + EXPIRED_RETAINED;
-            if *self.leaderless_since.get_or_insert(now) + UNCONFIRMED_AFTER <= now && inputs.index.is_some() {
+            // A replacement that is alone in its region has no document of it, but has the rules from the top.
+            let knows_rules = inputs.index.is_some() || !inputs.agreed_rules.is_empty();
+            if *self.leaderless_since.get_or_insert(now) + UNCONFIRMED_AFTER <= now && knows_rules {
+                facts.push(Fact::ShareCheckpoint);
                 self.go_on_without_leader(inputs);
             }
             return;

@@ -4,7 +4,7 @@
 //!
 //! - [`evaluator`]: evaluates the rules, as the leader or while there is none.
 //! - [`presence`]: which gateways and regions should exist, and whether they are lost.
-//! - [`backfill`] and [`episodes`]: excursions that no leader has seen.
+//! - [`backfill`], [`skipped`] and [`episodes`]: excursions that no leader has seen.
 //! - [`dispatcher`] and [`receivers`]: send notifications, and try again.
 //! - [`incidents`]: what receivers know, in case a region loses it.
 //!
@@ -18,6 +18,7 @@ mod incidents;
 mod inputs;
 mod presence;
 mod receivers;
+mod skipped;
 
 use std::collections::BTreeSet;
 
@@ -49,6 +50,8 @@ pub(crate) enum Fact {
     CheckpointNow,
     /// A new leader should know what has changed.
     CheckpointSoon,
+    /// Nobody leads, and the other gateways of the region need its newest document to evaluate.
+    ShareCheckpoint,
     /// Suspect this gateway, so that it either answers or counts as dead.
     Challenge(NodeId),
 }

@@ -281,7 +281,7 @@ impl Node {
         }
     }
 
-    /// The leader of our region has published a committed checkpoint.
+    /// A gateway of our region has published a committed checkpoint.
     pub(super) fn on_checkpoint_ref(&mut self, cx: &mut Cx<'_>, from: &NodeId, checkpoint: &CheckpointRef) {
         if checkpoint.region != self.params.region {
             return;

@@ -196,6 +196,7 @@ impl Node {
                         self.sharing.write_own(cx);
                     }
                 }
+                (Fact::ShareCheckpoint, _) => self.share_checkpoint(cx),
                 (Fact::Challenge(node), _) => self.sharing.suspect(cx.now.mono, &node),
                 (Fact::CheckpointNow, Some(group)) => {
                     group.hasten(cx);

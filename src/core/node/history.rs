@@ -47,6 +47,8 @@ impl Node {
     pub(super) fn keep_sensed(&mut self, cx: &mut Cx<'_>, readings: &[(Channel, Reading)]) {
         if self.history.as_mut().is_some_and(|history| history.admit_sensed(cx.now.mono, readings.len())) {
             self.keep_readings(cx, readings);
+        } else {
+            self.alerting.on_own_readings(cx.now, readings);
         }
     }
 

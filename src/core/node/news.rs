@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::consensus::{Contents, Snapshot};
+use crate::consensus::{Contents, Group, Snapshot};
 use crate::cx::Cx;
 use crate::hierarchy;
 use crate::hlc::Stamp;
@@ -43,6 +43,19 @@ impl Node {
         let substance = (header.body, header.rules.as_ref().map_or(0, |set| set.number), checkpoint.observers);
         self.quiet.outbox.on_committed(checkpoint, substance, summary.map(|(_, summary)| summary));
         self.send_news(cx);
+    }
+
+    /// Tells the region of the newest committed checkpoint, unless an entry does. The last leader's may have expired (W7).
+    pub(super) fn share_checkpoint(&mut self, cx: &mut Cx<'_>) {
+        let Some(document) = self.group().and_then(Group::committed) else { return };
+        let (region, header) = (self.params.region.clone(), document.header());
+        let known = self.replica().of_channel(system::CHECKPOINT).filter_map(|(_, entry)| entry.value.read().ok());
+        if known.filter_map(|it: CheckpointRef| (it.region == region).then_some(it.index)).max() >= Some(header.index) {
+            return;
+        }
+        let (index, taken_at, counts) = (header.index, header.taken_at.time, header.counts);
+        let checkpoint = CheckpointRef { region, index, hash: document.hash(), taken_at, counts, observers: None };
+        self.sharing.publish_scoped(cx, system::channel(system::CHECKPOINT), Value::of(&checkpoint), Scope::Region);
     }
 
     /// Sends the region's news to the top's leader, if they are due.

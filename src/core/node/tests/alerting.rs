@@ -4,6 +4,7 @@ use super::top::region;
 use super::*;
 use crate::alarm::about::Cause;
 use crate::alarm::judge::{Ending, State};
+use crate::alarm::post::Notification;
 use crate::alarm::rule::{Rule, When};
 use crate::fusion::derived::{DerivedRule, Operation};
 use crate::fusion::params::{FusionParams, Rules};
@@ -55,6 +56,13 @@ impl Fleet {
     fn put_reading(&mut self, node: &str, channel: &str, reading: Reading) {
         let readings = vec![(Channel::new(channel).unwrap(), reading)];
         self.world.ask(node, Command::Put { readings, ack: Ack::Memory });
+    }
+
+    /// Writes values with their ages in seconds, in one request.
+    fn put_batch(&mut self, node: &str, values: &[(f64, u64)]) {
+        let (channel, now) = (Channel::new("temp").unwrap(), self.world.now.wall);
+        let readings = values.iter().map(|(value, age)| (channel.clone(), Reading::new(*value, now - SECONDS(*age))));
+        self.world.ask(node, Command::Put { readings: readings.collect(), ack: Ack::Memory });
     }
 
     /// The states that the receiver gets until so many seconds from now, since the last call.
@@ -286,6 +294,58 @@ fn late_readings_give_one_notification_about_the_past() {
     assert_eq!(sent, [(Some(Ending::Past), now - SECONDS(4 * 3600), Some(now - SECONDS(3600)))]);
 }
 
+/// Seconds until a request, and its values with their ages.
+type Request<'a> = (u64, &'a [(f64, u64)]);
+
+/// The values of the alarms that these requests cause, which must be the same on every gateway.
+fn alarms_of_requests(for_s: u64, requests: &[Request<'_>]) -> Vec<f64> {
+    let [first, others @ ..] = THREE.map(|node| {
+        let mut fleet = Fleet::with(FLAT, Rule { for_ms: for_s * 1000, ..warm() }, |it| it.retain = SECONDS(3600));
+        for (after, values) in requests {
+            fleet.world.pass(SECONDS(*after));
+            fleet.put_batch(node, values);
+        }
+        fleet.world.pass(SECONDS(15));
+        let first = fleet.world.told.iter().filter(|(_, it)| it.alarm.news == 1);
+        first.filter_map(|(_, it)| it.alarm.sight.value).collect::<Vec<_>>()
+    });
+    assert!(others.iter().all(|other| *other == first), "{first:?}, {others:?}");
+    first
+}
+
+#[test]
+fn a_reading_beyond_the_limit_is_notified_once_however_it_arrives() {
+    let arrivals: [&[Request<'_>]; 7] = [
+        &[(0, &[(1.0, 7), (30.0, 4), (1.0, 1)])],
+        &[(0, &[(1.0, 0), (30.0, 4)])],
+        &[(0, &[(1.0, 0)]), (0, &[(30.0, 5)])],
+        &[(0, &[(1.0, 0)]), (2, &[(30.0, 5)])],
+        &[(0, &[(30.0, 0)]), (0, &[(1.0, 0)])],
+        &[(0, &[(30.0, 12), (1.0, 0)])],
+        &[(0, &[(1.0, 4), (30.0, 0)]), (5, &[(1.0, 0)])],
+    ];
+    for requests in arrivals {
+        assert_eq!(alarms_of_requests(0, requests), [30.0], "{requests:?}");
+    }
+}
+
+#[test]
+fn an_excursion_counts_from_its_first_reading_in_a_batch() {
+    let across = [(9.0, 26), (9.0, 18), (9.0, 11), (9.0, 8), (9.0, 2), (1.0, 0)];
+    assert_eq!(alarms_of_requests(20, &[(0, &across)]), [9.0]);
+    assert_eq!(alarms_of_requests(20, &[(0, &across[1..])]), [0.0; 0]);
+    let goes_on = |seconds| [(0, &across[3..5]), (5, &[(9.0, 0)][..]), (seconds, &[(1.0, 0)][..])];
+    assert_eq!(alarms_of_requests(20, &goes_on(5)), [0.0; 0]);
+    assert_eq!(alarms_of_requests(20, &goes_on(9)), [9.0]);
+    assert_eq!(alarms_of_requests(20, &goes_on(19)), [9.0]);
+}
+
+#[test]
+fn a_late_reading_does_not_last_beyond_a_newer_one_that_came_first() {
+    let requests: [Request<'_>; 3] = [(0, &[(1.0, 0)]), (10, &[(9.0, 15)]), (10, &[(1.0, 0)])];
+    assert_eq!(alarms_of_requests(20, &requests), [0.0; 0]);
+}
+
 #[test]
 fn a_limit_keeps_its_first_unit_through_a_restart() {
     let mut fleet = Fleet::new(SINGLE, Rule { above: None, below: Some(2.0), ..warm() });
@@ -472,4 +532,57 @@ fn a_gateway_without_a_vote_notifies_when_its_leader_has_lost_the_majority() {
     assert!(!fleet.world.nodes["gw-1"].group().unwrap().is_voter());
     fleet.put("gw-1", 9.0);
     assert_eq!(fleet.states(20), [State::Ringing]);
+}
+
+#[test]
+fn a_gateway_with_a_new_disk_notifies_in_a_region_that_has_long_been_without_a_leader() {
+    for (dead, retentions) in [(&["shop-1", "shop-2"][..], 0), (&["shop-1", "shop-2"], 2), (&["shop-1", "shop-3"], 0)] {
+        let mut fleet = Fleet::new(&[("hub", &["gw-1"]), ("shop", &["shop-1", "shop-2", "shop-3"])], warm());
+        dead.iter().for_each(|node| fleet.world.kill(node));
+        fleet.world.pass(RETAIN * retentions);
+        fleet.world.start_in("shop-1", "shop", &fleet.voters, 9);
+        fleet.world.pass(SECONDS(20));
+        fleet.put("shop-1", 9.0);
+        assert_eq!(fleet.states(20), [State::Ringing], "without {dead:?}");
+    }
+}
+
+#[test]
+fn an_unconfirmed_alarm_that_one_receiver_has_is_still_sent_to_the_other() {
+    let mut fleet = Fleet::with(FLAT, Rule { for_ms: 20_000, ..warm() }, |params| {
+        params.retain = SECONDS(3600);
+        params.alarms.sends.extend((params.node.as_str() == "gw-1").then(|| "manager".to_owned()));
+    });
+    fleet.world.failing.insert("manager".to_owned());
+    fleet.world.kill("gw-2");
+    fleet.world.kill("gw-3");
+    fleet.world.pass(SECONDS(15));
+    fleet.put("gw-1", 9.0);
+    assert_eq!(fleet.states(45), [State::Ringing]);
+    fleet.restart("gw-2");
+    fleet.world.pass(SECONDS(10));
+    fleet.put("gw-1", 1.0);
+    fleet.world.failing.clear();
+    let has_it = |it: &(String, Notification)| it.1.to == "manager" && it.1.alarm.sight.value == Some(9.0);
+    fleet.world.run_until(SECONDS(90), |world| world.told.iter().any(has_it));
+}
+
+#[test]
+fn an_alarm_that_arrives_after_the_end_from_another_sender_is_ended_again() {
+    let mut fleet = Fleet::with(FLAT, warm(), |params| {
+        params.retain = SECONDS(3600);
+        params.alarms.sends.extend((params.node.as_str() == "gw-2").then(|| "duty".to_owned()));
+    });
+    fleet.world.failing.insert("duty".to_owned());
+    fleet.put("gw-3", 9.0);
+    assert_eq!(fleet.states(40), []);
+    fleet.world.hanging = Some(("gw-1".to_owned(), Vec::new()));
+    fleet.world.run_until(SECONDS(120), |world| world.hanging.as_ref().is_some_and(|(_, sent)| !sent.is_empty()));
+    fleet.world.failing.clear();
+    fleet.world.ask("gw-2", Command::ReceiverWorks { name: "duty".to_owned() });
+    fleet.put("gw-3", 1.0);
+    assert_eq!(fleet.states(10), [State::Ringing, State::Over]);
+    let (sender, mut unanswered) = fleet.world.hanging.take().unwrap();
+    fleet.world.queue.push_back((sender, Event::Told { letter: Box::new(unanswered.remove(0)), outcome: Ok(()) }));
+    assert_eq!(fleet.states(80).last(), Some(&State::Over));
 }

@@ -32,6 +32,10 @@ pub(super) struct World {
     pub notices: Vec<(String, Notice)>,
     /// Messages about alarms, and who sent them.
     pub told: Vec<(String, Notification)>,
+    /// Receivers that refuse all messages.
+    pub failing: BTreeSet<String>,
+    /// The node whose messages to receivers get no answer, and those messages.
+    pub hanging: Option<(String, Vec<Notification>)>,
     /// Queries and answers that have reached a driver, and whose driver that is.
     pub queried: Vec<(String, QueryMessage)>,
     pub said: Vec<(String, Message)>,
@@ -108,6 +112,8 @@ impl World {
             replies: Vec::new(),
             notices: Vec::new(),
             told: Vec::new(),
+            failing: BTreeSet::new(),
+            hanging: None,
             queried: Vec::new(),
             said: Vec::new(),
             dialed: Vec::new(),
@@ -287,6 +293,13 @@ impl World {
             Effect::Changed { .. } | Effect::Roster { .. } => {}
             Effect::Query { message } => self.queried.push((node.to_owned(), *message)),
             Effect::Tell { letter } => {
+                if let Some((_, unanswered)) = self.hanging.as_mut().filter(|(hanging, _)| hanging == node) {
+                    return unanswered.push(*letter);
+                }
+                if self.failing.contains(&letter.to) {
+                    let outcome = Err("refused".to_owned());
+                    return self.queue.push_back((node.to_owned(), Event::Told { letter, outcome }));
+                }
                 self.told.push((node.to_owned(), (*letter).clone()));
                 self.queue.push_back((node.to_owned(), Event::Told { letter, outcome: Ok(()) }));
             }
