@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use crate::alarm::carried;
 use crate::alarm::incident::Incident;
-use crate::alarm::judge::{Alarm, Alarms, Ending, State};
+use crate::alarm::judge::{Alarm, Alarms, Delivery, Ending, State};
 use crate::alarm::look::Verdict;
 use crate::alarm::post::{Mark, Marks};
 use crate::alarm::rule::{Checked, When};
@@ -70,6 +70,8 @@ pub(super) struct Unconfirmed {
     last_agreed: u64,
     /// What this gateway has sent since the last evaluation.
     sent: Vec<Mark>,
+    /// The receivers that its alarms cannot reach, if there are any.
+    flaws: Option<Flaws>,
 }
 
 impl Unconfirmed {
@@ -81,6 +83,7 @@ impl Unconfirmed {
     /// There is a leader again. Keeps the alarms that a receiver knows and the leader does not, until their end is sent.
     fn hand_over(&mut self, committed: &Alarms) {
         self.shown = None;
+        self.flaws = None;
         let firing = committed.alarms.iter().filter(|alarm| alarm.state == State::Ringing);
         let firing: BTreeMap<_, _> = firing.map(|alarm| ((&alarm.rule, &alarm.about), alarm.number)).collect();
         let last_agreed = Some(self.last_agreed);
@@ -96,6 +99,18 @@ impl Unconfirmed {
             alarm.told.retain(|_, delivery| delivery.news > 0);
             !alarm.told.is_empty()
         });
+    }
+
+    /// Finds the undelivered notifications that this gateway sends or requests. It has no receipts for the others.
+    fn note_undelivered(&mut self, inputs: &Inputs<'_>, now: Wall) {
+        let is_ours = |delivery: &Delivery| match &delivery.by {
+            Some(by) if !inputs.cluster.is_remote(by) => by == inputs.me(),
+            _ => self.requests_remote,
+        };
+        let mut deliveries = self.alarms.undelivered(now);
+        deliveries.retain(|receiver, _| self.alarms.alarms.iter().filter_map(|it| it.told.get(*receiver)).any(is_ours));
+        let undelivered = listed(deliveries);
+        self.flaws = (!undelivered.is_empty()).then(|| Flaws { undelivered, ..Flaws::default() });
     }
 
     /// A minority may lack the very sensors for which an agreed alarm fires, so a part of a group does not resolve that.
@@ -128,7 +143,7 @@ impl Evaluator {
     }
 
     pub fn flaws(&self) -> Option<&Flaws> {
-        self.flaws.as_ref()
+        self.flaws.as_ref().or_else(|| self.unconfirmed.as_ref()?.flaws.as_ref())
     }
 
     pub fn on_leadership_changed(&mut self) {
@@ -229,8 +244,14 @@ impl Evaluator {
         } else if requests_remote || !inputs.params.alarms.sends.is_empty() {
             let alarms = inputs.committed.clone();
             let shown = Some(alarms.clone());
-            self.unconfirmed =
-                Some(Unconfirmed { last_agreed: alarms.last, alarms, shown, requests_remote, sent: Vec::new() });
+            self.unconfirmed = Some(Unconfirmed {
+                last_agreed: alarms.last,
+                alarms,
+                shown,
+                requests_remote,
+                sent: Vec::new(),
+                flaws: None,
+            });
             self.is_outdated = true;
         }
     }
@@ -294,8 +315,7 @@ impl Evaluator {
         step(alarms, inputs, &self.presence, looked);
         backfill.adopt(now.wall, inputs, &rules, alarms);
         route(alarms, inputs, now.wall);
-        let undelivered = alarms.undelivered(now.wall).into_iter().take(FLAWS_MAX);
-        flaws.undelivered = undelivered.map(|(receiver, rule)| (receiver.clone(), rule.clone())).collect();
+        flaws.undelivered = listed(alarms.undelivered(now.wall));
         self.flaws = Some(flaws);
         if alarms.is_news_to(inputs.accepted) {
             facts.push(Fact::CheckpointNow);
@@ -406,6 +426,12 @@ fn step_unconfirmed(
         alarm.number = None;
     }
     unconfirmed.shown = Some(shown);
+    unconfirmed.note_undelivered(inputs, now);
+}
+
+/// The undelivered receivers, each with a rule, that fit into a report.
+fn listed(undelivered: BTreeMap<&String, &String>) -> BTreeMap<String, String> {
+    undelivered.into_iter().take(FLAWS_MAX).map(|(receiver, rule)| (receiver.clone(), rule.clone())).collect()
 }
 
 fn step(alarms: &mut Alarms, inputs: &Inputs<'_>, presence: &Presence, looked: Looked) {

@@ -191,7 +191,7 @@ impl Alerting {
         self.leading().or_else(|| self.evaluator.unconfirmed()?.shown.as_ref())
     }
 
-    /// Rules that cannot do their work, while this gateway leads.
+    /// Rules that cannot do their work, while this gateway leads. While nobody does, only undelivered alarms.
     pub fn flaws(&self) -> Option<&Flaws> {
         self.evaluator.flaws()
     }

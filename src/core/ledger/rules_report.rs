@@ -36,7 +36,7 @@ pub struct RulesReport {
     pub file: BTreeMap<String, String>,
     #[serde(flatten)]
     pub receivers: ReceiverStates,
-    /// Only from a region's leader.
+    /// From the leader of a region. While there is none, others list their undelivered alarms.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub flaws: Option<Flaws>,
     /// Only from a region's leader: how many alarms ring there, by rule.

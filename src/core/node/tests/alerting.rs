@@ -381,6 +381,22 @@ fn other_regions_learn_that_a_firing_alarm_cannot_be_delivered() {
 }
 
 #[test]
+fn the_heartbeat_stops_while_an_alarm_of_a_site_without_a_leader_is_undelivered() {
+    let mut fleet = Fleet::with(&[("hub", &["gw-1"]), ("shop", &["shop-1", "shop-2"])], warm(), |params| {
+        params.retain = SECONDS(3600);
+    });
+    let beats = |w: &World| w.nodes["gw-1"].keeps_guarantees(w.now.wall);
+    fleet.world.kill("shop-1");
+    fleet.world.failing.insert("duty".to_owned());
+    fleet.world.pass(SECONDS(15));
+    assert!(beats(&fleet.world));
+    fleet.put("shop-2", 9.0);
+    fleet.world.run_until(SECONDS(70), |w| !beats(w));
+    fleet.world.failing.clear();
+    fleet.world.run_until(SECONDS(70), beats);
+}
+
+#[test]
 fn an_excursion_right_after_the_majority_is_lost_is_sent_without_one() {
     let mut fleet = Fleet::new(FLAT, warm());
     fleet.world.kill("gw-2");
