@@ -88,6 +88,9 @@ const KNOWN_SILENCE_MAX: Duration = Duration::from_secs(7);
 const TRIAL_GRACE: Duration = Duration::from_millis(600);
 /// Frames of a dead peer may arrive late, in one burst. Only two frames this far apart prove that the link lives.
 const TRIAL_APART: Duration = Duration::from_millis(400);
+/// A slow link may deliver the frames of a dead peer one by one. So a peer with the same store and address is refused only if
+/// the older link still lives this long after it has won its first trial.
+const RESTART_GRACE: Duration = Duration::from_secs(15);
 /// If the older link has not proved that it lives after this time, the newer one takes its place.
 const TRIAL_TIMEOUT: Duration = Duration::from_millis(2500);
 
@@ -131,6 +134,8 @@ struct Link {
     /// A HELLO that came before we could send ours. It is handled right after that.
     early: Option<Hello>,
     state: State,
+    /// When it first won a trial against a peer that may be its own after a restart.
+    contested: Option<Mono>,
     /// Its time in [`Sessions::dues`]; `NEVER` if it is not there.
     queued: Mono,
 }
@@ -292,7 +297,8 @@ impl Sessions {
         let state = State::Greeting;
         let (opened, heard, greeted, queued) = (now, now, now, Mono::NEVER);
         let founding = self.cluster.is_none();
-        let held = Link { dialed, opened, heard, greeted, founding, peer: None, early: None, state, queued };
+        let held =
+            Link { dialed, opened, heard, greeted, founding, peer: None, early: None, state, contested: None, queued };
         self.links.insert(link, held);
         self.set_state(link, State::Greeting);
         self.greet(cx, link);
@@ -390,10 +396,14 @@ impl Sessions {
             }
         }
         for loser in losers {
-            let older = self.links.get(&older).and_then(|link| link.peer.clone());
-            let Some((older, newer)) = older.zip(self.links.get(&loser).and_then(|link| link.peer.clone())) else {
+            let newer = self.links.get(&loser).and_then(|link| link.peer.clone());
+            let Some(winner) = self.links.get_mut(&older) else { continue };
+            let Some((older, newer)) = winner.peer.clone().zip(newer) else { continue };
+            let may_have_restarted = older.store == newer.store && older.addr == newer.addr;
+            if may_have_restarted && now < *winner.contested.get_or_insert(now) + RESTART_GRACE {
+                self.close(cx, loser);
                 continue;
-            };
+            }
             cx.notice(Notice::DuplicateNode { node: newer.node.clone(), ours: older.store, theirs: newer.store });
             self.refuse(cx, loser, ErrorCode::Duplicate, duplicate_message(&older, &newer));
         }

@@ -132,7 +132,7 @@ fn what_a_dead_life_had_said_and_comes_late_is_no_proof_that_it_lives() {
         let mut world = World::new("a", &[], ours());
         let hello = world.hello("b", ours());
         world.meet(1, true, &hello);
-        world.meet(2, false, &Hello { start: Hlc::from_bits(30), life: 8, ..hello });
+        world.meet(2, false, &Hello { start: Hlc::from_bits(30), life: 8, addr: "elsewhere".into(), ..hello });
         for ms in frames {
             world.with_at(*ms, |sessions, cx| assert!(sessions.on_frame(cx, LinkId(1)), "it is in use"));
         }
@@ -145,6 +145,21 @@ fn what_a_dead_life_had_said_and_comes_late_is_no_proof_that_it_lives() {
     }
     for keepalives in [&[100, 600, 1_100][..], &[590, 1_090, 1_590], &[2_000, 2_400]] {
         assert_eq!(met(keepalives), copied, "{keepalives:?}");
+    }
+}
+
+#[test]
+fn a_peer_with_the_same_store_and_address_is_refused_only_when_the_older_link_has_lived_for_long() {
+    let mut world = World::new("a", &[], ours());
+    let hello = world.hello("b", ours());
+    world.meet(1, true, &hello);
+    for (link, ms, expected) in [(2, 1_000, vec![]), (3, 10_000, vec![]), (4, 17_000, vec![ErrorCode::Duplicate])] {
+        world.meet(link, false, &Hello { start: Hlc::from_bits(30), life: 8, ..hello.clone() });
+        world.fx.clear();
+        for ms in [ms, ms + 500] {
+            world.with_at(ms, |sessions, cx| assert!(sessions.on_frame(cx, LinkId(1))));
+        }
+        assert_eq!((errors(&world.fx), hangups(&world.fx)), (expected, vec![LinkId(link)]));
     }
 }
 
