@@ -164,7 +164,8 @@ impl Node {
             // It may have asked again before it heard of its turn, and can take that while the first number is valid.
             let asks = self.turn_of(&to).asks;
             let may_take = asks.is_some() && now < at + self.timeouts(VALID);
-            if now < at + TURN_MAX && (asks == Some(number) || may_take) {
+            // With wrong clocks, the entry of a gateway that is offline may be dropped, or replaced by an older one.
+            if now < at + TURN_MAX && (asks == Some(number) || may_take || !is_there(&to)) {
                 return;
             }
             self.turns.lead.as_mut().expect("it is there").given = None;
