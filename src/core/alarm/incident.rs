@@ -14,6 +14,9 @@ pub(crate) struct Incident {
     pub alarm: Alarm,
     /// The epoch of the region whose documents have it. `None` if it was unconfirmed, or may have been overtaken.
     pub epoch: Option<u64>,
+    /// Whether the receiver may have got newer notifications from another sender.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub may_be_overtaken: bool,
     /// Its id while the region is asked to resume it. The ids of one sender rise.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub request: Option<u64>,
@@ -22,6 +25,14 @@ pub(crate) struct Incident {
 impl Incident {
     pub fn is_about(&self, alarm: &Alarm) -> bool {
         self.alarm.rule == alarm.rule && self.alarm.about == alarm.about
+    }
+}
+
+impl Alarm {
+    /// Whether it had ended, and is resumed only for a receiver that may have got its start after its end. It stands for no
+    /// excursion, and goes to no other receiver, unless its condition is found again.
+    pub(crate) fn is_provisional(&self) -> bool {
+        self.number.is_some() && self.rang.is_none()
     }
 }
 
@@ -56,6 +67,7 @@ impl Alarms {
             news: 1,
             news_at: Some(now),
             told: [(receiver, Delivery { news: 1, ..Delivery::default() })].into(),
+            rang: incident.alarm.rang.filter(|_| !incident.may_be_overtaken),
             ..incident.alarm
         });
     }

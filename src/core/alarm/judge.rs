@@ -440,6 +440,11 @@ fn step(alarm: &mut Alarm, rule: &Checked, finding: Finding, now: Wall, last: &m
         Verdict::Wrong => {
             alarm.sight = finding.sight;
             alarm.evidence = alarm.evidence.max(finding.evidence).min(Some(now));
+            if alarm.is_provisional() {
+                (alarm.since, alarm.rang) = (finding.since.unwrap_or(now).min(now), Some(now));
+                alarm.tell(now);
+                return true;
+            }
         }
     }
     if is_ringing {

@@ -215,7 +215,11 @@ fn newest_readings(groups: &Groups) -> BTreeMap<&GroupKey, Wall> {
 pub(crate) fn add_expired(rules: &[Checked], expired: &Scene<'_>, found: &mut Findings) {
     for ((at, about), last) in look(rules, expired) {
         let finding = match rules[at].wrong {
-            Wrong::Silent => blamed(last.sight, Cause::Silent, last.evidence),
+            // The silence begins with the reading itself, which must not resolve it when its gateway repeats it.
+            Wrong::Silent => {
+                let margin = Duration::from_millis(u64::from(last.verdict != Verdict::Wrong));
+                blamed(last.sight, Cause::Silent, last.evidence.map(|time| time + margin))
+            }
             Wrong::Beyond { .. } => Finding::missing(&last.sight),
             Wrong::Disagree | Wrong::Lost | Wrong::Unhealthy => continue,
         };

@@ -96,7 +96,7 @@ impl Dispatcher {
         let must_wait = self.receivers.is_waiting(&id.receiver, cx.now.mono)
             || (is_new_alarm && self.receivers.off_hours.contains(&id.receiver));
         if !is_sent && !must_wait && self.in_flight.insert(id.clone()) {
-            if self.receivers.is_reported(&id.receiver) {
+            if self.receivers.was_reported(&id.receiver, cx.now.mono) {
                 self.retried.insert(id);
             }
             cx.fx.push(Effect::Tell { letter: Box::new(notification) });

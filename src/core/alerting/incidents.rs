@@ -71,6 +71,7 @@ impl Incidents {
             receiver: notification.to.clone(),
             alarm: Alarm { rule, about, state, since, sight, rang, severity, evidence, ..Alarm::default() },
             epoch: if is_doubtful { None } else { number.map(|number| number / ALARM_SPAN) },
+            may_be_overtaken: overtaken_at.is_some() && !notification.unconfirmed,
             request: None,
         };
         match overtaken_at {

@@ -13,6 +13,8 @@ const RETRY_MAX: Duration = Duration::from_secs(30);
 const REPORTED_AFTER: u32 = 3;
 /// And no longer when nothing was sent to it for this long.
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(15 * 60);
+/// The leader may go on naming other senders for this long after a receiver works again.
+const RECOVERY: Duration = Duration::from_secs(10);
 /// Failing receivers that a report lists.
 const REPORTED_MAX: usize = 16;
 
@@ -20,6 +22,8 @@ const REPORTED_MAX: usize = 16;
 #[derive(Debug, Default)]
 pub(super) struct Receivers {
     failing: BTreeMap<String, Failing>,
+    /// When each receiver that was reported has worked again.
+    recovered: BTreeMap<String, Mono>,
     /// Those outside their hours, as the driver has said.
     pub off_hours: BTreeSet<String>,
 }
@@ -35,6 +39,9 @@ impl Receivers {
     /// A message was sent, or not.
     pub fn on_outcome(&mut self, name: &str, outcome: &Result<(), String>, now: Now) {
         let Err(why) = outcome else {
+            if self.is_reported(name) {
+                self.recovered.insert(name.to_owned(), now.mono);
+            }
             self.failing.remove(name);
             return;
         };
@@ -54,8 +61,13 @@ impl Receivers {
     }
 
     /// Whether the other gateways are told that it fails.
-    pub fn is_reported(&self, name: &str) -> bool {
+    fn is_reported(&self, name: &str) -> bool {
         self.failing.get(name).is_some_and(|failing| failing.attempts >= REPORTED_AFTER)
+    }
+
+    /// Whether the leader may still take it for failing.
+    pub fn was_reported(&self, name: &str, now: Mono) -> bool {
+        self.is_reported(name) || self.recovered.get(name).is_some_and(|at| now < *at + RECOVERY)
     }
 
     /// What the other gateways are to know.

@@ -583,8 +583,8 @@ fn an_unconfirmed_alarm_that_one_receiver_has_is_still_sent_to_the_other() {
     fleet.world.run_until(SECONDS(90), |world| world.told.iter().any(has_it));
 }
 
-#[test]
-fn an_alarm_that_arrives_after_the_end_from_another_sender_is_ended_again() {
+/// A cluster in which the start of an alarm from `gw-1` has just been answered, after `gw-2` has sent its start and its end.
+fn fleet_with_an_overtaken_alarm() -> Fleet {
     let mut fleet = Fleet::with(FLAT, warm(), |params| {
         params.retain = SECONDS(3600);
         params.alarms.sends.extend((params.node.as_str() == "gw-2").then(|| "duty".to_owned()));
@@ -600,5 +600,33 @@ fn an_alarm_that_arrives_after_the_end_from_another_sender_is_ended_again() {
     assert_eq!(fleet.states(10), [State::Ringing, State::Over]);
     let (sender, mut unanswered) = fleet.world.hanging.take().unwrap();
     fleet.world.queue.push_back((sender, Event::Told { letter: Box::new(unanswered.remove(0)), outcome: Ok(()) }));
-    assert_eq!(fleet.states(80).last(), Some(&State::Over));
+    fleet
+}
+
+#[test]
+fn an_alarm_that_arrives_after_the_end_from_another_sender_is_ended_again() {
+    assert_eq!(fleet_with_an_overtaken_alarm().states(80).last(), Some(&State::Over));
+}
+
+#[test]
+fn an_alarm_that_is_ended_again_hides_no_excursion() {
+    let mut fleet = fleet_with_an_overtaken_alarm();
+    fleet.world.run_until(SECONDS(80), |w| w.nodes["gw-1"].alarms().is_some_and(|it| it.last == 2));
+    fleet.put_batch("gw-3", &[(30.0, 40), (1.0, 35)]);
+    fleet.world.pass(SECONDS(15));
+    assert!(fleet.world.told.iter().any(|(_, it)| it.alarm.sight.value == Some(30.0)));
+}
+
+#[test]
+fn an_expired_reading_that_its_gateway_repeats_does_not_end_its_silence() {
+    let mut fleet = Fleet::new(FLAT, silent(90));
+    let reading = Reading::new(1.0, fleet.world.now.wall);
+    fleet.put_reading("gw-1", "temp", reading.clone());
+    assert_eq!(fleet.states(100), [State::Ringing]);
+    fleet.world.kill("gw-2");
+    fleet.world.kill("gw-3");
+    fleet.world.pass(SECONDS(15));
+    // Without a majority the rule waits twice as long, so the reading is recent enough for it.
+    fleet.put_reading("gw-1", "temp", reading);
+    assert_eq!(fleet.states(10), []);
 }

@@ -132,7 +132,10 @@ impl Cluster {
         let is_site_lost = hub_reports && region.iter().all(|other| self.is_dead(*other));
         // Nobody misses a replacement that has never reached its cluster.
         let has_joined = self.members[m].disk.store().cluster.is_some();
-        let is_lost = is_site_lost || (self.is_dead(m) && region.iter().any(|other| self.can_notify(*other, DUTY)));
+        // The hub reports the voters of a lost site, and a replacement may have no vote yet.
+        let is_founder = self.lost.iter().all(|voter| voter.node != self.members[m].id);
+        let is_lost = (is_site_lost && is_founder)
+            || (self.is_dead(m) && region.iter().any(|other| self.can_notify(*other, DUTY)));
         for (subject, is_lost) in
             [(self.gateway_subject(m), is_lost && has_joined), (self.region_subject(m), is_site_lost)]
         {
