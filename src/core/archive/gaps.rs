@@ -119,12 +119,15 @@ impl Archive {
     }
 
     /// Nobody has given us this document. If it is old, others may have thinned it: goes on with the last one that all
-    /// keep.
+    /// keep. Otherwise it may be lost for good, so the other gaps are filled first.
     pub(super) fn go_round(&mut self, cx: &Cx<'_>, hash: Hash, from: &NodeId) {
-        let detour = self.gaps.last_mut().filter(|gap| gap.next.hash == hash).and_then(|gap| gap.detour.take());
+        let Some(gap) = self.gaps.last_mut().filter(|gap| gap.next.hash == hash) else { return };
+        let detour = gap.detour.take();
         if detour.is_some() {
             self.go_down(detour);
             self.fetch_next(cx, from);
+        } else {
+            self.gaps.rotate_right(1);
         }
     }
 }
