@@ -46,6 +46,12 @@ impl Alarms {
             let delivery = firing.told.entry(receiver).or_default();
             if !has_ended {
                 delivery.at = delivery.at.or(incident.alarm.rang);
+                // A minority has ended it and begun another, which nobody has acknowledged.
+                if firing.rang < incident.alarm.rang
+                    && firing.seen.take_if(|seen| Some(*seen) < incident.alarm.rang).is_some()
+                {
+                    firing.tell(now);
+                }
             } else if delivery.news == firing.news {
                 firing.tell(now);
             }

@@ -78,6 +78,10 @@ impl Dispatcher {
         let (mut own, remote) = due(inputs, unconfirmed, is_current);
         request_remote(inputs, remote, facts);
         if !is_current && unconfirmed.is_none() {
+            // In an idle region, the next document may be a minute away.
+            if inputs.leadership == Leadership::Own && !inputs.params.alarms.sends.is_empty() {
+                facts.push(Fact::CheckpointSoon);
+            }
             return;
         }
         own.extend(requested_of_us(inputs));

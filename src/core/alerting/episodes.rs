@@ -59,9 +59,15 @@ struct Open {
     /// Whether this gateway has seen enough of it to report it.
     is_reportable: bool,
     is_reported: bool,
+    /// Whether its last reading was no longer beyond the limit, without ending it.
+    has_receded: bool,
 }
 
 impl Open {
+    fn new(episode: Episode, delay: Duration) -> Self {
+        Self { episode, delay, ttl: Duration::ZERO, is_reportable: false, is_reported: false, has_receded: false }
+    }
+
     fn has_fired(&self) -> bool {
         self.episode.since + self.delay <= self.episode.until
     }
@@ -105,8 +111,7 @@ impl Tracker {
     /// Goes on with an episode that began earlier.
     pub fn resume(&mut self, episode: Episode, delay: Duration) {
         let subject = (episode.rule.clone(), episode.about.clone());
-        self.open
-            .insert(subject, Open { episode, delay, ttl: Duration::ZERO, is_reportable: false, is_reported: false });
+        self.open.insert(subject, Open::new(episode, delay));
     }
 
     /// Evaluates readings in their order.
@@ -146,12 +151,13 @@ impl Tracker {
             None if is_beyond && self.begins_from <= time => {
                 let (name, about) = subject.clone();
                 let episode = Episode { rule: name, about, since: time, until: time, ..Episode::default() };
-                Open { episode, delay: rule.delay(), ttl: Duration::ZERO, is_reportable: false, is_reported: false }
+                Open::new(episode, rule.delay())
             }
             None => return,
         };
         // Gossip may skip readings of other gateways, so they cannot show how long something has lasted.
         open.is_reportable |= key.origin == *inputs.me() || (inputs.is_voter && rule.is_instant());
+        open.has_receded = !is_beyond;
         let last = open.episode.until;
         if is_beyond {
             let ttl_ms = inputs.fusion.ttl_of(&inputs.params.region, &key.origin, &key.channel, reading.interval_s);
@@ -177,7 +183,16 @@ impl Tracker {
 
     /// Reports the open episodes that have lasted long enough, since no more readings have come. None is reported twice.
     pub fn report_open(&mut self) {
-        for open in self.open.values_mut().filter(|open| open.is_due()) {
+        self.report(|_| true);
+    }
+
+    /// The same for those whose value is between the limit and `until`, where the leader begins no alarm.
+    pub fn report_receded(&mut self) {
+        self.report(|open| open.has_receded);
+    }
+
+    fn report(&mut self, is_selected: fn(&Open) -> bool) {
+        for open in self.open.values_mut().filter(|open| open.is_due() && is_selected(open)) {
             open.is_reported = true;
             self.fired.push(open.episode.clone());
         }

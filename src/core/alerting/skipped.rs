@@ -94,6 +94,7 @@ impl Skipped {
         if !in_order.is_empty() {
             let tracker = self.tracker.get_or_insert_with(|| Tracker::new(inputs, Wall::default()));
             tracker.feed(inputs, &self.rules, &in_order);
+            tracker.report_receded();
             ended.append(&mut tracker.fired);
         }
         if !overtaken.is_empty() {

@@ -341,6 +341,15 @@ fn an_excursion_counts_from_its_first_reading_in_a_batch() {
 }
 
 #[test]
+fn an_excursion_in_a_batch_is_notified_although_the_value_is_not_back_at_until() {
+    let mut fleet = Fleet::new(SINGLE, Rule { until: Some(3.0), ..warm() });
+    fleet.put_batch("gw-1", &[(4.0, 0), (9.0, 3)]);
+    assert_eq!(fleet.states(10), [State::Over]);
+    fleet.put("gw-1", 1.0);
+    assert_eq!(fleet.states(10), []);
+}
+
+#[test]
 fn a_late_reading_does_not_last_beyond_a_newer_one_that_came_first() {
     let requests: [Request<'_>; 3] = [(0, &[(1.0, 0)]), (10, &[(9.0, 15)]), (10, &[(1.0, 0)])];
     assert_eq!(alarms_of_requests(20, &requests), [0.0; 0]);
@@ -629,4 +638,24 @@ fn an_expired_reading_that_its_gateway_repeats_does_not_end_its_silence() {
     // Without a majority the rule waits twice as long, so the reading is recent enough for it.
     fleet.put_reading("gw-1", "temp", reading);
     assert_eq!(fleet.states(10), []);
+}
+
+#[test]
+fn an_alarm_that_begins_without_a_majority_is_not_acknowledged_by_an_earlier_one() {
+    let mut fleet = Fleet::with(FLAT, warm(), |params| params.retain = SECONDS(3600));
+    fleet.put("gw-1", 9.0);
+    assert_eq!(fleet.states(3), [State::Ringing]);
+    fleet.world.ask(&fleet.world.leader().unwrap(), Command::SeeAlarm { number: 1 });
+    fleet.world.pass(SECONDS(3));
+    fleet.world.kill("gw-2");
+    fleet.world.kill("gw-3");
+    fleet.world.pass(SECONDS(15));
+    for (value, state) in [(1.0, State::Over), (20.0, State::Ringing)] {
+        fleet.put("gw-1", value);
+        assert_eq!(fleet.states(3), [state]);
+    }
+    fleet.restart("gw-2");
+    assert_eq!(fleet.states(25), [State::Ringing]);
+    let alarms = &fleet.world.nodes["gw-1"].alarms().unwrap().alarms;
+    assert!(alarms.iter().any(|alarm| alarm.is_on() && alarm.seen.is_none()), "{alarms:?}");
 }
