@@ -37,6 +37,8 @@ pub(super) struct Dispatcher {
     /// The receipts that the alarm's region has not noted yet.
     unnoted: BTreeSet<DeliveryId>,
     pub receivers: Receivers,
+    /// Whether a firing alarm of another region waits for a receiver that fails. That region may be dead, and cannot say so.
+    pub has_undelivered_request: bool,
 }
 
 /// One alarm and one of its receivers.
@@ -87,15 +89,22 @@ impl Dispatcher {
         own.extend(requested_of_us(inputs));
         self.update_receipts(cx.now.mono, inputs, &own);
         self.publish_receipts(inputs, facts);
+        self.has_undelivered_request = own.iter().any(|it| {
+            it.region.is_some() && it.alarm.is_on() && self.receivers.is_reported(&it.to) && !self.is_sent(it)
+        });
         for notification in own {
             self.send(cx, notification);
         }
     }
 
+    fn is_sent(&self, notification: &Notification) -> bool {
+        self.receipts.get(&DeliveryId::of(notification)).is_some_and(|receipt| receipt.mark.covers(notification))
+    }
+
     /// Sends a notification, unless that is done or under way, or the receiver takes none now.
     fn send(&mut self, cx: &mut Cx<'_>, notification: Notification) {
         let id = DeliveryId::of(&notification);
-        let is_sent = self.receipts.get(&id).is_some_and(|receipt| receipt.mark.covers(&notification));
+        let is_sent = self.is_sent(&notification);
         let is_new_alarm = notification.alarm.state == State::Ringing || notification.alarm.news == 1;
         let must_wait = self.receivers.is_waiting(&id.receiver, cx.now.mono)
             || (is_new_alarm && self.receivers.off_hours.contains(&id.receiver));

@@ -171,6 +171,11 @@ impl Alerting {
         self.dispatcher.receivers.on_outcome(name, &Ok(()), now);
     }
 
+    /// Whether this gateway is degraded, or cannot deliver a firing alarm of another region (W14).
+    pub fn stops_heartbeat(&self) -> bool {
+        self.is_degraded || self.dispatcher.has_undelivered_request
+    }
+
     /// What the other gateways are to know of this one's receivers.
     pub fn receiver_states(&mut self, now: Mono) -> ReceiverStates {
         self.dispatcher.receivers.states(now)

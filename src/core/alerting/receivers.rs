@@ -61,7 +61,7 @@ impl Receivers {
     }
 
     /// Whether the other gateways are told that it fails.
-    fn is_reported(&self, name: &str) -> bool {
+    pub fn is_reported(&self, name: &str) -> bool {
         self.failing.get(name).is_some_and(|failing| failing.attempts >= REPORTED_AFTER)
     }
 

@@ -51,7 +51,7 @@ impl Node {
         let is_recent = group.committed().is_some_and(|newest| newest.header().taken_at.time.wall() > oldest);
         // Observers hear of a leader by its checkpoints alone.
         let has_leader = is_recent && (group.leader().is_some() || !group.is_voter());
-        let is_degraded = self.alerting.is_degraded || self.reports_of_living().any(|report| report.degraded);
+        let is_degraded = self.alerting.stops_heartbeat() || self.reports_of_living().any(|report| report.degraded);
         has_leader && !is_degraded && !self.has_undelivered_alarm(now)
     }
 

@@ -241,7 +241,7 @@ impl Node {
             ringing: self.ringing_by_rule(),
             incidents: self.alerting.incidents_to_resume(),
             resumed: self.resumed_incidents(),
-            degraded: self.alerting.is_degraded,
+            degraded: self.alerting.stops_heartbeat(),
         };
         let key = Key::new(self.me.node.clone(), system::channel(rules_report::CHANNEL));
         let is_due = match self.replica().get(&key) {

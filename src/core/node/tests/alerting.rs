@@ -406,6 +406,20 @@ fn the_heartbeat_stops_while_an_alarm_of_a_site_without_a_leader_is_undelivered(
 }
 
 #[test]
+fn the_heartbeat_stays_stopped_when_the_site_of_an_undelivered_alarm_dies() {
+    let mut fleet = Fleet::with(SITES, warm(), |params| params.retain = SECONDS(3600));
+    let beats = |w: &World| w.nodes["gw-1"].keeps_guarantees(w.now.wall);
+    fleet.world.failing.insert("duty".to_owned());
+    fleet.put("shop-1", 9.0);
+    fleet.world.run_until(SECONDS(70), |w| !beats(w));
+    fleet.world.kill("shop-1");
+    fleet.world.pass(SECONDS(20));
+    assert!(!beats(&fleet.world));
+    fleet.world.failing.clear();
+    fleet.world.run_until(SECONDS(70), beats);
+}
+
+#[test]
 fn an_excursion_right_after_the_majority_is_lost_is_sent_without_one() {
     let mut fleet = Fleet::new(FLAT, warm());
     fleet.world.kill("gw-2");
