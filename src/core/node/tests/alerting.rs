@@ -400,7 +400,7 @@ fn the_heartbeat_stops_while_an_alarm_of_a_site_without_a_leader_is_undelivered(
     fleet.world.pass(SECONDS(15));
     assert!(beats(&fleet.world));
     fleet.put("shop-2", 9.0);
-    fleet.world.run_until(SECONDS(70), |w| !beats(w));
+    fleet.world.run_until(SECONDS(70), |w| !beats(w) && w.nodes["gw-1"].has_undelivered_alarm(w.now.wall));
     fleet.world.failing.clear();
     fleet.world.run_until(SECONDS(70), beats);
 }
@@ -634,18 +634,20 @@ fn an_alarm_that_arrives_after_the_end_from_another_sender_is_ended_again() {
 #[test]
 fn an_alarm_that_is_ended_again_hides_no_excursion() {
     let mut fleet = fleet_with_an_overtaken_alarm();
-    fleet.world.run_until(SECONDS(80), |w| w.nodes["gw-1"].alarms().is_some_and(|it| it.last == 2));
-    fleet.put_batch("gw-3", &[(30.0, 40), (1.0, 35)]);
+    fleet.world.pass(SECONDS(55));
+    fleet.put("gw-3", 1.0);
+    assert_eq!(fleet.states(25), [State::Over]);
+    fleet.put_batch("gw-3", &[(30.0, 50), (1.0, 45)]);
     fleet.world.pass(SECONDS(15));
     assert!(fleet.world.told.iter().any(|(_, it)| it.alarm.sight.value == Some(30.0)));
 }
 
 #[test]
 fn an_expired_reading_that_its_gateway_repeats_does_not_end_its_silence() {
-    let mut fleet = Fleet::new(FLAT, silent(90));
+    let mut fleet = Fleet::new(FLAT, silent(200));
     let reading = Reading::new(1.0, fleet.world.now.wall);
     fleet.put_reading("gw-1", "temp", reading.clone());
-    assert_eq!(fleet.states(100), [State::Ringing]);
+    assert_eq!(fleet.states(210), [State::Ringing]);
     fleet.world.kill("gw-2");
     fleet.world.kill("gw-3");
     fleet.world.pass(SECONDS(15));
