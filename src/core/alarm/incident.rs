@@ -73,7 +73,7 @@ impl Alarms {
             news: 1,
             news_at: Some(now),
             told: [(receiver, Delivery { news: 1, ..Delivery::default() })].into(),
-            rang: incident.alarm.rang.filter(|_| !incident.may_be_overtaken),
+            rang: if incident.may_be_overtaken { None } else { incident.alarm.rang },
             ..incident.alarm
         });
     }

@@ -31,7 +31,9 @@ impl Alarms {
         let rules: BTreeMap<_, _> =
             self.counting().into_iter().map(|(name, rule)| (name, (rule, self.receivers_of(rule)))).collect();
         for alarm in alarms.iter_mut().filter(|alarm| alarm.number.is_some()) {
-            if let Some((rule, first)) = rules.get(alarm.rule.as_str()).filter(|_| !alarm.is_provisional()) {
+            if !alarm.is_provisional()
+                && let Some((rule, first)) = rules.get(alarm.rule.as_str())
+            {
                 if alarm.state == State::Ringing && !alarm.silenced {
                     senders.add_receivers(alarm, first);
                 }

@@ -98,7 +98,10 @@ impl FiredAlarms {
     /// Those that still fire do so until `now`. Without that, as in a document of unknown age, only until their last reading.
     fn note<'a>(&mut self, alarms: impl Iterator<Item = &'a Alarm>, now: Option<Wall>) {
         for alarm in alarms.filter(|alarm| alarm.last_wrong.as_ref().unwrap_or(&alarm.sight).is_beyond_limit()) {
-            let Some(number) = alarm.number.filter(|_| !alarm.is_provisional()) else { continue };
+            if alarm.is_provisional() {
+                continue;
+            }
+            let Some(number) = alarm.number else { continue };
             let since = alarm.evidence.map_or(alarm.since, |time| time.min(alarm.since));
             let times = self.0.entry((alarm.rule.clone(), alarm.about.clone())).or_default();
             let until = match (alarm.over, alarm.ended) {

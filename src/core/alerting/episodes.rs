@@ -59,7 +59,7 @@ struct Open {
     /// Whether this gateway has seen enough of it to report it.
     is_reportable: bool,
     is_reported: bool,
-    /// Whether its last reading was no longer beyond the limit, without ending it.
+    /// Whether its last reading is not beyond the limit, and does not end it either.
     has_receded: bool,
 }
 

@@ -58,7 +58,7 @@ impl Arrival {
 }
 
 impl Skipped {
-    /// Takes the rules with limits. `is_changed` selects the episodes of rules that are no longer the same.
+    /// Takes the rules with limits. `is_changed` selects the episodes whose rule differs.
     pub fn set_rules(&mut self, now: Wall, rules: &[Checked], is_changed: impl Fn(&Episode) -> bool) {
         self.rules = rules.iter().filter(|rule| !rule.watches_groups()).cloned().collect();
         self.rules_since = now;
