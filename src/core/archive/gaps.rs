@@ -35,7 +35,14 @@ impl Archive {
         below: Option<Position>,
         from: &NodeId,
     ) {
-        let Some(index) = document.index_in(group).filter(|index| *index > index.epoch_start()) else { return };
+        let Some(index) = document.index_in(group) else { return };
+        // What is missing of a former epoch may be on no disk any more.
+        for gap in self.gaps.extract_if(.., |gap| gap.group == *group && gap.next.index < index.epoch_start()) {
+            self.fetches.remove(&(Content::Document, gap.next.hash));
+        }
+        if index == index.epoch_start() {
+            return;
+        }
         let next = Index(index.get() - 1);
         let Some(parent) = document.header().parent.filter(|_| below.map(|at| at.index) < Some(next)) else { return };
         let next = Position { index: next, hash: parent };

@@ -114,10 +114,6 @@ impl Node {
             if *region != self.params.region {
                 continue;
             }
-            if self.group().is_none_or(|group| group.epoch() < first.header().index.epoch()) {
-                // What is missing of the former epoch may be on no disk any more.
-                self.archive.drop_gaps(&self.region.id());
-            }
             match self.region.group_mut() {
                 Some(group) => group.enter_epoch(cx, &mut self.archive, first),
                 None => self.join_epoch(cx, first),
