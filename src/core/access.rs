@@ -36,6 +36,8 @@ pub struct Access {
     roster: Roster,
     /// True if an outpost is on it.
     has_outposts: bool,
+    /// Gateways that have lost a key since the node last asked. Only an outpost collects them.
+    revoked: Vec<NodeId>,
     /// The key of this node.
     me: Option<Hash>,
     /// All links, with what their peers have proved.
@@ -89,6 +91,7 @@ impl Access {
             old_due: Mono::NEVER,
             offered: Roster::default(),
             unsaid: Vec::new(),
+            revoked: Vec::new(),
             facts: Vec::new(),
         }
     }
@@ -106,6 +109,11 @@ impl Access {
     /// True if the roster has an outpost.
     pub(crate) fn has_outposts(&self) -> bool {
         self.has_outposts
+    }
+
+    /// Takes the gateways whose signatures this outpost can no longer pass on.
+    pub(crate) fn take_revoked(&mut self) -> Vec<NodeId> {
+        std::mem::take(&mut self.revoked)
     }
 
     /// True if the peer on this link has proved the key of an outpost.
@@ -278,6 +286,9 @@ impl Access {
         }
         for (key, line) in news.iter().filter(|(_, line)| !line.holds()) {
             let Some(place) = line.place() else { continue };
+            if self.me.is_some_and(|me| self.roster.is_outpost(&me)) {
+                self.revoked.push(place.node.clone());
+            }
             let links = self.keys.iter().filter(|(_, held)| held.as_ref() == Some(key)).map(|(link, _)| *link);
             self.facts.extend(links.map(|link| Fact::Removed { link, node: place.node.clone() }));
         }

@@ -35,6 +35,9 @@ pub enum Notice {
     ClockReset,
     /// Our wall clock was ahead and was set back. Entries of others that are now in the future were dropped.
     FutureDropped { entries: usize },
+    /// This outpost has dropped entries that only a removed key has signed.
+    #[doc(hidden)]
+    RevokedDropped { origin: NodeId },
     /// A node is suspected to be dead.
     Suspected { node: NodeId, why: SuspicionCause },
     /// A node is dead: it has not objected to a suspicion in time.

@@ -73,6 +73,9 @@ impl Node {
     /// Passes on what has changed of the roster. Returns true if anything has.
     pub(super) fn route_access_facts(&mut self, cx: &mut Cx<'_>) -> bool {
         self.sharing.set_signing(self.access.has_outposts());
+        for origin in self.access.take_revoked() {
+            self.sharing.drop_revoked(cx, self.access.roster(), &origin);
+        }
         let facts = self.access.take_facts();
         let any = !facts.is_empty();
         for fact in facts {

@@ -419,7 +419,8 @@ impl Replica {
         dropped.map(|(key, _)| key).collect()
     }
 
-    fn drop_of(&mut self, origin: &NodeId, gone: impl Fn(&Entry) -> bool) -> Vec<(Key, Entry)> {
+    /// Drops the entries of `origin` that `gone` selects, and returns them.
+    pub(crate) fn drop_of(&mut self, origin: &NodeId, gone: impl Fn(&Entry) -> bool) -> Vec<(Key, Entry)> {
         let Some(shelf) = self.shelves.get_mut(origin) else { return Vec::new() };
         let items = shelf.extract(|item| gone(&item.entry));
         if shelf.is_empty() {

@@ -143,6 +143,7 @@ impl Cluster {
             }
             Notice::Died { node } => self.on_death_told(m, node),
             Notice::FutureDropped { .. } => self.oracles.merges.reborn(m),
+            Notice::RevokedDropped { origin } => self.oracles.merges.dropped(m, origin),
             Notice::ClockReset => {
                 // The gateway writes its entries again with lower stamps, since others refused those from the future.
                 self.oracles.stamps.excuse(&member.id);

@@ -74,6 +74,12 @@ impl Merges {
         self.held.iter_mut().for_each(|held| held.retain(|key, _| key.origin != *origin));
     }
 
+    /// One gateway has dropped entries of an origin: older ones may follow.
+    pub(crate) fn dropped(&mut self, member: usize, origin: &NodeId) {
+        self.grow(member);
+        self.held[member].retain(|key, _| key.origin != *origin);
+    }
+
     fn grow(&mut self, member: usize) {
         while self.held.len() <= member {
             self.held.push(BTreeMap::new());

@@ -127,6 +127,23 @@ impl Sharing {
         verified
     }
 
+    /// Drops what no other gateway would accept from this outpost: the batches of a removed key, and the entries of a gateway
+    /// that has no key left (G5).
+    pub fn drop_revoked(&mut self, cx: &mut Cx<'_>, roster: &Roster, origin: &NodeId) {
+        if *origin == self.me.node {
+            return;
+        }
+        let is_removed = roster.keys_of(origin).next().is_none();
+        let unprovable = self.replica.held_of(origin).filter(|(key, entry)| {
+            is_removed || (is_batch(key.channel) && self.valid_batch(roster, &KeyedEntry::of(*key, entry)).is_none())
+        });
+        let stamps: BTreeSet<Hlc> = unprovable.map(|(_, entry)| entry.stamp).collect();
+        if !stamps.is_empty() {
+            self.replica.drop_of(origin, |entry| stamps.contains(&entry.stamp));
+            cx.notice(Notice::RevokedDropped { origin: origin.clone() });
+        }
+    }
+
     /// Refuses the entries whose signature has not come. One that was replaced before it was signed is no fault.
     pub(super) fn expire_unverified(&mut self, cx: &mut Cx<'_>) {
         while self.unverified.deadline() <= cx.now.mono {

@@ -112,3 +112,18 @@ fn readings_of_an_older_version_pass_an_outpost() {
     put(&mut world, "far", "temp", 4.0);
     world.run_until(SECONDS(30), |w| held(w, "hub", "far", "temp") == Some(4.0));
 }
+
+#[test]
+fn an_outpost_keeps_nothing_of_a_removed_key_that_the_others_refuse() {
+    let mut world = through_an_outpost(&[]);
+    put(&mut world, "far", "temp", 4.0);
+    world.run_until(SECONDS(5), |w| held(w, "hub", "far", "temp") == Some(4.0));
+    world.tamper = Box::new(|from, _, message| (from != "post").then_some(message));
+    put(&mut world, "far", "temp", 99.0);
+    world.pass(Duration::from_millis(300));
+    assert_eq!(held(&world, "post", "far", "temp"), Some(99.0));
+    world.ask("hub", Command::Revoke { about: vec![key_of("far")] });
+    world.tamper = Box::new(|_, _, message| Some(message));
+    world.run_until(SECONDS(30), |w| w.nodes["hub"].replica().summary() == w.nodes["post"].replica().summary());
+    assert_eq!(held(&world, "post", "far", "temp"), Some(4.0));
+}
