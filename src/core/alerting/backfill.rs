@@ -32,6 +32,8 @@ const LATE_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
 /// Late readings that may wait, and readings that are evaluated in one tick.
 const WAITING_MAX: usize = 200_000;
 const READINGS_PER_TICK: usize = 2000;
+/// Recent own readings that may wait for a tick.
+const SKIPPED_MAX: usize = 20_000;
 /// Late readings are evaluated together once none has come for the first time, or the oldest has waited for the second.
 const UPLOAD_PAUSE: Duration = Duration::from_secs(3);
 const UPLOAD_MAX: Duration = Duration::from_secs(60);
@@ -134,6 +136,13 @@ impl FiredAlarms {
     }
 }
 
+impl Late {
+    /// The number of readings that are still to be evaluated.
+    fn len(&self) -> usize {
+        self.arrived.len() + self.upload.len() + self.sorted.len()
+    }
+}
+
 impl Backfill {
     /// Whether readings may be needed. Before the first tick the rules are unknown.
     #[inline]
@@ -153,13 +162,28 @@ impl Backfill {
 
     #[inline]
     pub fn on_own_readings(&mut self, now: Now, readings: &[(Channel, Reading)]) {
-        if self.is_watching() {
+        // Until the rules are known, no excess can be evaluated.
+        if self.is_watching() && (self.index.is_some() || self.late.len() + self.skipped.len() < WAITING_MAX) {
             let times = now.wall - LATE_MAX..now.wall - LATE_MIN;
             let late = readings.iter().filter(|(_, reading)| times.contains(&reading.time) && reading.check().is_ok());
-            let room = WAITING_MAX.saturating_sub(self.late.arrived.len() + self.late.upload.len());
-            self.late.arrived.extend(late.take(room).cloned());
+            self.late.arrived.extend(late.cloned());
             self.skipped.on_own_readings(now, readings);
         }
+    }
+
+    pub fn has_excess(&self) -> bool {
+        !self.rules.is_empty() && (self.late.len() > WAITING_MAX || self.skipped.len() > SKIPPED_MAX)
+    }
+
+    pub fn evaluate_excess(&mut self, now: Now, inputs: &Inputs<'_>) {
+        if self.late.len() > WAITING_MAX {
+            // This drops the readings that no rule watches, which may make enough room.
+            self.follow_late(now.mono, inputs, UPLOAD_PAUSE);
+        }
+        while self.late.len() > WAITING_MAX {
+            self.follow_late(now.mono, inputs, Duration::ZERO);
+        }
+        self.follow_skipped(now, inputs, UPLOAD_PAUSE);
     }
 
     pub fn on_leadership_changed(&mut self) {
@@ -216,7 +240,7 @@ impl Backfill {
         while !self.recent.is_empty() {
             self.follow_gap(now, inputs, Duration::ZERO);
         }
-        while !(self.late.arrived.is_empty() && self.late.upload.is_empty() && self.late.sorted.is_empty()) {
+        while self.late.len() > 0 {
             self.follow_late(now.mono, inputs, Duration::ZERO);
         }
         self.follow_skipped(now, inputs, Duration::ZERO);

@@ -39,6 +39,8 @@ pub(super) struct Dispatcher {
     pub receivers: Receivers,
     /// Whether a firing alarm of another region waits for a receiver that fails. That region may be dead, and cannot say so.
     pub has_undelivered_request: bool,
+    /// Firing alarms that other regions still request although the receiver's hours have ended.
+    pub requested_after_hours: Vec<Notification>,
 }
 
 /// One alarm and one of its receivers.
@@ -92,6 +94,10 @@ impl Dispatcher {
         self.has_undelivered_request = own.iter().any(|it| {
             it.region.is_some() && it.alarm.is_on() && self.receivers.is_reported(&it.to) && !self.is_sent(it)
         });
+        let after_hours = own
+            .iter()
+            .filter(|it| it.region.is_some() && it.alarm.is_on() && self.receivers.off_hours.contains(&it.to));
+        self.requested_after_hours = after_hours.cloned().collect();
         for notification in own {
             self.send(cx, notification);
         }

@@ -74,6 +74,15 @@ impl Incidents {
             may_be_overtaken: overtaken_at.is_some() && !notification.unconfirmed,
             request: None,
         };
+        // A site that is down cannot withdraw its request, so this may be a repetition, of which it knows just as little.
+        let is_unnoted = |known: &Incident| known.epoch.is_none() && known.alarm == incident.alarm;
+        if notification.region.is_some()
+            && !is_doubtful
+            && state == State::Ringing
+            && self.all.get(&key_of(&incident)).is_some_and(is_unnoted)
+        {
+            return;
+        }
         match overtaken_at {
             Some(at) if !notification.unconfirmed => self.postponed.insert(key_of(&incident), at + NEXT_WITHIN),
             _ => self.postponed.remove(&key_of(&incident)),
@@ -86,6 +95,18 @@ impl Incidents {
         self.has_changed = true;
         if self.all.len() <= STORED_AT_ONCE_MAX {
             self.store(facts);
+        }
+    }
+
+    /// If the receiver has this alarm already, its region has missed the receipt, and would hold the end back until the hours
+    /// begin. So the region is asked to resume it.
+    pub fn on_requested_after_hours(&mut self, notification: Notification) {
+        let Notification { region: Some(region), to, alarm, .. } = notification else { return };
+        if let Some(incident) = self.all.get_mut(&(region, alarm.rule, alarm.about, to))
+            && incident.alarm.rang == alarm.rang
+            && incident.epoch.take().is_some()
+        {
+            self.has_changed = true;
         }
     }
 

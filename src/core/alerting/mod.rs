@@ -102,6 +102,9 @@ impl Alerting {
 
     fn dispatch(&mut self, cx: &mut Cx<'_>, inputs: &Inputs<'_>) {
         self.dispatcher.tick(cx, inputs, self.evaluator.unconfirmed(), &mut self.facts);
+        for notification in self.dispatcher.requested_after_hours.drain(..) {
+            self.incidents.on_requested_after_hours(notification);
+        }
     }
 
     /// A notification was sent. One that was not stays due, here or on the gateway that the leader names next (W8).
@@ -135,6 +138,16 @@ impl Alerting {
     #[inline]
     pub fn on_own_readings(&mut self, now: Now, readings: &[(Channel, Reading)]) {
         self.backfill.on_own_readings(now, readings);
+    }
+
+    /// Whether more own readings wait than a tick evaluates.
+    pub fn has_excess(&self) -> bool {
+        self.backfill.has_excess()
+    }
+
+    /// Evaluates those readings at once, which slows their writer down.
+    pub fn evaluate_excess(&mut self, now: Now, inputs: &Inputs<'_>) {
+        self.backfill.evaluate_excess(now, inputs);
     }
 
     /// These readings have left the replica for their age.

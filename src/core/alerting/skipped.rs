@@ -16,8 +16,6 @@ use crate::reading::Reading;
 use crate::state::entry::Key;
 use crate::time::{Mono, Now, Wall};
 
-/// Readings that can wait for a tick. Beyond that, the oldest are dropped.
-const ARRIVED_MAX: usize = 20_000;
 /// Gossip may skip a reading that is replaced within this time.
 const REPLACED_WITHIN: Duration = Duration::from_millis(100);
 /// Readings are followed if their age is below this time plus the longest delay of a rule. Older ones are merely late.
@@ -32,7 +30,6 @@ pub(super) struct Skipped {
     rules_since: Wall,
     longest_delay: Duration,
     arrived: VecDeque<(Channel, Arrival)>,
-    has_dropped: bool,
     /// The newest reading of each watched channel.
     newest: BTreeMap<Channel, Arrival>,
     tracker: Option<Tracker>,
@@ -70,13 +67,14 @@ impl Skipped {
     pub fn on_own_readings(&mut self, now: Now, readings: &[(Channel, Reading)]) {
         let oldest = self.oldest(now.wall);
         for (channel, reading) in readings.iter().filter(|(_, it)| oldest <= it.time && it.check().is_ok()) {
-            if self.arrived.len() == ARRIVED_MAX {
-                self.arrived.pop_front();
-                self.has_dropped = true;
-            }
             let reading = Reading { time: reading.time.min(now.wall), ..reading.clone() };
             self.arrived.push_back((channel.clone(), Arrival { at: now, reading }));
         }
+    }
+
+    /// The number of readings that wait for a tick.
+    pub fn len(&self) -> usize {
+        self.arrived.len()
     }
 
     fn oldest(&self, now: Wall) -> Wall {
@@ -84,8 +82,7 @@ impl Skipped {
     }
 
     pub fn tick(&mut self, now: Now, inputs: &Inputs<'_>) {
-        // An excursion may have ended in the readings that were dropped.
-        if std::mem::take(&mut self.has_dropped) || self.rules.is_empty() {
+        if self.rules.is_empty() {
             self.tracker = None;
             self.newest.clear();
         }

@@ -10,11 +10,12 @@ use crate::alerting::{Alerting, Cluster, Fact, Inputs, Leadership, RegionState};
 use crate::consensus::Group;
 use crate::cx::Cx;
 use crate::event::Reply;
-use crate::id::{NodeId, RegionId, RequestId, StoreId, Voter};
+use crate::id::{Channel, NodeId, RegionId, RequestId, StoreId, Voter};
 use crate::ledger::document::Document;
 use crate::ledger::rules_report::{self, RulesReport};
 use crate::node::Node;
 use crate::node::clients::reply;
+use crate::reading::Reading;
 use crate::state::entry::Key;
 use crate::system;
 use crate::system::NodeInfo;
@@ -92,6 +93,14 @@ impl Node {
         self.mind_rules(cx);
         self.alerting.on_expired(cx.now.mono, self.sharing.take_expired());
         self.with_alerting(cx, |alerting, cx, inputs| alerting.tick(cx, inputs));
+    }
+
+    /// Has own readings compared with the limits of the rules.
+    pub(super) fn check_limits(&mut self, cx: &mut Cx<'_>, readings: &[(Channel, Reading)]) {
+        self.alerting.on_own_readings(cx.now, readings);
+        if self.alerting.has_excess() {
+            self.with_alerting(cx, |alerting, cx, inputs| alerting.evaluate_excess(cx.now, inputs));
+        }
     }
 
     /// Stores the excursions that no document has yet, before an orderly stop.

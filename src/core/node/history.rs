@@ -24,7 +24,7 @@ const GROUPED_MIN: usize = 4096;
 impl Node {
     /// Keeps valid readings of our own sensors, also those that are older than the newest.
     pub(super) fn keep_readings(&mut self, cx: &mut Cx<'_>, readings: &[(Channel, Reading)]) {
-        self.alerting.on_own_readings(cx.now, readings);
+        self.check_limits(cx, readings);
         let Some(history) = &mut self.history else { return };
         let valid = readings.iter().filter(|(channel, reading)| !channel.is_system() && reading.check().is_ok());
         if readings.len() < GROUPED_MIN {
@@ -48,7 +48,7 @@ impl Node {
         if self.history.as_mut().is_some_and(|history| history.admit_sensed(cx.now.mono, readings.len())) {
             self.keep_readings(cx, readings);
         } else {
-            self.alerting.on_own_readings(cx.now, readings);
+            self.check_limits(cx, readings);
         }
     }
 

@@ -675,3 +675,37 @@ fn an_alarm_that_begins_without_a_majority_is_not_acknowledged_by_an_earlier_one
     let alarms = &fleet.world.nodes["gw-1"].alarms().unwrap().alarms;
     assert!(alarms.iter().any(|alarm| alarm.is_on() && alarm.seen.is_none()), "{alarms:?}");
 }
+
+#[test]
+fn an_excursion_is_notified_amid_more_readings_than_can_wait() {
+    for (age_s, batches_before, batches_after) in [(7200, 21, 0), (3, 0, 3)] {
+        let mut fleet = Fleet::new(SINGLE, warm());
+        let other = (Channel::new("other").unwrap(), Reading::new(1.0, fleet.world.now.wall - SECONDS(age_s)));
+        let flood = |fleet: &mut Fleet, batches| {
+            for _ in 0..batches {
+                fleet.world.ask("gw-1", Command::Import { readings: vec![other.clone(); 10_000] });
+            }
+        };
+        flood(&mut fleet, batches_before);
+        fleet.put_batch("gw-1", &[(1.0, 0), (9.0, age_s), (1.0, age_s - 1)]);
+        flood(&mut fleet, batches_after);
+        assert_eq!(fleet.states(15), [State::Over], "{age_s} s old");
+    }
+}
+
+#[test]
+fn the_end_comes_outside_the_hours_although_the_site_has_missed_the_receipt() {
+    let mut fleet = Fleet::new(SITES, warm());
+    fleet.world.tamper = Box::new(|_, to, message| (to != "shop-1").then_some(message));
+    fleet.put("shop-1", 9.0);
+    fleet.world.run_until(SECONDS(10), |world| !world.told.is_empty());
+    fleet.world.kill("shop-1");
+    fleet.world.tamper = Box::new(|_, _, message| Some(message));
+    fleet.world.ask("gw-1", Command::OffHours { receivers: ["duty".to_owned()].into() });
+    assert_eq!(fleet.states(200), [State::Ringing]);
+    fleet.restart("gw-1");
+    fleet.world.ask("gw-1", Command::OffHours { receivers: ["duty".to_owned()].into() });
+    fleet.restart("shop-1");
+    fleet.put("shop-1", 1.0);
+    assert_eq!(fleet.states(30), [State::Over]);
+}
