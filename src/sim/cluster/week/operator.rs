@@ -31,6 +31,8 @@ pub(super) struct RequestedSilence {
     pub member: usize,
     pub times: Range<u64>,
     pub silence: Silence,
+    /// Since when every gateway must know it: it is agreed, and the whole fleet has been connected for a while.
+    pub known_since: Option<u64>,
 }
 
 impl Cluster {
@@ -40,6 +42,13 @@ impl Cluster {
             self.report_database(m);
             if self.region_of(m).len() == 1 && self.members[m].node.as_ref().is_some_and(|node| !node.is_leader()) {
                 self.recover_region_of(m);
+            }
+        }
+        if self.is_connected() && self.is_settled() {
+            for requested in self.week.silences.iter_mut().filter(|it| it.times.start + SETTLED_AFTER <= now) {
+                if self.oracles.alarms.rules.has_silence(&requested.silence) {
+                    requested.known_since.get_or_insert(now);
+                }
             }
         }
         let mut rng = self.rng_for(0);
@@ -103,7 +112,7 @@ impl Cluster {
         let seconds = (times.end - times.start) / SECOND;
         self.trace.remark(times.start, self.members[m].id.as_str(), format_args!("is silenced for {seconds} s"));
         self.change_rule_set(|set| set.silences.push(silence.clone()));
-        self.week.silences.push(RequestedSilence { member: m, times, silence });
+        self.week.silences.push(RequestedSilence { member: m, times, silence, known_since: None });
     }
 
     fn change_rule_set(&mut self, change: impl FnOnce(&mut RuleSet)) {

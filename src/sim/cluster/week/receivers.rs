@@ -115,8 +115,7 @@ impl Cluster {
         let now = self.queue.now();
         let mut silences = self.week.silences.iter().filter(|it| it.member == m && now < it.times.end);
         let is_silenced = silences.any(|it| {
-            self.week.disturbed < it.times.start
-                && alarm.rang > Some(truth(it.times.start + SETTLED_AFTER))
+            it.known_since.is_some_and(|known| alarm.rang > Some(truth(known)))
                 && self.oracles.alarms.rules.has_silence(&it.silence)
         });
         if is_silenced && alarm.state == State::Ringing && !self.has_had_wrong_clock(m) {
