@@ -376,7 +376,7 @@ impl Cluster {
 
     /// Replaces the disk of a gateway by an empty one. With the old store its vote is lost for ever.
     pub(super) fn lose_disk(&mut self, m: usize) {
-        let before = self.all_kept();
+        let at_risk = self.at_risk_with(m);
         let store = self.new_store();
         let member = &mut self.members[m];
         let old = std::mem::replace(&mut member.voter.store, store);
@@ -386,7 +386,7 @@ impl Cluster {
         self.oracles.stamps.excuse(&member.id);
         member.disk.wipe(store);
         member.key = key_of(store);
-        self.judge_loss(m, &before);
+        self.judge_loss(m, at_risk);
     }
 
     /// True if a majority of the voters keeps its disks when this one is lost. Without a majority the cluster promises

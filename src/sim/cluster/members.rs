@@ -288,7 +288,7 @@ impl Cluster {
             return;
         }
         self.note_change();
-        let before = self.all_kept();
+        let at_risk = self.at_risk_with(m);
         self.members[m].node = None;
         let at = self.queue.now();
         self.trace.remark(at, self.members[m].id.as_str(), format_args!("dies"));
@@ -307,7 +307,7 @@ impl Cluster {
         self.net.process_died(&mut self.queue, m, fin);
         self.end_on(answer);
         self.stop_keeping(m);
-        self.judge_loss(m, &before);
+        self.judge_loss(m, at_risk);
     }
 
     pub(super) fn on_stop(&mut self, m: usize, why: StopReason) {

@@ -1,7 +1,7 @@
 //! Histories: what gateways keep of the past, what of it a death or a lost disk takes away, and whether all of it is
 //! where it must be in the end.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::cluster::state::{Cluster, Gateway};
@@ -12,6 +12,8 @@ use sensorctl_core::id::Voter;
 use sensorctl_core::message::{HistoryMessage, Message};
 use sensorctl_core::params::HistoryParams;
 use sensorctl_core::series::Kind;
+use sensorctl_core::series::Source;
+use sensorctl_core::time::Wall;
 
 /// Every reading must be held by this many gateways in the end: by its own and by two others.
 const HOLDERS: usize = 3;
@@ -57,25 +59,38 @@ impl Cluster {
         }
     }
 
-    /// Every reading that is kept anywhere, in a memory or on a disk.
-    pub(super) fn all_kept(&self) -> Times {
-        let members = 0..if self.plan.scenario.history { self.members.len() } else { 0 };
-        members.flat_map(|m| self.kept_by(m)).collect()
+    /// The readings of a gateway whose payload no other has. Only these can be lost with it.
+    pub(super) fn at_risk_with(&self, m: usize) -> Times {
+        if !self.plan.scenario.history {
+            return Times::new();
+        }
+        let others = || (0..self.members.len()).filter(|other| *other != m);
+        let elsewhere: BTreeSet<_> = others().flat_map(|other| self.payloads_of(other)).collect();
+        let uncopied = self.payloads_of(m).into_iter().filter(|payload| !elsewhere.contains(payload));
+        uncopied.flat_map(|payload| times(&payload).collect::<Vec<_>>()).chain(self.unpacked_of(m)).collect()
     }
 
     pub(super) fn kept_by(&self, m: usize) -> Times {
-        let mut all = Times::new();
+        self.payloads_of(m).iter().flat_map(|payload| times(payload)).chain(self.unpacked_of(m)).collect()
+    }
+
+    /// The packed samples that a gateway has, in its memory or on its disk.
+    fn payloads_of(&self, m: usize) -> BTreeSet<Vec<u8>> {
         let member = &self.members[m];
         let past = &member.disk.past;
-        let (tails, fresh) = member.node.as_ref().and_then(|node| Some(node.history()?.recent())).unzip();
-        let pieces =
-            tails.iter().flatten().chain(&past.tail).chain(past.copies.values()).map(|piece| piece.samples.as_slice());
+        let tails = member.node.as_ref().and_then(|node| Some(node.history()?.recent().0));
+        let pieces = tails.iter().flatten().chain(&past.tail).chain(past.copies.values());
         let raw = past.blocks.values().filter(|block| block.header.kind == Kind::Raw);
-        let blocks = raw.filter_map(|block| block.payload.as_deref());
-        pieces.chain(blocks).for_each(|samples| all.extend(times(samples)));
-        let fresh = fresh.into_iter().flatten();
-        all.extend(fresh.flat_map(|(source, samples)| samples.iter().map(|sample| (source.clone(), sample.time))));
-        all
+        pieces.map(|piece| piece.samples.clone()).chain(raw.filter_map(|block| block.payload.clone())).collect()
+    }
+
+    /// The newest readings of a gateway, which are in no payload yet.
+    fn unpacked_of(&self, m: usize) -> impl Iterator<Item = (Source, Wall)> {
+        let fresh = self.members[m].node.as_ref().and_then(|node| Some(node.history()?.recent().1));
+        fresh
+            .into_iter()
+            .flatten()
+            .flat_map(|(source, samples)| samples.iter().map(|sample| (source.clone(), sample.time)))
     }
 
     /// Checks what a gateway confirms against its disk.
@@ -94,12 +109,21 @@ impl Cluster {
         self.oracles.history.acknowledged(request, group.voters().iter().count());
     }
 
-    /// A gateway has lost its memory or its disk. `before` is what was kept until then.
-    pub(super) fn judge_loss(&mut self, m: usize, before: &Times) {
+    /// A gateway has lost its memory or its disk. `lost` is what was at risk with it.
+    pub(super) fn judge_loss(&mut self, m: usize, mut lost: Times) {
         let now = self.queue.now();
         if self.plan.scenario.history {
-            let after = self.all_kept();
-            let answer = self.oracles.history.lost(now, &self.members[m].id, before.difference(&after));
+            let all = 0..self.members.len();
+            let payloads: BTreeSet<_> = all.clone().flat_map(|other| self.payloads_of(other)).collect();
+            for reading in
+                payloads.iter().flat_map(|payload| times(payload)).chain(all.flat_map(|other| self.unpacked_of(other)))
+            {
+                if lost.is_empty() {
+                    break;
+                }
+                lost.remove(&reading);
+            }
+            let answer = self.oracles.history.lost(now, &self.members[m].id, &lost);
             self.check("history", answer);
         }
         self.oracles.history.disturbed(now);

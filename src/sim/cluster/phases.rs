@@ -18,6 +18,8 @@ const TOP_TIMEOUTS: u64 = 20;
 const EQUAL_WITHIN_US: u64 = 120_000_000;
 /// Time between two checks of the goal, in microseconds.
 const LOOK_US: u64 = 100_000;
+/// Histories are compared less often, since that unpacks all of them.
+const HISTORY_LOOK_US: u64 = 700_000;
 
 impl Cluster {
     pub(super) fn start_phases(&mut self) {
@@ -66,6 +68,7 @@ impl Cluster {
                     let late = Err(format!("{why}; {}", self.describe()));
                     return self.check(oracle, late);
                 }
+                Some(_) if self.plan.scenario.history => return self.queue.after(HISTORY_LOOK_US, SimEvent::Look),
                 Some(_) => {}
             },
             Phase::Done => return,
