@@ -30,6 +30,7 @@ use crate::message::gossip::{Confirm, Graft, Prune, SensorUpdate, StateDigest, S
 use crate::params::Params;
 use crate::replica::{Outcome, Replica};
 use crate::session::Peer;
+use crate::signature::is_batch;
 use crate::state::entry::{Entry, EntryRefusal, Key, KeyedEntry, Scope};
 use crate::system::{Addr, Meaning, Metering, NodeInfo, SUSPECT, has_priority};
 use crate::time::Mono;
@@ -87,9 +88,9 @@ enum Route {
     Foreign,
 }
 
-/// True for readings, and for suspicions: all neighbours of a dead gateway write one just when their trees are broken (P17).
+/// True for readings and their signatures, and for suspicions: all neighbours of a dead gateway write one just when their trees are broken (P17).
 fn suits_shared_tree(channel: &Channel) -> bool {
-    !has_priority(channel) || channel.as_str().starts_with(SUSPECT)
+    !has_priority(channel) || is_batch(channel) || channel.as_str().starts_with(SUSPECT)
 }
 
 impl Gossip {
@@ -341,7 +342,8 @@ impl Gossip {
                     let lag = Duration::from_millis(wall.millis_after(entry.stamp.wall()).try_into().unwrap_or(0));
                     let is_settled = entry.stamp.wall() < settled_by;
                     let is_first = is_settled && settled.insert(origin.clone());
-                    let has_own_tree = !is_reading || !self.push.uses_shared_tree(cx.now.mono);
+                    let has_own_tree =
+                        !(is_reading || is_batch(&key.channel)) || !self.push.uses_shared_tree(cx.now.mono);
                     let is_missed = way == Mechanism::Repair && is_settled && has_own_tree;
                     if is_missed && (is_first || self.push.is_looking_for(&origin)) {
                         // Push should have brought it (P9).
@@ -432,6 +434,11 @@ impl Gossip {
     /// `root` has said at `stamp` whether its tree is to carry the readings of all origins (P16).
     pub(crate) fn on_shared_tree(&mut self, now: Mono, root: &NodeId, stamp: Hlc, used: bool) {
         self.push.on_shared_tree(now, root, stamp, used);
+    }
+
+    /// Names the next gateways on the way to the roots of other regions (P18).
+    pub(crate) fn set_backbone(&mut self, next_hops: BTreeSet<NodeId>) {
+        self.push.set_backbone(next_hops);
     }
 
     /// What this node knows of the shared tree.

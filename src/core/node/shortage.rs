@@ -3,6 +3,7 @@
 //!
 //! The root is not the leader: gateways that are short of processor time often change their leader, or have none.
 
+use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
@@ -156,6 +157,7 @@ impl Node {
         let now = cx.now.mono;
         self.sharing.recall_shared_tree(cx);
         self.share_foreign(cx);
+        self.sharing.set_backbone(self.backbone(now));
         let tree = self.sharing.shared_tree(now);
         if tree.root == Some(&self.me.node) {
             return self.decide_on_shared_tree(cx);
@@ -170,6 +172,21 @@ impl Node {
         (self.shortage.hold, self.shortage.due) = (None, Mono::ZERO);
         if takes_over {
             self.sharing.publish_shared_tree(cx, is_used);
+        }
+    }
+
+    /// The next gateways on the way from this one to the roots of other regions (P18).
+    fn backbone(&self, now: Mono) -> BTreeSet<NodeId> {
+        let tree = self.sharing.shared_tree(now);
+        let (Some(hierarchy), true) = (&self.hierarchy, tree.is_used) else { return BTreeSet::new() };
+        if hierarchy.group().is_leader() {
+            hierarchy.regions().leaders().cloned().collect()
+        } else if self.is_leader() {
+            self.top_leader().into_iter().collect()
+        } else if tree.root == Some(&self.me.node) {
+            self.region.leader().into_iter().cloned().collect()
+        } else {
+            BTreeSet::new()
         }
     }
 
@@ -219,7 +236,7 @@ impl Node {
     fn can_share_a_tree(&self, members_min: usize) -> bool {
         let living = self.sharing.members().filter(|(node, info)| self.lives_here(node, info));
         let able: Option<usize> = living.map(|(_, info)| info.supports(Feature::SharedTree).then_some(1)).sum();
-        able.is_some_and(|able| able >= members_min) && !self.sharing.is_signing()
+        able.is_some_and(|able| able >= members_min)
     }
 
     fn lives_here(&self, node: &NodeId, info: &NodeInfo) -> bool {

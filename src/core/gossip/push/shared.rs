@@ -7,7 +7,7 @@
 //! a link that joins the tree soon after. So the entry reaches everybody while nodes differ in whether they use the tree, and
 //! while the tree changes.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
 use smallvec::SmallVec;
@@ -56,6 +56,8 @@ pub(super) struct SharedTree {
     copies: u64,
     /// Number of entries of other regions so far that this node has put on the tree.
     pub foreign: u64,
+    /// The next gateways on the way to the roots of other regions, for which nothing waits (P18).
+    backbone: BTreeSet<NodeId>,
 }
 
 /// An entry on its way to the shared tree.
@@ -148,6 +150,11 @@ impl Push {
         self.follow_shared_tree(now);
     }
 
+    /// Names the next gateways on the way to the roots of other regions.
+    pub fn set_backbone(&mut self, next_hops: BTreeSet<NodeId>) {
+        self.shared.backbone = next_hops;
+    }
+
     /// True if new entries are put on the shared tree.
     pub fn uses_shared_tree(&self, now: Mono) -> bool {
         now < self.shared.used_until
@@ -209,6 +216,25 @@ impl Push {
             self.lag.on_pushed(passing.lag);
         }
         self.pass_on(now, passing, |link| passing.is_old() && skip(link));
+        if scope.is_global() && !self.shared.backbone.is_empty() && !passing.is_old() {
+            self.send_on_backbone(passing.key, offer);
+        }
+    }
+
+    /// Without this, a reading would wait at the root of each region that it passes.
+    fn send_on_backbone(&mut self, key: &Key, offer: Offer) {
+        for (link, lane) in &mut self.lanes {
+            let is_sender = matches!(offer, Offer::From { link: from, .. } if from == *link);
+            if is_sender || !self.shared.backbone.contains(&lane.node) {
+                continue;
+            }
+            if lane.foreign {
+                lane.outbox.add(key, Mark { repaired: true, ..Mark::default() });
+            }
+            lane.paused_until = Mono::ZERO;
+            self.busy.insert(*link);
+            self.due = self.due.min(lane.due());
+        }
     }
 
     /// A marked copy came of an entry that we hold. It goes on, unless it has been passed on with the mark before.

@@ -27,6 +27,11 @@ impl Sharing {
         self.gossip.share_foreign(voters);
     }
 
+    /// Names the next gateways on the way to the roots of other regions (P18).
+    pub fn set_backbone(&mut self, next_hops: BTreeSet<NodeId>) {
+        self.gossip.set_backbone(next_hops);
+    }
+
     /// Tells the region that this node is the root, and whether to use its tree.
     pub fn publish_shared_tree(&mut self, cx: &mut Cx<'_>, used: bool) {
         self.publish_scoped(cx, system::channel(system::SHARED_TREE), Value::of(&SharedTree { used }), Scope::Region);

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::gossip::SharedTreeState;
+use crate::roster::{Assignment, Grant, Line};
 
 const NODES: usize = 24;
 /// Time between two writes in the region.
@@ -20,6 +21,21 @@ pub(super) fn without_repairs(message: Message) -> Option<Message> {
     (!matches!(message, Message::Gossip(GossipMessage::StateDigest(_)))).then_some(message)
 }
 
+/// The message as it would be if `node` ran the first release.
+pub(super) fn as_released(node: &str, mut message: Message) -> Message {
+    let entries = match &mut message {
+        Message::Gossip(GossipMessage::SensorUpdate(update)) => &mut update.entries,
+        Message::Gossip(GossipMessage::StateUpdate(update)) => &mut update.entries,
+        _ => return message,
+    };
+    for entry in entries.iter_mut().filter(|entry| entry.origin.as_str() == node) {
+        if let Ok(info) = entry.value.read() {
+            entry.value = Value::of(&system::NodeInfo { shares_tree: false, level: 0, ..info });
+        }
+    }
+    message
+}
+
 impl Region {
     /// Every node has written a few times, so that all trees are learned.
     fn new() -> Self {
@@ -27,7 +43,10 @@ impl Region {
     }
 
     fn of(nodes: usize) -> Self {
-        let mut world = World::new(&THREE);
+        Self::in_world(World::new(&THREE), nodes)
+    }
+
+    fn in_world(mut world: World, nodes: usize) -> Self {
         (4..=nodes).for_each(|n| world.start(&format!("gw-{n}"), &THREE, n as u128));
         let mut region = Self { world, written: 0, keys: Vec::new() };
         region.pass(SECONDS(8));
@@ -189,19 +208,7 @@ fn the_tree_is_not_used_after_one_stall_nor_for_few_readings() {
 fn the_tree_is_not_used_while_an_older_release_lives_in_the_region() {
     let mut region = Region::new();
     region.strain(SECONDS(5));
-    region.world.tamper = Box::new(|_, _, mut message| {
-        let entries = match &mut message {
-            Message::Gossip(GossipMessage::SensorUpdate(update)) => &mut update.entries,
-            Message::Gossip(GossipMessage::StateUpdate(update)) => &mut update.entries,
-            _ => return Some(message),
-        };
-        for entry in entries.iter_mut().filter(|entry| entry.origin.as_str() == "older") {
-            if let Ok(info) = entry.value.read() {
-                entry.value = Value::of(&system::NodeInfo { shares_tree: false, level: 0, ..info });
-            }
-        }
-        Some(message)
-    });
+    region.world.tamper = Box::new(|_, _, message| Some(as_released("older", message)));
     region.world.start("older", &THREE, 99);
     region.pass(SECONDS(1));
     region.strain(SECONDS(2));
@@ -210,4 +217,23 @@ fn the_tree_is_not_used_while_an_older_release_lives_in_the_region() {
     region.kill("older");
     region.strain(SECONDS(6));
     assert_eq!(region.users(), NODES);
+}
+
+#[test]
+fn signed_readings_share_messages_and_pass_outposts() {
+    let line = |number| {
+        let node = format!("gw-{number}");
+        let assignment = Assignment { node: name(&node), region: None };
+        let grant = if number > THREE.len() { Grant::Outpost(assignment) } else { Grant::Gateway(assignment) };
+        (world::key_of(&node), Line::new(grant, &name("gw-1"), Wall::default()))
+    };
+    let mut world = World::empty();
+    world.roster = (1..=NODES).map(line).collect();
+    (1..).zip(THREE).for_each(|(store, node)| world.start(node, &THREE, store));
+    let mut region = Region::in_world(world, NODES);
+    assert!(region.world.nodes.values().all(|node| node.sharing.is_signing()));
+    region.strain(SECONDS(2));
+    let messages = region.messages();
+    assert!(messages < 0.4 && region.users() == NODES, "{messages} messages for each delivery");
+    region.assert_all_arrive();
 }
