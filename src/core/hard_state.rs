@@ -15,7 +15,7 @@ use crate::system::Addr;
 use crate::time::Wall;
 
 /// The newest layout of what stands on disk. A store of an older one gets it once an upgrade is finished.
-pub const LAYOUT: u32 = 2;
+pub const LAYOUT: u32 = 3;
 
 /// A document as a place in a ledger: where it stands and what it is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

@@ -57,9 +57,10 @@ impl Node {
 
     /// The gateways that prevent the end of an upgrade, since they cannot read the newest layout of the store.
     ///
-    /// Needed for the first 0.1.0, which is the only one without keys.
-    pub(super) fn members_without_keys(&self) -> Vec<&str> {
-        let outdated = self.sharing.members().filter(|(_, info)| info.key.is_none() && !info.left);
+    /// Needed for every 0.1.0.
+    pub(super) fn members_without_newest_layout(&self) -> Vec<&str> {
+        let outdated =
+            self.sharing.members().filter(|(_, info)| !info.supports(Feature::CompressedStore) && !info.left);
         outdated.map(|(node, _)| node.as_str()).collect()
     }
 }

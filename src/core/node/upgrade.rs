@@ -13,7 +13,7 @@ use crate::system::Upgrade;
 impl Node {
     /// Tells all gateways that nobody goes back. One that has not been upgraded would be left behind.
     pub(super) fn on_finish_upgrade(&mut self, cx: &mut Cx<'_>, request: RequestId) {
-        let outdated = self.members_without_keys();
+        let outdated = self.members_without_newest_layout();
         if !outdated.is_empty() {
             return refuse(cx, request, RefusedCommand::NotUpgraded(outdated.join(", ")));
         }

@@ -9,7 +9,7 @@
 //! |---|---|---|
 //! | first 0.1.0 | `e12b3b7` | |
 //! | second 0.1.0 | `0da8aeb` | keys, and a checkpoint interval for each gateway |
-//! | third 0.1.0 | `c5c4d82` | every [`Feature`] but epochs; agreed rules, signatures and mirrored writes |
+//! | third 0.1.0 | `c5c4d82` | every [`Feature`] but the last two; agreed rules, signatures and mirrored writes |
 
 use crate::system::NodeInfo;
 
@@ -29,6 +29,8 @@ pub enum Feature {
     Uplinks,
     /// Knows epochs, and sites without a vote that are not metered.
     Epochs,
+    /// Opens stores of layout 3.
+    CompressedStore,
 }
 
 impl NodeInfo {
@@ -40,7 +42,7 @@ impl NodeInfo {
             Feature::Probes => (1, self.probes),
             Feature::SharedTree => (1, self.shares_tree),
             Feature::Uplinks => (1, self.cross_ms.is_some()),
-            Feature::Epochs => (1, false),
+            Feature::Epochs | Feature::CompressedStore => (1, false),
         };
         self.level >= level || is_announced
     }

@@ -6,6 +6,7 @@ use std::borrow::Cow;
 
 use redb::{Key, Table, WriteTransaction};
 
+use crate::storage::compression::compress;
 use crate::storage::tables;
 use crate::storage::tables::seal;
 use sensorctl_core::hard_state::Record;
@@ -46,13 +47,25 @@ impl<'a> Change<'a> {
         Self { table, key: Some(key.into()), value: None }
     }
 
+    /// Removes all rows.
+    pub fn clear(table: In) -> Self {
+        Self { table, key: None, value: None }
+    }
+
+    /// Compresses the value if it is a document or a body.
+    pub fn compress(&mut self) {
+        if let (In::Documents | In::Bodies, Some(Cow::Borrowed(value))) = (self.table, &self.value) {
+            self.value = Some(compress(value));
+        }
+    }
+
     /// Adds the changes that a record stands for. The clock's mark is not among them: see `marks`.
     pub fn of(record: &'a Record, all: &mut Vec<Self>) {
         let change = match record {
             Record::Cluster(id) => Self::put(In::Meta, tables::CLUSTER.as_bytes(), seal(id)),
             Record::NoCluster => {
                 all.push(Self::remove(In::Meta, tables::CLUSTER.as_bytes()));
-                Self { table: In::Hard, key: None, value: None }
+                Self::clear(In::Hard)
             }
             Record::Hard(group, state) => Self::put(In::Hard, group.to_string().into_bytes(), seal(state)),
             Record::Document(document) => {

@@ -1,7 +1,7 @@
 //! The layout of a store, and when it changes.
 //!
-//! Layout 2 has a journal, thins old checkpoints, and writes its clock marks seldom. A store of layout 1 stays one until somebody
-//! finishes the upgrade: until then the version that made it can open it again.
+//! Layout 2 has a journal, thins old checkpoints, and writes its clock marks seldom. Layout 3 compresses checkpoints and own
+//! entries. A store keeps its layout until somebody finishes the upgrade, so that the version that made it can open it again.
 
 use std::fs::{self};
 use std::io;
@@ -20,6 +20,8 @@ use crate::storage::{Storage, Writing, tables};
 const LAYOUT_FILE: &str = "layout";
 /// The newest layout without a journal.
 const PLAIN: u32 = 1;
+/// The first layout with compressed values.
+pub(super) const COMPRESSED: u32 = 3;
 
 impl Storage {
     /// Whether this version can open the store in `dir`, also while another process uses it.
@@ -37,7 +39,7 @@ impl Storage {
 
     /// Whether the version that made this store can open it.
     pub fn can_go_back(&self) -> bool {
-        self.dir.is_some() && self.writing.lock().expect("no holder panics").journal.is_none()
+        self.dir.is_some() && self.writing.lock().expect("no holder panics").layout < tables::FORMAT_VERSION
     }
 
     /// Does what stands in the journal, or begins one in a new store.
@@ -52,6 +54,7 @@ impl Storage {
         };
         let writing = &mut *self.writing.lock().expect("no holder panics");
         writing.depth = depth;
+        writing.layout = layout;
         match chain {
             Some(chain) => {
                 writing.journal = Some(self.take_up_journal(dir, chain, depth)?);
@@ -59,8 +62,7 @@ impl Storage {
             None if layout <= PLAIN => writing.marks.write_each(),
             None => self.begin_journal(dir, writing).map_err(|error| trouble(dir, error))?,
         }
-        write_layout(dir, if writing.journal.is_some() { tables::FORMAT_VERSION } else { PLAIN })
-            .map_err(|error| OpenFailure::Fatal(io_error(dir, error)))
+        write_layout(dir, writing.layout).map_err(|error| OpenFailure::Fatal(io_error(dir, error)))
     }
 
     fn take_up_journal(&self, dir: &Path, chain: u64, depth: Depth) -> Result<Journal, OpenFailure> {
@@ -82,7 +84,7 @@ impl Storage {
         Ok(journal)
     }
 
-    /// Gives the store the newest layout.
+    /// Gives a store without a journal the newest layout.
     fn begin_journal(&self, dir: &Path, writing: &mut Writing) -> Result<(), redb::Error> {
         let syncs = writing.depth == Depth::Disk;
         let (mut journal, _) = Journal::open(&Journal::path_of(&dir.join(STORE_FILE)), 0, true, syncs)?;
@@ -90,19 +92,31 @@ impl Storage {
             journal.preallocate();
             file::sync_dir(dir)?;
         }
-        let layout = Change::put(In::Meta, tables::FORMAT.as_bytes(), seal(&tables::FORMAT_VERSION));
-        self.apply_and_restart(&mut journal, vec![layout])?;
+        self.apply_and_restart(&mut journal, vec![newest_layout()])?;
         writing.journal = Some(journal);
+        writing.layout = tables::FORMAT_VERSION;
         Ok(())
     }
 
     /// Nobody goes back: a store of an older layout gets the newest.
     pub(super) fn finish_upgrade(&self, writing: &mut Writing) -> Result<(), redb::Error> {
-        let Some(dir) = self.dir.as_deref().filter(|_| writing.journal.is_none()) else { return Ok(()) };
-        self.begin_journal(dir, writing)?;
-        writing.marks.write_seldom();
+        let Some(dir) = self.dir.as_deref() else { return Ok(()) };
+        if writing.layout == tables::FORMAT_VERSION {
+            return Ok(());
+        }
+        if let Some(journal) = &mut writing.journal {
+            self.apply_and_restart(journal, vec![newest_layout()])?;
+            writing.layout = tables::FORMAT_VERSION;
+        } else {
+            self.begin_journal(dir, writing)?;
+            writing.marks.write_seldom();
+        }
         Ok(write_layout(dir, tables::FORMAT_VERSION)?)
     }
+}
+
+fn newest_layout() -> Change<'static> {
+    Change::put(In::Meta, tables::FORMAT.as_bytes(), seal(&tables::FORMAT_VERSION))
 }
 
 fn write_layout(dir: &Path, layout: u32) -> io::Result<()> {

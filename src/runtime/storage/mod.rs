@@ -12,12 +12,14 @@
 pub mod hash_prefix;
 
 mod change;
+mod compression;
 mod guard;
 mod journal;
 mod layout;
 mod marks;
 mod memory;
 mod open;
+mod own;
 mod read;
 mod recover;
 mod space;
@@ -63,6 +65,7 @@ enum Medium {
 struct Writing {
     /// `None` in memory, and in layout 1.
     journal: Option<Journal>,
+    layout: u32,
     depth: Depth,
     marks: Marks,
     /// For how long all documents are kept; `None` is for ever.
@@ -71,7 +74,13 @@ struct Writing {
 
 impl Storage {
     fn new(medium: Medium, lock: Option<Arc<std::fs::File>>, dir: Option<PathBuf>) -> Self {
-        let writing = Writing { journal: None, depth: Depth::Disk, marks: Marks::default(), documents_kept: None };
+        let writing = Writing {
+            journal: None,
+            layout: tables::FORMAT_VERSION,
+            depth: Depth::Disk,
+            marks: Marks::default(),
+            documents_kept: None,
+        };
         Self { medium: Arc::new(medium), writing: Arc::new(Mutex::new(writing)), lock, dir }
     }
 

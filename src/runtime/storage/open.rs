@@ -18,7 +18,6 @@ use sensorctl_core::hard_state::{HardState, HeldBody, Position, Recovered, Store
 use sensorctl_core::id::{ClusterId, GroupId, Hash, Index, NameError, StoreId};
 use sensorctl_core::ledger::body::Body;
 use sensorctl_core::roster::Line;
-use sensorctl_core::state::entry::KeyedEntry;
 
 /// Bytes of pages that a store keeps in memory.
 const CACHE_BYTES: usize = 4 * 1024 * 1024;
@@ -245,11 +244,7 @@ impl Storage {
         }
         recovered.bodies = bodies;
 
-        let own = read.open_table(tables::OWN).map_err(|error| trouble(dir, error))?;
-        for item in own.iter().map_err(|error| trouble(dir, error))? {
-            let (_, entry) = item.map_err(|error| trouble(dir, error))?;
-            recovered.own.push(unseal::<KeyedEntry>("own reading", entry.value())?);
-        }
+        recovered.own = self.own_entries().map_err(|error| trouble(dir, error))?.into_values().collect();
         Ok(recovered)
     }
 }

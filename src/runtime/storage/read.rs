@@ -2,6 +2,7 @@
 
 use redb::ReadableDatabase;
 
+use crate::storage::compression::decompress;
 use crate::storage::tables::unseal;
 use crate::storage::{Storage, tables};
 use sensorctl_core::hard_state::Position;
@@ -37,8 +38,19 @@ impl Storage {
         let table = read.open_table(tables::DOCUMENTS).map_err(store)?;
         let Some(bytes) = table.get(&hash.as_bytes()[..]).map_err(store)? else { return Ok(None) };
         let corrupt = |why: String| ReadError::Corrupt { what: format!("document {}", hash.short()), why };
-        let text = std::str::from_utf8(bytes.value()).map_err(|error| corrupt(error.to_string()))?;
+        let bytes = decompress("document", bytes.value()).map_err(|error| corrupt(error.why))?;
+        let text = std::str::from_utf8(&bytes).map_err(|error| corrupt(error.to_string()))?;
         Document::parse_as(text, *hash).map(Some).map_err(|error| corrupt(error.to_string()))
+    }
+
+    /// The bytes that the document of this hash takes on disk; 0 if it is not there.
+    #[doc(hidden)]
+    pub fn document_bytes(&self, hash: &Hash) -> Result<u64, ReadError> {
+        if self.dir.is_none() {
+            return Ok(0);
+        }
+        let table = self.db().begin_read().map_err(store)?.open_table(tables::DOCUMENTS).map_err(store)?;
+        Ok(table.get(&hash.as_bytes()[..]).map_err(store)?.map_or(0, |stored| stored.value().len() as u64))
     }
 
     /// The body of this hash.
@@ -53,7 +65,8 @@ impl Storage {
         let table = read.open_table(tables::BODIES).map_err(store)?;
         let Some(bytes) = table.get(&hash.as_bytes()[..]).map_err(store)? else { return Ok(None) };
         let corrupt = |why: String| ReadError::Corrupt { what: format!("body {}", hash.short()), why };
-        Body::from_packed(bytes.value(), *hash).map(Some).map_err(|error| corrupt(error.to_string()))
+        let bytes = decompress("body", bytes.value()).map_err(|error| corrupt(error.why))?;
+        Body::from_packed(&bytes[..], *hash).map(Some).map_err(|error| corrupt(error.to_string()))
     }
 
     /// Whether the body of this hash is held.

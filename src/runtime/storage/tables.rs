@@ -11,7 +11,7 @@ use sensorctl_core::hard_state::LAYOUT;
 pub const META: TableDefinition<&str, &[u8]> = TableDefinition::new("meta");
 /// Hard states by group.
 pub const HARD: TableDefinition<&str, &[u8]> = TableDefinition::new("hard");
-/// Exact bytes of documents by hash.
+/// Documents by hash. They and the bodies may be compressed.
 pub const DOCUMENTS: TableDefinition<&[u8], &[u8]> = TableDefinition::new("documents");
 /// Packed bodies by hash.
 pub const BODIES: TableDefinition<&[u8], &[u8]> = TableDefinition::new("bodies");
@@ -19,8 +19,10 @@ pub const BODIES: TableDefinition<&[u8], &[u8]> = TableDefinition::new("bodies")
 pub const LEDGER: TableDefinition<(&str, u64), &[u8]> = TableDefinition::new("ledger");
 /// `HeldBody` by body hash.
 pub const HELD: TableDefinition<&[u8], &[u8]> = TableDefinition::new("held");
-/// Own entries by channel.
+/// Own entries by channel: see `own`.
 pub const OWN: TableDefinition<&str, &[u8]> = TableDefinition::new("own");
+/// The key of their snapshot in that table, which is no channel.
+pub const OWN_SNAPSHOT: &str = "";
 
 /// Layout of the store; a newer one is refused.
 pub const FORMAT: &str = "format";
@@ -34,6 +36,8 @@ pub const CLOCK_MARK: &str = "clock_mark";
 pub const CLOCK_NEAR: &str = "clock_near";
 /// The number that the journal begins with: see `journal`.
 pub const JOURNAL: &str = "journal";
+/// The number of entries in the snapshot of own entries.
+pub const OWN_SNAPSHOT_LEN: &str = "own_snapshot_len";
 /// Where members were last seen.
 pub const LAST_SEEN: &str = "last_seen";
 /// Lines of the roster begin with this, and end with what they are about.

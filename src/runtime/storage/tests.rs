@@ -314,12 +314,12 @@ fn a_store_of_layout_1_stays_one_until_the_upgrade_is_finished() {
     let last = Storage::open(dir.path()).unwrap();
     for _ in 0..2 {
         write(&last.storage, vec![Record::UpgradeFinished]);
-        assert_eq!(layout(&last.storage).0, 2);
+        assert_eq!(layout(&last.storage).0, 3);
     }
     write(&last.storage, vec![Record::ClockMark(at(9))]);
     drop(last);
     let after = Storage::open(dir.path()).unwrap();
-    assert_eq!(layout(&after.storage), (2, true));
+    assert_eq!(layout(&after.storage), (3, true));
     assert!(after.recovered.clock_mark >= at(9));
     assert_eq!(after.recovered.hard[0].1.term, Term(4));
 }
@@ -336,5 +336,69 @@ fn a_start_on_any_store_is_above_all_stamps_issued_before() {
             let killed = Storage::open(as_killed(dir.path()).path()).unwrap();
             assert!(killed.recovered.clock_mark >= mark, "{second}");
         }
+    }
+}
+
+fn numbered_entry(channel: usize, version: u64) -> KeyedEntry {
+    KeyedEntry { channel: Channel::new(&format!("room-{channel}/temp")).unwrap(), stamp: at(version), ..entry() }
+}
+
+#[test]
+fn own_entries_survive_kills_between_snapshots_rows_and_tombstones() {
+    let dir = tempfile::tempdir().unwrap();
+    let storage = Storage::open(dir.path()).unwrap().storage;
+    write(&storage, founding());
+    let mut rng = sensorctl_core::rng::Rng::new(1);
+    let mut expected = BTreeMap::new();
+    for (version, count) in (0..).zip([5, 300, 40, 40, 200, 200, 1, 63, 500, 30]) {
+        let mut records = Vec::new();
+        for _ in 0..count {
+            let entry = numbered_entry(rng.below(300), version);
+            if rng.chance(0.3) {
+                expected.remove(&entry.channel);
+                records.push(Record::DropOwn(entry.channel));
+            } else {
+                expected.insert(entry.channel.clone(), entry.clone());
+                records.push(Record::Own(entry));
+            }
+        }
+        write(&storage, records);
+        let killed = Storage::open(as_killed(dir.path()).path()).unwrap();
+        assert!(killed.recovered.own.iter().eq(expected.values()), "write {version}");
+    }
+}
+
+#[test]
+fn a_store_of_layout_2_is_compressed_only_after_the_upgrade_is_finished() {
+    let dir = tempfile::tempdir().unwrap();
+    let first = Storage::open(dir.path()).unwrap().storage;
+    write(&first, founding());
+    let edit = first.db().begin_write().unwrap();
+    edit.open_table(tables::META).unwrap().insert(tables::FORMAT, &tables::seal(&2)[..]).unwrap();
+    edit.commit().unwrap();
+    drop(first);
+
+    let storage = Storage::open(dir.path()).unwrap().storage;
+    let region = |n| {
+        (
+            RegionId::new(&format!("r{n}")).unwrap(),
+            vec![Voter { node: NodeId::new(&format!("gw-{n}")).unwrap(), store: StoreId(n) }],
+        )
+    };
+    let documents = ["old", "new"].map(|name| Document::genesis(name, (1..30).map(region).collect()).unwrap());
+    for (document, channels, is_finished) in [(&documents[0], 0..100, false), (&documents[1], 100..200, true)] {
+        assert_eq!(storage.can_go_back(), !is_finished);
+        write(&storage, vec![Record::Document(document.clone())]);
+        write(&storage, channels.map(|channel| Record::Own(numbered_entry(channel, 1))).collect());
+        assert_eq!(storage.document_bytes(&document.hash()).unwrap() < document.bytes().len() as u64, is_finished);
+        let rows = storage.db().begin_read().unwrap().open_table(tables::OWN).unwrap();
+        assert_eq!(rows.get(tables::OWN_SNAPSHOT).unwrap().is_some(), is_finished);
+        write(&storage, vec![Record::UpgradeFinished]);
+    }
+    let killed = Storage::open(as_killed(dir.path()).path()).unwrap();
+    assert!(!killed.storage.can_go_back());
+    assert_eq!(killed.recovered.own.len(), 200);
+    for document in documents {
+        assert_eq!(killed.storage.document(&document.hash()).unwrap(), Some(document));
     }
 }

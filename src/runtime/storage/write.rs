@@ -10,6 +10,7 @@ use tracing::warn;
 use crate::clock::Clock;
 use crate::storage::change::{Change, In, apply, encode};
 use crate::storage::journal::Journal;
+use crate::storage::layout::COMPRESSED;
 use crate::storage::open::io_hint;
 use crate::storage::tables::seal;
 use crate::storage::{Storage, Writing, tables};
@@ -93,13 +94,20 @@ impl Storage {
         if batches.iter().flat_map(|(_, records)| records).any(|record| *record == Record::UpgradeFinished) {
             self.finish_upgrade(writing)?;
         }
+        let is_compressed = writing.layout >= COMPRESSED;
         let Writing { journal, marks, documents_kept, .. } = writing;
+        let mut own = Vec::new();
         let mut changes = Vec::new();
         for record in batches.iter().flat_map(|(_, records)| records) {
             match record {
                 Record::ClockMark(mark) => marks.take(*mark, &mut changes),
+                Record::Own(_) | Record::DropOwn(_) if is_compressed => own.push(record),
                 _ => Change::of(record, &mut changes),
             }
+        }
+        if is_compressed {
+            changes.iter_mut().for_each(Change::compress);
+            self.change_own(&own, &mut changes)?;
         }
         if changes.is_empty() {
             return Ok(());

@@ -1,5 +1,6 @@
 //! The end of an upgrade.
 
+use super::shared_tree::as_released;
 use super::*;
 use crate::params::Params;
 
@@ -24,7 +25,8 @@ fn an_upgrade_is_finished_on_all_gateways_also_on_one_that_comes_later() {
 #[test]
 fn no_upgrade_is_finished_while_a_gateway_runs_the_version_before() {
     let mut world = World::new(&["gw-1"]);
-    let old = Params { key: None, bootstrap: vec!["gw-1".into()], ..params_of("gw-2", "main") };
+    world.tamper = Box::new(|_, _, message| Some(as_released("gw-2", message)));
+    let old = Params { bootstrap: vec!["gw-1".into()], ..params_of("gw-2", "main") };
     world.start_with("gw-2", old, 2);
     world.run_until(SECONDS(20), |w| w.nodes["gw-1"].view(w.now).members.len() == 2);
     let asked = world.ask("gw-1", Command::FinishUpgrade);

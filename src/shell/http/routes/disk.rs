@@ -27,15 +27,16 @@ pub(super) async fn disk(State(api): State<Api>) -> Result<Json<DiskUse>, Failur
         let Some(newest) = storage.newest(&group)? else { continue };
         let from = Index(newest.index.get().saturating_sub(SAMPLE).max(1));
         let mut sample = Vec::new();
+        let mut sample_bytes = 0;
         for Position { hash, .. } in storage.positions(&group, from, newest.index)? {
             sample.extend(storage.document(&hash)?);
+            sample_bytes += storage.document_bytes(&hash)?;
         }
         let taken_ms = |place: Option<&sensorctl_core::ledger::document::Document>| {
             place.map_or(0, |document| document.header().taken_at.time.wall().as_millis())
         };
         let took_ms = taken_ms(sample.last()).saturating_sub(taken_ms(sample.first())).max(1);
-        let each =
-            sample.iter().map(|document| document.bytes().len() as u64).sum::<u64>() / sample.len().max(1) as u64;
+        let each = sample_bytes / sample.len().max(1) as u64;
         let kept_ms = params.consensus.documents_kept.as_millis() as u64;
         ledger_bytes += each * (sample.len() as u64).saturating_sub(1) * kept_ms / took_ms;
         ledger_bytes_a_year += each * 365;
