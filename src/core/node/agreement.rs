@@ -216,6 +216,7 @@ impl Node {
 
     fn on_committed(&mut self, cx: &mut Cx<'_>, position: Position, document: &Document) {
         self.note_committed(cx, &self.region.id(), position, document);
+        self.sharing.flush_own_early(cx);
         self.pin_voters();
         self.look_for_own(cx, document);
         self.answer_voting(cx);

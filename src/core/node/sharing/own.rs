@@ -484,6 +484,13 @@ impl Sharing {
         cx.write(records)
     }
 
+    /// Another write is about to be synced. Own entries that have waited for half their time go with it.
+    pub fn flush_own_early(&mut self, cx: &mut Cx<'_>) {
+        if self.own.flush_due <= cx.now.mono + self.params.store_interval / 2 {
+            self.write_own(cx);
+        }
+    }
+
     pub(super) fn flush_own(&mut self, cx: &mut Cx<'_>) {
         if (self.own.flush_due <= cx.now.mono || self.own.leaving) && !self.own.unwritten.is_empty() {
             self.write_own(cx);
