@@ -55,8 +55,13 @@ pub use {gone::is_correction_chain, keepers::keepers_among, writers::Safety};
 const PIECE_INTERVAL: Duration = Duration::from_secs(1);
 /// If no other piece follows, the newest goes to the keepers again after this time.
 const SAID_AGAIN: Duration = Duration::from_secs(10);
-/// A piece with this many readings goes at once.
+/// A piece with this many readings goes at once,
 const PIECE_SAMPLES_MAX: usize = 8192;
+/// unless it has fewer than this for each channel: packing a channel costs as much as packing many of its readings.
+const CHANNEL_SAMPLES_MIN: usize = 32;
+/// Such a piece grows to this many times the readings, while its names and notes are shorter than the second number.
+const PIECE_GROWTH_MAX: usize = 4;
+const PIECE_TEXT_BYTES_MAX: usize = 256 << 10;
 /// Gateways seal within this time after the full hour, not all at once.
 const SEAL_SPREAD: Duration = Duration::from_secs(120);
 /// Others that begin at the same time are waited for this long before keepers are chosen.
@@ -87,6 +92,7 @@ pub struct History {
     /// The newest samples, in no piece yet.
     fresh: Series,
     fresh_len: usize,
+    fresh_text_bytes: usize,
     piece_due: Mono,
     /// When the newest piece goes to the keepers once more.
     again_due: Mono,
@@ -169,6 +175,7 @@ impl History {
             params,
             fresh: Series::new(),
             fresh_len: 0,
+            fresh_text_bytes: 0,
             piece_due: Mono::NEVER,
             again_due: Mono::NEVER,
             tail,
@@ -223,12 +230,20 @@ impl History {
     }
 
     pub(crate) fn take_samples(&mut self, cx: &mut Cx<'_>, source: Source, samples: impl IntoIterator<Item = Sample>) {
-        let held = self.fresh.entry(source).or_default();
+        let held = self.fresh.entry(source).or_insert_with_key(|(_, channel)| {
+            self.fresh_text_bytes += channel.as_str().len();
+            Vec::with_capacity(1)
+        });
         let before = held.len();
         held.extend(samples);
         self.fresh_len += held.len() - before;
+        self.fresh_text_bytes +=
+            held[before..].iter().filter_map(|sample| sample.note.as_deref()).map(str::len).sum::<usize>();
         self.piece_due = self.piece_due.min(cx.now.mono + PIECE_INTERVAL);
-        if self.fresh_len >= PIECE_SAMPLES_MAX {
+        let may_grow = self.fresh_len
+            < (self.fresh.len() * CHANNEL_SAMPLES_MIN).min(PIECE_SAMPLES_MAX * PIECE_GROWTH_MAX)
+            && self.fresh_text_bytes < PIECE_TEXT_BYTES_MAX;
+        if self.fresh_len >= PIECE_SAMPLES_MAX && !may_grow {
             self.cut(cx);
         }
     }
@@ -283,6 +298,7 @@ impl History {
         }
         let fresh = std::mem::take(&mut self.fresh);
         self.fresh_len = 0;
+        self.fresh_text_bytes = 0;
         if fresh.is_empty() && self.last.number > 0 {
             return false;
         }

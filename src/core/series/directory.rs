@@ -5,13 +5,14 @@
 //!
 //! Order: labels, columns of times, channels, lengths of the texts, and the texts without anything between them.
 
-use std::collections::BTreeMap;
+use std::hash::Hash;
 
 use smol_str::SmolStr;
 
 use super::bits::{Reader, Writer};
 use super::{SeriesError, Source, column};
 use crate::id::{Channel, NodeId};
+use crate::lookup::Positions;
 use crate::reading::Quality;
 
 /// Longest name of a channel, in bytes: a longer one is not even put together.
@@ -153,7 +154,7 @@ impl Contents {
     pub fn source(&self, entry: &Entry) -> Result<Source, SeriesError> {
         let [node, device, sensor] = self.name(entry)?;
         let short = device.len().saturating_add(sensor.len()) <= NAME_BYTES_MAX;
-        let channel = short.then(|| Channel::new(&format!("{device}{sensor}")).ok()).flatten();
+        let channel = short.then(|| Channel::new(&[device.as_str(), &sensor].concat()).ok()).flatten();
         NodeId::new(&node).ok().zip(channel).ok_or(SeriesError::Malformed("a name"))
     }
 }
@@ -161,21 +162,24 @@ impl Contents {
 /// Different items, numbered as they come.
 struct Listed<T> {
     items: Vec<T>,
-    numbers: BTreeMap<T, i64>,
+    numbers: Positions,
 }
 
 impl<T> Default for Listed<T> {
     fn default() -> Self {
-        Self { items: Vec::new(), numbers: BTreeMap::new() }
+        Self { items: Vec::new(), numbers: Positions::default() }
     }
 }
 
-impl<T: Copy + Ord> Listed<T> {
+impl<T: Eq + Hash> Listed<T> {
     fn number(&mut self, item: T) -> i64 {
-        *self.numbers.entry(item).or_insert_with(|| {
+        let number = self.numbers.find(&item, |at| &self.items[at]).unwrap_or_else(|| {
+            let next = self.items.len() as u32;
             self.items.push(item);
-            self.items.len() as i64 - 1
-        })
+            self.numbers.add(next, |at| &self.items[at]);
+            next
+        });
+        i64::from(number)
     }
 }
 

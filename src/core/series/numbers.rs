@@ -118,6 +118,9 @@ pub fn rounded(number: f64, places: usize) -> Option<f64> {
 /// The different integers in order, the place of each in that column, and how many there are; `None` if that cannot be
 /// shorter.
 fn ranked(integers: &[i64]) -> Option<(Column, Column, usize)> {
+    if integers.len() < 4 {
+        return None;
+    }
     let mut different = integers.to_vec();
     different.sort_unstable();
     different.dedup();

@@ -19,17 +19,26 @@ pub(crate) fn seal<'a>(
     let mut all = Series::new();
     for payload in payloads {
         // What cannot be read was never ours, or is damaged: the rest does not suffer.
-        for (source, mut samples) in unpack(payload, |_, _| true).unwrap_or_default() {
-            all.entry(source).or_default().append(&mut samples);
+        let unpacked = unpack(payload, |_, _| true).unwrap_or_default();
+        if all.keys().eq(unpacked.keys()) {
+            all.values_mut().zip(unpacked.into_values()).for_each(|(earlier, samples)| earlier.extend(samples));
+            continue;
+        }
+        for (source, samples) in unpacked {
+            all.entry(source).or_default().extend(samples);
         }
     }
     let mut blocks = BTreeMap::<_, Series>::new();
     for (source, samples) in all {
         let retention = retention(&source);
         let day = |sample: &Sample| sample.time.as_millis() / DAY_MS;
-        for (version, samples) in by_version(samples).into_iter().enumerate() {
-            for part in samples.chunk_by(|a, b| day(a) == day(b)) {
-                blocks.entry((day(&part[0]), retention, version)).or_default().insert(source.clone(), part.to_vec());
+        for (version, mut samples) in by_version(samples).into_iter().enumerate() {
+            while let Some(last_day) = samples.last().map(day) {
+                let part = match samples.partition_point(|sample| day(sample) < last_day) {
+                    0 => std::mem::take(&mut samples),
+                    start => samples.split_off(start),
+                };
+                blocks.entry((last_day, retention, version)).or_default().insert(source.clone(), part);
             }
         }
     }
@@ -38,8 +47,12 @@ pub(crate) fn seal<'a>(
 
 /// The first version of each time, the second of those that have one, and so on.
 fn by_version(mut samples: Vec<Sample>) -> [Vec<Sample>; VERSIONS_MAX] {
-    samples.sort_by_key(|sample| sample.time);
     let mut versions: [Vec<Sample>; VERSIONS_MAX] = Default::default();
+    if samples.is_sorted_by(|a, b| a.time < b.time) {
+        versions[0] = samples;
+        return versions;
+    }
+    samples.sort_by_key(|sample| sample.time);
     let mut version = 0;
     for sample in samples {
         match versions[version].last().filter(|previous| previous.time == sample.time) {
