@@ -536,6 +536,12 @@ impl Replica {
         }
     }
 
+    /// Brings the sketches up to date. To be called about once a second.
+    pub(crate) fn flush_sketches(&mut self) {
+        self.global.flush();
+        self.region.flush();
+    }
+
     fn sketch(&mut self, scope: Scope) -> &mut Sketch {
         match scope {
             Scope::Global => &mut self.global,

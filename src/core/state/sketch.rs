@@ -12,6 +12,8 @@
 
 use std::iter;
 
+use hashbrown::HashTable;
+
 /// The sum of the fingerprints that are mapped to one place.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Symbol {
@@ -107,6 +109,9 @@ const PLACES_MAX: usize = 1 << 24;
 
 /// Number of changes that are collected before they are applied to the symbols.
 const PENDING_MAX: usize = 64;
+/// A burst begins with this many additions since the last flush, and defers at most the second number.
+const BURST_MIN: usize = 1024;
+const DEFERRED_MAX: usize = 14_000;
 
 /// The first symbols of one set.
 ///
@@ -117,6 +122,10 @@ pub struct Sketch {
     symbols: Vec<Symbol>,
     /// Changes that `symbols` lack.
     pending: Vec<Change>,
+    /// Fingerprints added since the last flush.
+    added: usize,
+    /// Those of them that `symbols` lack, in a burst. Most are removed before a repair needs them, and never touch a symbol.
+    deferred: HashTable<u64>,
 }
 
 /// What happened to a fingerprint.
@@ -130,18 +139,40 @@ impl Sketch {
     /// Number of fingerprints, and their sum modulo 2^64.
     pub fn summary(&self) -> (u64, u64) {
         let Some(mut all) = self.symbols.first().copied() else { return (0, 0) };
-        self.pending.iter().for_each(|change| all.add(change.hashed().symbol));
+        self.unapplied().for_each(|change| all.add(change.hashed().symbol));
         (u64::from(all.count as u32), all.sum)
     }
 
     /// Adds a fingerprint.
     pub fn insert(&mut self, fingerprint: u64) {
-        self.note(Change::Added(fingerprint));
+        self.added = self.added.saturating_add(1);
+        if self.added > BURST_MIN && self.deferred.len() < DEFERRED_MAX {
+            self.deferred.insert_unique(fingerprint, fingerprint, |held| *held);
+        } else {
+            self.note(Change::Added(fingerprint));
+        }
     }
 
     /// Removes a fingerprint that was added before.
     pub fn remove(&mut self, fingerprint: u64) {
-        self.note(Change::Removed(fingerprint));
+        match self.deferred.find_entry(fingerprint, |held| *held == fingerprint) {
+            Ok(deferred) => {
+                deferred.remove();
+            }
+            Err(_) => self.note(Change::Removed(fingerprint)),
+        }
+    }
+
+    /// Ends a burst. Until then, each reading of the symbols takes time for what is deferred.
+    pub(crate) fn flush(&mut self) {
+        self.added = 0;
+        for fingerprint in std::mem::take(&mut self.deferred) {
+            self.note(Change::Added(fingerprint));
+        }
+    }
+
+    fn unapplied(&self) -> impl Iterator<Item = Change> {
+        self.pending.iter().copied().chain(self.deferred.iter().copied().map(Change::Added))
     }
 
     fn note(&mut self, change: Change) {
@@ -154,8 +185,8 @@ impl Sketch {
 
     /// Changes the number of symbols to `len`. `members` are all fingerprints of the set.
     pub fn grow(&mut self, len: usize, members: impl Iterator<Item = u64>) {
-        *self = Self { symbols: vec![Symbol::default(); len], pending: Vec::new() };
-        members.for_each(|member| self.insert(member));
+        *self = Self { symbols: vec![Symbol::default(); len], ..Self::default() };
+        members.for_each(|member| self.note(Change::Added(member)));
     }
 
     /// Number of symbols.
@@ -171,7 +202,9 @@ impl Sketch {
     /// The first symbols, at most `most`.
     pub fn first(&self, most: usize) -> Vec<Symbol> {
         let mut symbols = self.symbols[..most.min(self.len())].to_vec();
-        apply(&mut symbols, &self.pending);
+        for changes in self.unapplied().collect::<Vec<_>>().chunks(PENDING_MAX) {
+            apply(&mut symbols, changes);
+        }
         symbols
     }
 

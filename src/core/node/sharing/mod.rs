@@ -47,6 +47,7 @@ pub(super) use own::{Stamped, TakenBack};
 
 /// Longest time between two searches for entries that are too old.
 const AGE_INTERVAL_MAX: Duration = Duration::from_secs(10);
+const SKETCH_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The replica with gossip and liveness.
 pub(super) struct Sharing {
@@ -71,6 +72,7 @@ pub(super) struct Sharing {
     filled: bool,
     /// When old entries are searched for next.
     age_due: Mono,
+    sketches_due: Mono,
     /// When entries were last looked at for their age.
     aged: Wall,
     /// Since when the gateway has run without a sleep or a step of its clock.
@@ -105,6 +107,7 @@ impl Sharing {
             refusals: VecMap::new(),
             filled: false,
             age_due: Mono::ZERO,
+            sketches_due: Mono::ZERO,
             aged: Wall::from_millis(0),
             awake_since: Wall::from_millis(0),
             expired: Vec::new(),
@@ -308,6 +311,10 @@ impl Sharing {
 
     /// Does everything that is due, except the clock's mark, which goes first (see [`Sharing::keep_time`]).
     pub fn on_deadline(&mut self, cx: &mut Cx<'_>, part: Part) {
+        if self.sketches_due <= cx.now.mono {
+            self.sketches_due = cx.now.mono + SKETCH_INTERVAL;
+            self.replica.flush_sketches();
+        }
         self.gossip.on_deadline(cx, &self.replica);
         self.liveness.on_deadline(cx, &self.me.node);
         // After a sleep, what is published before the clock's mark is on disk would be too old at once.

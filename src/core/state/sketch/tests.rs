@@ -144,3 +144,20 @@ fn a_run_of_nothing_is_read_and_written() {
     assert_eq!(Run::decode(0, &[0; 13], &[0]), Ok(run.clone()));
     assert_eq!(run.encode(0), (vec![0; 13], vec![0]));
 }
+
+#[test]
+fn a_burst_of_replacements_gives_the_symbols_of_what_is_left() {
+    let fingerprint = |number: u64| xxhash_rust::xxh3::xxh3_64(&number.to_le_bytes());
+    let mut sketch = Sketch::default();
+    sketch.grow(256, (0..500).map(fingerprint));
+    for number in 0..3000 {
+        sketch.remove(fingerprint(number));
+        sketch.insert(fingerprint(number + 500));
+    }
+    let mut expected = Sketch::default();
+    expected.grow(256, (3000..3500).map(fingerprint));
+    assert_eq!(sketch.deferred.len(), 500);
+    assert_eq!((sketch.summary(), sketch.symbols()), (expected.summary(), expected.symbols()));
+    sketch.flush();
+    assert_eq!(sketch.symbols(), expected.symbols());
+}
