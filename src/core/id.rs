@@ -51,7 +51,10 @@ macro_rules! name_type {
                     return Err(NameError::Length { kind: $kind, name: clip(name), len: name.len(), max: $max });
                 }
                 let check: fn(char) -> bool = $check;
-                if let Some(found) = name.chars().find(|c| !check(*c)) {
+                // Most names are valid, and bytes are checked faster than characters.
+                if !name.bytes().all(|byte| check(char::from(byte)))
+                    && let Some(found) = name.chars().find(|c| !check(*c))
+                {
                     return Err(NameError::Character { kind: $kind, name: clip(name), found, allowed: $allowed });
                 }
                 Ok(Self(name.into()))

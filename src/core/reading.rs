@@ -1,6 +1,8 @@
 //! A reading: what a sensor said, how sure it is, and when it said it.
 
 pub mod json;
+#[doc(hidden)]
+pub mod plain;
 pub mod usual;
 
 use std::sync::Arc;

@@ -11,6 +11,9 @@ use crate::time::Wall;
 /// What stands before the first entry.
 const START: &[u8] = br#"{"type":"SENSOR_UPDATE","entries":["#;
 
+/// Hardly any entry is shorter.
+const ENTRY_BYTES_MIN: usize = 100;
+
 /// Appends an update as the content of a frame.
 pub(super) fn write(update: &SensorUpdate, into: &mut Vec<u8>) {
     into.extend_from_slice(START);
@@ -27,9 +30,9 @@ pub(super) fn write(update: &SensorUpdate, into: &mut Vec<u8>) {
 pub(super) fn sensor_update(frame: &[u8]) -> Option<SensorUpdate> {
     let rest = frame.strip_prefix(START)?;
     let mut rest = std::str::from_utf8(rest).ok()?;
-    let mut entries = Vec::new();
+    let mut entries = Vec::with_capacity(rest.len() / ENTRY_BYTES_MIN);
     loop {
-        let (entry, after) = entry(rest)?;
+        let (entry, after) = entry(rest, entries.last())?;
         entries.push(entry);
         match after.strip_prefix(',') {
             Some(next) => rest = next,
@@ -39,7 +42,7 @@ pub(super) fn sensor_update(frame: &[u8]) -> Option<SensorUpdate> {
 }
 
 /// The entry at the beginning, and what follows it.
-fn entry(text: &str) -> Option<(KeyedEntry, &str)> {
+fn entry<'a>(text: &'a str, previous: Option<&KeyedEntry>) -> Option<(KeyedEntry, &'a str)> {
     let (origin, rest) = name(text.strip_prefix(r#"{"origin":""#)?)?;
     let (channel, rest) = name(rest.strip_prefix(r#","channel":""#)?)?;
     let (millis, rest) = number(rest.strip_prefix(r#","stamp":["#)?)?;
@@ -54,7 +57,11 @@ fn entry(text: &str) -> Option<(KeyedEntry, &str)> {
     let (repaired, rest) = flag(rest, r#","repaired":true"#);
     let stamp = Hlc::new(Wall::from_millis(millis), counter.try_into().ok()?);
     // A name with an escape holds a backslash, which no name may have.
-    let (origin, channel) = (origin.parse().ok()?, channel.parse().ok()?);
+    let channel = channel.parse().ok()?;
+    let origin = match previous {
+        Some(previous) if previous.origin.as_str() == origin => previous.origin.clone(),
+        _ => origin.parse().ok()?,
+    };
     Some((KeyedEntry { origin, channel, stamp, scope, value, confirm, repaired }, rest.strip_prefix('}')?))
 }
 

@@ -93,7 +93,7 @@ impl<'a> Rest<'a> {
 
 /// A finite number (RFC 8259, section 6).
 #[inline(never)]
-fn finite(text: &str) -> Cut<'_> {
+pub(super) fn finite(text: &str) -> Cut<'_> {
     let bytes = text.as_bytes();
     let after_digits = |from: usize| {
         let count = bytes[from..].iter().take_while(|byte| byte.is_ascii_digit()).count();
@@ -118,7 +118,7 @@ fn unsigned(text: &str) -> Cut<'_> {
 
 /// The rest of a string without escapes, and what follows its quotation mark.
 #[inline(never)]
-fn plain(text: &str, bytes_max: usize) -> Cut<'_> {
+pub(super) fn plain(text: &str, bytes_max: usize) -> Cut<'_> {
     let is_end = |byte: &u8| (*byte == b'"') | (*byte == b'\\') | (*byte < 0x20);
     let bytes = &text.as_bytes()[..text.len().min(bytes_max + 1)];
     // Without an early end, a whole block is looked at by one instruction.

@@ -1,24 +1,24 @@
 //! Times for readings that bring none. The history keeps one reading for each channel and millisecond, so those of one
 //! channel that arrive together are moved a millisecond apart.
 
-use std::collections::HashMap;
-
 use crate::formats::Readings;
 use sensorctl_core::id::Channel;
+use sensorctl_core::lookup::Lookup;
 use sensorctl_core::time::Wall;
 
 /// Moves the readings whose time is `now` apart, in their order. The last of each channel keeps that time, unless the first
 /// would then be at or before `previous`, when the same sender was last given times. Returns the latest time that was given,
 /// or `previous`. If that is after `now`, the caller waits for it.
 pub fn spread(readings: &mut Readings, now: Wall, previous: Wall) -> Wall {
-    let mut later: HashMap<&Channel, u64> = HashMap::new();
-    let mut moved = Vec::new();
+    let mut later: Lookup<&Channel, u64> = Lookup::with_capacity(readings.len());
+    let mut moved = Vec::with_capacity(readings.len());
+    let mut most = 0;
     for (channel, reading) in readings.iter_mut().rev().filter(|(_, reading)| reading.time == now) {
-        let count = later.entry(channel).or_default();
-        moved.push((&mut reading.time, *count));
-        *count += 1;
+        let count = later.get(&&*channel).copied().unwrap_or(0);
+        later.insert(channel, count + 1);
+        moved.push((&mut reading.time, count));
+        most = most.max(count + 1);
     }
-    let most = later.into_values().max().unwrap_or(0);
     if most <= 1 {
         return if most == 0 { previous } else { now.max(previous) };
     }

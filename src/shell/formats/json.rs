@@ -15,6 +15,7 @@ use crate::formats::names::composed;
 use crate::formats::value::ParsedValue;
 use crate::formats::{Readings, arrival, value};
 use sensorctl_core::id::Channel;
+use sensorctl_core::reading::plain::read_plain;
 use sensorctl_core::reading::{NOTE_BYTES_MAX, Quality, Reading};
 use sensorctl_core::time::{FAST_MAX, Wall};
 
@@ -231,6 +232,14 @@ pub fn with_time(line: &[u8], time: Wall) -> Cow<'_, [u8]> {
 /// # Errors
 /// What is wrong with the first invalid reading.
 pub fn read_batch(body: &[u8], now: Wall) -> Result<Readings, String> {
+    let mut readings = read_plain(body, now, BATCH_MAX).map_or_else(|| read_any_batch(body, now), Ok)?;
+    if readings.len() > 1 {
+        arrival::spread(&mut readings, now, Wall::default());
+    }
+    Ok(readings)
+}
+
+fn read_any_batch(body: &[u8], now: Wall) -> Result<Readings, String> {
     let text = json(body)?;
     let mut parser = serde_json::Deserializer::from_str(&text);
     let Batch(batch) = Batch::deserialize(&mut parser).map_err(|error| match error.classify() {
@@ -245,11 +254,7 @@ pub fn read_batch(body: &[u8], now: Wall) -> Result<Readings, String> {
     }
     let check =
         |(i, pushed): (usize, PushReading)| pushed.check(now).map_err(|why| format!("reading {}: {why}", i + 1));
-    let mut readings: Readings = batch.into_iter().enumerate().map(check).collect::<Result<_, _>>()?;
-    if readings.len() > 1 {
-        arrival::spread(&mut readings, now, Wall::default());
-    }
-    Ok(readings)
+    batch.into_iter().enumerate().map(check).collect()
 }
 
 /// Cuts a text into readings that [`read_line`] takes one by one: lines, an array, or objects that take several lines.
@@ -285,7 +290,9 @@ fn json(bytes: &[u8]) -> Result<Cow<'_, str>, String> {
     if bytes.starts_with(b"\xFF\xFE") || bytes.starts_with(b"\xFE\xFF") {
         return Err("it is UTF-16: save UTF-16 text as UTF-8".to_owned());
     }
-    if let Some(zero) = bytes.iter().position(|byte| *byte == 0) {
+    if bytes.contains(&0)
+        && let Some(zero) = bytes.iter().position(|byte| *byte == 0)
+    {
         let is_trailing = zero > 1 && bytes[zero..].iter().all(|byte| *byte == 0);
         let said = if is_trailing {
             "it has trailing zero bytes: send a string without the zero that ends it in C; a file may be torn by a power cut"
@@ -495,5 +502,31 @@ mod tests {
         assert!(read_line(b"{}\0", NOW).unwrap_err().contains("trailing zero bytes"));
         assert!(read_line(b"nonsense", NOW).unwrap_err().ends_with("in \"nonsense\""));
         assert!(read_line(b"[", NOW).unwrap_err().starts_with("a line must be one JSON object: "));
+    }
+
+    proptest::proptest! {
+    #[test]
+    fn plain_batches_are_read_as_any_other(
+    body in r#"\[? ?(\{ ?"channel": ?"[a-c/@ü ]{0,3}", ?"value":-?[0-9]{1,2}(\.[0-9]{0,20})?(e[0-9]{1,3})?(,"unit":"[°Cn\\]{0,2}"|,"sigma":-?[0-2]){0,2}\},?){1,2}\]?"#
+    ) {
+    let now = Wall::from_millis(5);
+    if let Some(plain) = read_plain(body.as_bytes(), now, BATCH_MAX) {
+    proptest::prop_assert_eq!(Ok(plain), read_any_batch(body.as_bytes(), now));
+    }
+    }
+    }
+
+    #[test]
+    fn what_common_clients_write_is_plain() {
+        for body in [
+            r#"{"channel":"a","value":-1e-3}"#,
+            r#"[{"unit": "°C", "value": 21, "channel": "a/b"}, {"channel": "c", "value": 0.1, "sigma": 2}] "#,
+        ] {
+            let now = Wall::from_millis(5);
+            assert_eq!(
+                read_plain(body.as_bytes(), now, BATCH_MAX),
+                Some(read_any_batch(body.as_bytes(), now).unwrap())
+            );
+        }
     }
 }

@@ -91,6 +91,7 @@ struct Setup {
     /// The limits for readings that state no uncertainty of their own.
     limits: Limits,
     is_battery: bool,
+    is_excluded: bool,
     interval_s: Option<u32>,
 }
 
@@ -117,7 +118,6 @@ impl Diagnoser {
             return;
         }
         let rules = self.0.node.rules().get();
-        let excludes = |channel: &Channel| channel.is_system() || rules.excludes(channel);
         let now = self.0.node.clock().now();
         let mut sensors = self.0.sensors();
         if sensors.rules.replace(rules.clone()).is_some_and(|before| !Arc::ptr_eq(&before, &rules)) {
@@ -131,10 +131,16 @@ impl Diagnoser {
             if reading.value.is_none() && reading.unit.is_none() {
                 reading.unit = sensors.by_channel.get(channel).and_then(|it| it.diagnosis.unit()).map(str::to_owned);
             }
-            let Some(value) = reading.value.filter(|_| reading.quality.is_good() && !excludes(channel)) else {
-                continue;
+            let (Some(value), Quality::Good) = (reading.value, reading.quality) else { continue };
+            let verdict = match sensors.by_channel.get_mut(channel) {
+                Some(sensor) if sensor.is_set_up_for(reading) => sensor.observe(channel, reading, value, now),
+                _ if channel.is_system() || rules.excludes(channel) => continue,
+                _ => self
+                    .0
+                    .set_up_sensor(&mut sensors, channel, reading, value, now)
+                    .observe(channel, reading, value, now),
             };
-            match self.0.judge(&mut sensors, channel, reading, value, now) {
+            match verdict {
                 Some(verdict) if verdict.fault == Fault::Spike => leapt.push((at, verdict)),
                 Some(verdict) => mark_faulty(reading, &verdict),
                 None => {}
@@ -243,7 +249,41 @@ struct Leap {
     is_up: bool,
 }
 
+impl Setup {
+    fn observation<'a>(&self, channel: &'a Channel, reading: &'a Reading, value: f64, now: Now) -> Observation<'a> {
+        Observation {
+            channel: channel.as_str(),
+            kind: self.kind,
+            unit: reading.unit.as_deref(),
+            value,
+            time: reading.time,
+            arrived: now.wall,
+        }
+    }
+}
+
 impl Sensor {
+    /// Whether [`Sensor::observe`] is all that this reading needs.
+    fn is_set_up_for(&self, reading: &Reading) -> bool {
+        !self.setup.is_battery
+            && !self.setup.is_excluded
+            && self.diagnosis.unit() == reading.unit.as_deref()
+            && self.setup.interval_s == reading.interval_s
+    }
+
+    fn observe(&mut self, channel: &Channel, reading: &mut Reading, value: f64, now: Now) -> Option<Verdict> {
+        self.limits = Limits {
+            sigma: reading.sigma.filter(|sigma| *sigma > 0.0).or(self.setup.limits.sigma),
+            ..self.setup.limits
+        };
+        self.read_at = now.mono;
+        let verdict = self.diagnosis.observe(&self.setup.observation(channel, reading, value, now), &self.limits, None);
+        if reading.sigma.is_none() {
+            reading.step = reading.step.or_else(|| self.diagnosis.step());
+        }
+        verdict
+    }
+
     fn is_heard(&self, now: Mono) -> bool {
         now.since(self.read_at).as_millis() <= u128::from(self.limits.silent_after_ms)
     }
@@ -339,14 +379,15 @@ impl Shared {
         store.write(Saved { sensors, levels }, self.node.clock().now().mono).await;
     }
 
-    fn judge(
+    /// The sensor of a reading that is its first, has another unit or interval than the last, or is of a battery.
+    fn set_up_sensor<'a>(
         &self,
-        Sensors { by_channel: sensors, stored, .. }: &mut Sensors,
+        Sensors { by_channel: sensors, stored, .. }: &'a mut Sensors,
         channel: &Channel,
-        reading: &mut Reading,
+        reading: &Reading,
         value: f64,
         now: Now,
-    ) -> Option<Verdict> {
+    ) -> &'a mut Sensor {
         let known = sensors.get(channel).filter(|sensor| {
             sensor.diagnosis.unit() == reading.unit.as_deref() && sensor.setup.interval_s == reading.interval_s
         });
@@ -355,28 +396,23 @@ impl Shared {
         if setup.is_battery {
             note_battery(sensors, channel, reading, value < self.config.battery_min);
         }
-        let limits =
-            Limits { sigma: reading.sigma.filter(|sigma| *sigma > 0.0).or(setup.limits.sigma), ..setup.limits };
-        let heard = Observation {
-            channel: channel.as_str(),
-            kind: setup.kind,
-            unit: reading.unit.as_deref(),
-            value,
-            time: reading.time,
-            arrived: now.wall,
-        };
+        let heard = setup.observation(channel, reading, value, now);
         let sensor = sensors.entry(channel.clone()).or_insert_with(|| {
             let resume = |learned| Diagnosis::resume(&heard, learned);
             let diagnosis = stored.remove(channel).map_or_else(|| Diagnosis::new(&heard), resume);
             let fault = diagnosis.lasting_fault();
-            Box::new(Sensor { diagnosis, limits, setup, read_at: now.mono, compared: None, group: None, fault })
+            Box::new(Sensor {
+                diagnosis,
+                limits: setup.limits,
+                setup,
+                read_at: now.mono,
+                compared: None,
+                group: None,
+                fault,
+            })
         });
-        (sensor.limits, sensor.setup, sensor.read_at) = (limits, setup, now.mono);
-        let verdict = sensor.diagnosis.observe(&heard, &limits, None);
-        if reading.sigma.is_none() {
-            reading.step = reading.step.or_else(|| sensor.diagnosis.step());
-        }
-        verdict
+        sensor.setup = setup;
+        sensor
     }
 
     #[inline(never)]
@@ -392,7 +428,13 @@ impl Shared {
             silent_after_ms: rules.ttl_of(&params.region, &params.node, channel, interval_s).saturating_mul(3),
         };
         let is_battery = self.config.battery_min > 0.0 && quantity(channel) == self.config.battery_quantity;
-        Setup { kind: rules.kind(&params.region, &params.node, channel, unit), limits, is_battery, interval_s }
+        Setup {
+            kind: rules.kind(&params.region, &params.node, channel, unit),
+            limits,
+            is_battery,
+            is_excluded: rules.excludes(channel),
+            interval_s,
+        }
     }
 }
 

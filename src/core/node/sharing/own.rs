@@ -366,6 +366,8 @@ impl Sharing {
         // What an outpost confirms must be able to go on from there, also if this node is lost now.
         let batches = self.sign(cx, confirm);
         self.insert_own(cx, batches, &mut keys);
+        // Keys that come in order are appended to the outboxes without a search.
+        keys.sort_by(|(a, _), (b, _)| a.channel.cmp(&b.channel));
         self.gossip.on_local(cx, &self.replica, &keys, confirm);
     }
 

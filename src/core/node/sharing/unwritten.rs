@@ -1,43 +1,31 @@
 //! The own channels whose newest entry is still to be written to disk.
-//!
-//! Each reading adds one, and they are needed every few seconds. So they are appended, and sorted only now and then.
-
-use std::collections::BTreeSet;
 
 use crate::id::Channel;
+use crate::lookup::Lookup;
 
-/// A set of channels.
+/// A set of channels. Each reading adds one, so it is hashed, and sorted only when it is written.
 #[derive(Debug, Default)]
-pub(super) struct Unwritten(Vec<Channel>);
+pub(super) struct Unwritten(Lookup<Channel, ()>);
 
 impl Unwritten {
     pub fn insert(&mut self, channel: Channel) {
-        if self.0.len() == self.0.capacity() {
-            self.tidy();
-            // With room for as many again, sorting is rare.
-            self.0.reserve_exact(self.0.len() + 1);
-        }
-        self.0.push(channel);
+        self.0.insert(channel, ());
     }
 
     /// Takes all channels, each once and in order.
     pub fn take(&mut self) -> Vec<Channel> {
-        self.tidy();
-        std::mem::take(&mut self.0)
+        let mut channels: Vec<Channel> =
+            std::mem::take(&mut self.0).items().iter().map(|(channel, ())| channel.clone()).collect();
+        channels.sort();
+        channels
     }
 
     pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.len() == 0
     }
 
-    /// Counts the channels.
     pub fn len(&self) -> usize {
-        self.0.iter().collect::<BTreeSet<_>>().len()
-    }
-
-    fn tidy(&mut self) {
-        self.0.sort();
-        self.0.dedup();
+        self.0.count()
     }
 }
 
@@ -50,7 +38,7 @@ mod tests {
         let channels = ["a", "b", "c"].map(|name| Channel::new(name).unwrap());
         let mut unwritten = Unwritten::default();
         channels.iter().rev().cycle().take(1000).for_each(|channel| unwritten.insert(channel.clone()));
-        assert!(unwritten.len() == 3 && unwritten.0.capacity() < 10);
+        assert_eq!(unwritten.len(), 3);
         assert_eq!(unwritten.take(), channels);
         assert!(unwritten.is_empty());
     }

@@ -18,6 +18,7 @@ use crate::http::signature::JsonBytes;
 use crate::http::state::Api;
 use crate::status::readings::matching;
 use sensorctl_core::event::{Ack, Reply};
+use sensorctl_core::hlc::Hlc;
 use sensorctl_core::id::{NodeId, RegionId};
 use sensorctl_core::pattern::Pattern;
 use sensorctl_core::spelling::encode;
@@ -112,7 +113,7 @@ pub(crate) async fn push(
         Reply::Put { stamps } => Ok(Json(PutReply {
             schema: "sensorctl/put/v1".into(),
             node: api.node.params().node.to_string(),
-            stamps: stamps.iter().map(ToString::to_string).collect(),
+            stamps: stamps.into_iter().map(stamp_text).collect(),
             ack: text,
         })),
         Reply::Refused { why } => Err(why.into()),
@@ -120,6 +121,11 @@ pub(crate) async fn push(
             unreachable!("a put is answered by stamps or refused")
         }
     }
+}
+
+/// The same as `to_string`, which takes several times as long.
+fn stamp_text(stamp: Hlc) -> String {
+    [itoa::Buffer::new().format(stamp.wall().as_millis()), ".", itoa::Buffer::new().format(stamp.counter())].concat()
 }
 
 /// What a writer is told who has waited in vain: the gateway holds the readings, and they may still become as safe as

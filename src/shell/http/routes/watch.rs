@@ -25,7 +25,7 @@ use sensorctl_core::node::Node;
 use sensorctl_core::pattern::Pattern;
 use sensorctl_core::spelling::encode;
 use sensorctl_core::system;
-use sensorctl_core::time::Now;
+use sensorctl_core::time::{Now, Wall};
 use sensorctl_runtime::clock::Clock;
 use sensorctl_runtime::runner::{Change, Changes, Missed};
 use sensorctl_runtime::waiting::IdleTimer;
@@ -35,7 +35,7 @@ const SILENCE_MAX: Duration = Duration::from_secs(5);
 /// That comment.
 const KEEP_ALIVE: &[u8] = b":\n\n";
 /// What is sent in one piece: with more, a watcher would wait for its first event until the last is written.
-const BYTES_AT_ONCE: usize = 16 * 1024;
+const BYTES_AT_ONCE: usize = 64 * 1024;
 /// Most events are shorter.
 const EVENT_BYTES: usize = 512;
 
@@ -120,11 +120,12 @@ struct Watcher {
 impl Watcher {
     /// The next events, all that are there already.
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Vec<u8>> {
+        let now = self.clock.now().wall;
         while self.buffer.len() < BYTES_AT_ONCE
             && let Poll::Ready(change) = self.changes.poll(cx)
         {
             match change {
-                Ok(change) => self.append_change(&change),
+                Ok(change) => self.append_change(&change, now),
                 Err(Missed(count)) => {
                     self.buffer.extend_from_slice(format!("event: missed\ndata: {count}\n\n").as_bytes())
                 }
@@ -135,10 +136,12 @@ impl Watcher {
             self.buffer.extend_from_slice(KEEP_ALIVE);
         }
         self.idle.begin(SILENCE_MAX);
-        Poll::Ready(std::mem::take(&mut self.buffer))
+        // After a full buffer more is waiting.
+        let capacity = if self.buffer.len() >= BYTES_AT_ONCE { BYTES_AT_ONCE + EVENT_BYTES } else { 0 };
+        Poll::Ready(std::mem::replace(&mut self.buffer, Vec::with_capacity(capacity)))
     }
 
-    fn append_change(&mut self, change: &Change) {
+    fn append_change(&mut self, change: &Change, now: Wall) {
         let (key, entry) = &**change;
         if key.channel.is_system() {
             // It says where a gateway belongs.
@@ -147,7 +150,7 @@ impl Watcher {
         }
         let region = self.regions.get(&key.origin).unwrap_or(&self.region);
         if self.pattern.matches_region(region.as_str()) {
-            append_event(&mut self.buffer, |buffer| self.rows.write(buffer, key, entry, region, self.clock.now().wall));
+            append_event(&mut self.buffer, |buffer| self.rows.write(buffer, key, entry, region, now));
         }
     }
 }
