@@ -184,7 +184,7 @@ fn a_load_tells_latency_from_when_it_was_due_and_what_watchers_saw() {
         (3, puts, 0)
     );
     c.until("its channels are gone", || {
-        (c.json(&["get", "sensorctl-load/*"])["readings"] == serde_json::json!([])).then_some(())
+        (c.json(&["get", "sensorctl-load/**"])["readings"] == serde_json::json!([])).then_some(())
     });
     let log = std::fs::read_to_string(hdr).unwrap();
     assert!(["corrected", "uncorrected", "convergence"].iter().all(|tag| log.contains(&format!("Tag={tag}"))), "{log}");

@@ -35,6 +35,8 @@ pub struct Job {
     pub watched: Vec<String>,
     /// Number of channels on each target.
     pub channels: u64,
+    /// Whether the channels are named so that gateways take them for sensors.
+    pub is_diagnosed: bool,
     /// Size of the note in each reading, in bytes.
     pub payload: usize,
     /// How safe a reading must be before it is acknowledged.
@@ -80,7 +82,7 @@ pub struct Live {
     pub done: AtomicU64,
 }
 
-/// Prefix of the channels that are written. By default, gateways do not take such channels for sensors.
+/// Prefix of the channels that are written. By default, gateways do not take those directly below it for sensors.
 pub const CHANNELS: &str = "sensorctl-load";
 /// Time to open connections before the first operation is due.
 const NOTICE_US: u64 = 100_000;
@@ -153,7 +155,7 @@ fn pace_out(job: &Job, queues: Vec<mpsc::UnboundedSender<Op>>, begun_us: u64, st
 async fn work(job: Arc<Job>, addr: String, ops: Ops, tell: mpsc::UnboundedSender<Outcome>, begun_us: u64) {
     let mut conn = Conn::new(addr, job.login.clone());
     let put = format!("/v1/readings?ack={}&timeout_ms={}", job.ack, job.timeout.as_millis());
-    let get = format!("/v1/readings?pattern={CHANNELS}/*");
+    let get = format!("/v1/readings?pattern={CHANNELS}/**");
     loop {
         let Some(op) = ops.lock().await.recv().await else { return };
         let sent_us = machine_micros().saturating_sub(begun_us);
@@ -176,9 +178,11 @@ async fn work(job: Arc<Job>, addr: String, ops: Ops, tell: mpsc::UnboundedSender
 /// The JSON of a batch. The value of each reading is its number.
 fn body(job: &Job, op: &Op) -> Vec<u8> {
     let note = if job.payload > 0 { format!(",\"note\":\"{}\"", "x".repeat(job.payload)) } else { String::new() };
+    // Equal names on several gateways would make groups whose sensors disagree.
+    let folder = if job.is_diagnosed { format!("target-{}/", op.target) } else { String::new() };
     let reading = |number: u64| {
         let (channel, value) = (job.channel(number), job.base + number);
-        format!("{{\"channel\":\"{CHANNELS}/{channel}\",\"value\":{value}{note}}}")
+        format!("{{\"channel\":\"{CHANNELS}/{folder}{channel}\",\"value\":{value}{note}}}")
     };
     let readings: Vec<String> = (op.first..op.first + op.batch as u64).map(reading).collect();
     format!("[{}]", readings.join(",")).into_bytes()
@@ -200,7 +204,7 @@ struct WatchedSoFar {
 impl Watcher {
     async fn start(addr: &str, login: Option<Login>, base: u64) -> Result<Self, CliError> {
         let mut conn = Conn::new(addr.to_owned(), login);
-        let opened = conn.events(&format!("/v1/watch?pattern={CHANNELS}/*")).await;
+        let opened = conn.events(&format!("/v1/watch?pattern={CHANNELS}/**")).await;
         let mut events = opened
             .map_err(|trouble| CliError::unreachable(format!("{addr} cannot be watched: {}", trouble.as_str())))?;
         let seen = Arc::new(Mutex::new(WatchedSoFar::default()));

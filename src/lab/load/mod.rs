@@ -45,9 +45,8 @@ use stats::{Convergence, Latency, histogram, record};
 #[command(
     after_help = "Each operation is due at a fixed time, whether or not earlier ones were answered. The corrected latency counts \
     from that time, the uncorrected one from when the operation was really sent. If they differ, the uncorrected one \
-    is too low. Ctrl-C prints what was measured so far. The readings go to the channels sensorctl-load/0, \
-    sensorctl-load/1, … of the gateways. `fuse` leaves these channels out (see exclude in configs/node.toml), and \
-    they are removed when the run ends, which needs the role admin."
+    is too low. Ctrl-C prints what was measured so far. The readings go to channels below sensorctl-load/, which \
+    pass through fault detection and get estimates like any sensor. They are removed when the run ends, which needs the role admin."
 )]
 pub struct LoadArgs {
     /// Readings per second; a get, watch or read counts as one reading
@@ -86,6 +85,9 @@ pub struct LoadArgs {
     /// Do not measure when the readings reach each gateway
     #[arg(long)]
     no_watch: bool,
+    /// Write the channels sensorctl-load/0, sensorctl-load/1, …, which fault detection and `fuse` leave out by default
+    #[arg(long)]
+    no_diagnosis: bool,
     /// Seed from which gateways and kinds of operations are drawn
     #[arg(long, default_value_t = 1)]
     seed: u64,
@@ -247,7 +249,7 @@ async fn load(cx: &Context, args: LoadArgs) -> Result<(), CliError> {
 
 /// Forgets the channels that the run has written. The measurement counts even if that is refused.
 async fn remove_channels(cx: &Context, args: &LoadArgs) -> Result<(), CliError> {
-    let pattern = format!("{}/*", drive::CHANNELS);
+    let pattern = format!("{}/**", drive::CHANNELS);
     let patterns = match args.targets.is_empty() {
         true => vec![pattern],
         false => args.targets.iter().map(|node| format!("{node}:{pattern}")).collect(),
@@ -330,6 +332,7 @@ async fn job(cx: &Context, args: &LoadArgs) -> Result<(Status, Job), CliError> {
         unwatched,
         watched,
         channels: args.channels,
+        is_diagnosed: !args.no_diagnosis,
         payload: args.payload,
         ack: encode(&args.ack),
         connections: args.connections as usize,
