@@ -1,9 +1,10 @@
 //! `bench disk`: how much an idle gateway writes to its disk, since that is what flash cards die of.
 
-use std::fs;
+use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
+use std::{fs, io};
 
 use clap::Args;
 use serde::Serialize;
@@ -19,11 +20,18 @@ use sensorctl_cli::print::output::{Column, number};
 
 #[derive(Args)]
 #[command(
-    after_help = "One gateway with simulated sensors runs alone, with the defaults. What it writes is counted by \
-    the kernel, in pages. Threshold: mb_a_day."
+    after_help = "Gateways with simulated sensors run with the defaults, and one of them has its data in DIR. The figure is what \
+    the device of DIR gets, with the file system's journal and the writes of other programs: use a device that is otherwise idle. \
+    Threshold: mb_a_day."
 )]
 pub struct DiskArgs {
-    /// Number of sensors, each with a reading a second
+    /// Number of gateways; all but the first keep their data in /dev/shm
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=5))]
+    nodes: u32,
+    /// Seconds between two readings of a sensor
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=3600))]
+    interval: u32,
+    /// Number of sensors of each gateway
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=1000))]
     sensors: u32,
     /// For how long its writes are counted, in minutes
@@ -48,7 +56,13 @@ struct Report {
 struct Writes {
     sensors: u32,
     minutes: u32,
+    nodes: u32,
+    interval_s: u32,
+    /// False if DIR has no block device. Then `bytes` are `process_bytes`.
+    at_device: bool,
     bytes: u64,
+    /// The pages that the kernel has charged to the gateway.
+    process_bytes: u64,
     mb_a_day: f64,
 }
 
@@ -58,6 +72,7 @@ const COLUMNS: &[Column<Writes>] = &[
     number("sensors", |writes| writes.sensors.to_string()),
     number("minutes", |writes| writes.minutes.to_string()),
     number("bytes", |writes| writes.bytes.to_string()),
+    number("by the process", |writes| writes.process_bytes.to_string()),
     number("MB a day", |writes| figure::shown(FIGURES, "mb_a_day", writes)),
 ];
 
@@ -66,18 +81,54 @@ const START: Duration = Duration::from_secs(30);
 
 pub async fn run(cx: &Context, args: DiskArgs) -> Result<(), CliError> {
     figure::check(&args.threshold, FIGURES)?;
-    let gateway = Gateway::start(&args.dir, args.sensors)?;
+    let listeners = (0..args.nodes).map(|_| TcpListener::bind("127.0.0.1:0")).collect::<Result<Vec<_>, _>>()?;
+    let addrs =
+        listeners.into_iter().map(|listener| Ok(listener.local_addr()?.to_string())).collect::<io::Result<Vec<_>>>()?;
+    let mut gateways =
+        (0..addrs.len()).map(|index| Gateway::start(&args, &addrs, index)).collect::<Result<Vec<_>, _>>()?;
     tokio::time::sleep(START).await;
-    let before = gateway.written()?;
+    let device_before = device_bytes(&args.dir);
+    let process_before = gateways[0].written()?;
     tokio::time::sleep(Duration::from_secs(60) * args.minutes).await;
-    let bytes = gateway.written()? - before;
-    drop(gateway);
+    for gateway in &mut gateways {
+        if let Some(status) = gateway.process.try_wait()? {
+            return Err(CliError::failed(format!("a gateway has ended during the measurement: {status}")));
+        }
+    }
+    let at_device = device_bytes(&args.dir).zip(device_before).map(|(after, before)| after - before);
+    let process_bytes = gateways[0].written()? - process_before;
+    drop(gateways);
+    if at_device.is_none() {
+        output::say("the folder has no block device of its own, so the figure lacks what the file system adds");
+    }
+    let bytes = at_device.unwrap_or(process_bytes);
     let mb_a_day = bytes as f64 / 1e6 * 1440.0 / f64::from(args.minutes);
-    let writes = Writes { sensors: args.sensors, minutes: args.minutes, bytes, mb_a_day };
+    let writes = Writes {
+        sensors: args.sensors,
+        minutes: args.minutes,
+        nodes: args.nodes,
+        interval_s: args.interval,
+        at_device: at_device.is_some(),
+        bytes,
+        process_bytes,
+        mb_a_day,
+    };
     let report = Report { schema: "sensorctl/bench-disk/v1", host: Host::here(), writes };
     output::print(cx.format, &report, &[writes], COLUMNS)?;
     let setting = format!("{} sensors", writes.sensors);
     figure::judge(&args.threshold, FIGURES, &[Measured { setting, of: &writes, complaint: None }])
+}
+
+/// The bytes written so far to the block device of a folder: see `Documentation/block/stat.rst` of Linux.
+fn device_bytes(dir: &Path) -> Option<u64> {
+    const SECTORS_WRITTEN_FIELD: usize = 6;
+    const SECTOR_BYTES: u64 = 512;
+    let folder = fs::File::open(dir).ok()?;
+    rustix::fs::syncfs(&folder).ok()?;
+    let device = rustix::fs::fstat(&folder).ok()?.st_dev;
+    let path = format!("/sys/dev/block/{}:{}/stat", rustix::fs::major(device), rustix::fs::minor(device));
+    let sectors: u64 = fs::read_to_string(path).ok()?.split_whitespace().nth(SECTORS_WRITTEN_FIELD)?.parse().ok()?;
+    Some(sectors * SECTOR_BYTES)
 }
 
 /// A process with a directory of its own, which both go in the end.
@@ -87,15 +138,17 @@ struct Gateway {
 }
 
 impl Gateway {
-    fn start(within: &Path, sensors: u32) -> Result<Self, CliError> {
-        let dir = within.join(format!("sensorctl-bench-{}", std::process::id()));
+    fn start(args: &DiskArgs, addrs: &[String], index: usize) -> Result<Self, CliError> {
+        let within = if index == 0 { &args.dir } else { Path::new("/dev/shm") };
+        let dir = within.join(format!("sensorctl-bench-{}-{index}", std::process::id()));
         fs::create_dir(&dir)?;
-        let mut text = "[node]\nlisten = \"127.0.0.1:0\"\napi = \"\"\n[cluster]\nbootstrap = []\n\
-                        [cluster.voters]\nmain = [\"gw-1\"]\n"
-            .to_owned();
-        for n in 1..=sensors {
-            text +=
-                &format!("[[sources]]\nkind = \"simulated\"\nname = \"s{n}\"\nchannel = \"s{n}/temp\"\nseed = {n}\n");
+        let names: Vec<String> = (1..=addrs.len()).map(|number| format!("gw-{number}")).collect();
+        let mut text = format!("[node]\nid = {:?}\nlisten = {:?}\napi = \"\"\n", names[index], addrs[index]);
+        text += &format!("[cluster]\nbootstrap = {:?}\n[cluster.voters]\nmain = {names:?}\n", &addrs[..index]);
+        for n in 1..=args.sensors {
+            let seed = index as u32 * args.sensors + n;
+            text += &format!("[[sources]]\nkind = \"simulated\"\nname = \"s{n}\"\nchannel = \"s{n}/temp\"\n");
+            text += &format!("seed = {seed}\ninterval = \"{}s\"\n", args.interval);
         }
         let config = dir.join("node.toml");
         fs::write(&config, text)?;
