@@ -1,5 +1,6 @@
 //! A status for people: within 80 columns, as long as names are short.
 
+use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::io::Write as _;
 
@@ -189,7 +190,11 @@ fn summary(status: &Status) -> String {
         format!("{what} {} ({}) {} ago", checkpoint.index, short(&checkpoint.hash), duration_ms(checkpoint.age_ms))
     });
     let converged = status.converged.map(|converged| format!("{:.0}% converged", converged * 100.0));
-    let second: Vec<String> = checkpoint.into_iter().chain(converged).collect();
+    let versions: BTreeSet<&str> =
+        status.nodes.iter().map(|node| node.version.as_str()).filter(|it| !it.is_empty()).collect();
+    let version =
+        (!versions.is_empty()).then(|| format!("version {}", printable(&Vec::from_iter(versions).join(" and "))));
+    let second: Vec<String> = checkpoint.into_iter().chain(converged).chain(version).collect();
     if !second.is_empty() {
         let _ = write!(text, "\n{}", second.join(", "));
     }
