@@ -52,9 +52,10 @@ pub fn measured(text: &str) -> Result<Measured, String> {
 /// Which characters a name may have.
 pub fn cluster_name(text: &str) -> Result<String, String> {
     let plain = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
-    match text.is_empty() || text.starts_with('.') || !text.chars().all(plain) {
-        true => Err("use letters, digits, - _ . and do not begin with a dot".to_owned()),
-        false => Ok(text.to_owned()),
+    if text.is_empty() || text.starts_with('.') || !text.chars().all(plain) {
+        Err("use letters, digits, - _ . and do not begin with a dot".to_owned())
+    } else {
+        Ok(text.to_owned())
     }
 }
 

@@ -212,9 +212,10 @@ impl Access {
         let mut after = self.roster.clone();
         after.merge(self.offered.lines().map(|(about, line)| (*about, line.clone())));
         let is_on_it = self.me.is_some_and(|me| after.gateway(&me).is_some());
-        match after.is_closed() && !is_on_it {
-            true => Vec::new(),
-            false => std::mem::take(&mut self.offered).into_lines().collect(),
+        if after.is_closed() && !is_on_it {
+            Vec::new()
+        } else {
+            std::mem::take(&mut self.offered).into_lines().collect()
         }
     }
 
@@ -273,16 +274,14 @@ impl Access {
         if news.iter().any(|(_, line)| matches!(line.grant, Grant::Outpost(_))) {
             self.has_outposts = self.roster.outposts().next().is_some();
         }
-        match self.roster.is_closed() {
-            true if !was_closed => {
+        if self.roster.is_closed() {
+            if !was_closed {
                 self.old = self.keys.keys().copied().filter(|link| !self.is_proved(*link)).collect();
                 self.old_due = cx.now.mono + REPLACED_WITHIN;
             }
-            true => {}
-            false => {
-                self.old.clear();
-                return news;
-            }
+        } else {
+            self.old.clear();
+            return news;
         }
         for (key, line) in news.iter().filter(|(_, line)| !line.holds()) {
             let Some(place) = line.place() else { continue };

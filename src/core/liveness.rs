@@ -319,9 +319,10 @@ impl Liveness {
         }
         let member = self.member(now, &watched.node);
         let doubted = member.trouble.as_ref().is_some_and(|trouble| !trouble.doubts.is_empty());
-        match doubted && member.state == Life::Alive {
-            true => self.set(now, &watched.node, Life::Suspect, SuspicionCause::Broken),
-            false => self.schedule(&watched.node),
+        if doubted && member.state == Life::Alive {
+            self.set(now, &watched.node, Life::Suspect, SuspicionCause::Broken)
+        } else {
+            self.schedule(&watched.node)
         }
     }
 

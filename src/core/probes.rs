@@ -80,9 +80,10 @@ impl Probes {
 
     /// Whether a client may start a probe now, and wait for this many gateways (E6).
     pub fn admit(&mut self, now: Mono, awaited: usize) -> Result<(), RefusedCommand> {
-        match self.seen.len() < PROBES_MAX && self.requests.admit(now, awaited) {
-            true => Ok(()),
-            false => Err(RefusedCommand::TooManyProbes),
+        if self.seen.len() < PROBES_MAX && self.requests.admit(now, awaited) {
+            Ok(())
+        } else {
+            Err(RefusedCommand::TooManyProbes)
         }
     }
 

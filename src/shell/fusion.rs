@@ -354,9 +354,7 @@ pub fn fuse<'a>(
 }
 
 fn show(groups: &Groups, key: &GroupKey, region: Option<&RegionId>, now: Wall, explained: bool) -> EstimateView {
-    let (estimate, contributions) = match explained {
-        true => groups.explain(key, region, now),
-        false => (groups.estimate(key, region, now), Vec::new()),
-    };
+    let (estimate, contributions) =
+        if explained { groups.explain(key, region, now) } else { (groups.estimate(key, region, now), Vec::new()) };
     EstimateView { estimate, contributions, smoothed: None }
 }

@@ -94,9 +94,10 @@ impl Ground {
             let disk = ground.home.path().join("home/clusters/chaos/nodes").join(node).join("data");
             std::fs::create_dir_all(&disk).unwrap();
             let mount = Command::new("mount").args(["-t", "tmpfs", "-o", "size=48m", "none"]).arg(&disk).output();
-            match mount.is_ok_and(|output| output.status.success()) {
-                true => ground.disks.push(disk),
-                false => eprintln!("SKIPPED a small disk for {node}: no right to mount one here"),
+            if mount.is_ok_and(|output| output.status.success()) {
+                ground.disks.push(disk)
+            } else {
+                eprintln!("SKIPPED a small disk for {node}: no right to mount one here")
             }
         }
         ground

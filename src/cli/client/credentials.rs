@@ -170,9 +170,10 @@ pub(super) fn owner_proof(refusal: &reqwest::Response) -> Option<String> {
 pub fn read_token(path: &Path) -> Result<String, CliError> {
     let (mut bytes, is_stdin) = (Vec::new(), path == Path::new("-"));
     let name = if is_stdin { "standard input".to_owned() } else { path.display().to_string() };
-    let read = match is_stdin {
-        true => io::stdin().take(TOKEN_FILE_BYTES_MAX).read_to_end(&mut bytes),
-        false => File::open(path).and_then(|file| file.take(TOKEN_FILE_BYTES_MAX).read_to_end(&mut bytes)),
+    let read = if is_stdin {
+        io::stdin().take(TOKEN_FILE_BYTES_MAX).read_to_end(&mut bytes)
+    } else {
+        File::open(path).and_then(|file| file.take(TOKEN_FILE_BYTES_MAX).read_to_end(&mut bytes))
     };
     read.map_err(|error| CliError::usage(format!("cannot read a token from {name}: {error}")))?;
     // A token is ASCII, so this reads it with a byte order mark and in UTF-16 too.

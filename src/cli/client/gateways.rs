@@ -25,10 +25,7 @@ impl Client {
     pub fn of_gateway(&self, status: &Status, node: &NodeStatus) -> Self {
         // All gateways of a cluster that runs on this machine alone can be asked directly.
         let is_here = self.target.cluster.is_some() && is_loopback(&node.addr) && node.api.is_some();
-        match status.forwards && !is_here {
-            true => self.via(&node.id),
-            false => self.asking(node.api.iter().cloned().collect()),
-        }
+        if status.forwards && !is_here { self.via(&node.id) } else { self.asking(node.api.iter().cloned().collect()) }
     }
 
     /// A client that tries the gateways of a region in turn: the one that told `status`, then those that are alive.

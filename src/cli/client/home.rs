@@ -130,9 +130,10 @@ impl Home {
                     .hint("do it on the machine itself; or name a cluster of this machine with --name");
             }
             let known = self.clusters();
-            let hint = match known.is_empty() {
-                true => "start one with `sensorctl cluster start`".to_owned(),
-                false => format!("local clusters: {}", known.join(", ")),
+            let hint = if known.is_empty() {
+                "start one with `sensorctl cluster start`".to_owned()
+            } else {
+                format!("local clusters: {}", known.join(", "))
             };
             CliError::failed(format!("there is no local cluster called {name}")).hint(hint)
         })

@@ -234,9 +234,10 @@ impl Client {
     /// Like [`Client::get`].
     pub async fn get_if_known<T: DeserializeOwned>(&self, path: &str, time: Duration) -> Result<Option<T>, CliError> {
         let response = self.reach(|addr| self.request(addr, Method::GET, path).timeout(time)).await?;
-        match response.status() == StatusCode::NOT_FOUND {
-            true => Ok(None),
-            false => read(checked(response).await?).await.map(Some),
+        if response.status() == StatusCode::NOT_FOUND {
+            Ok(None)
+        } else {
+            read(checked(response).await?).await.map(Some)
         }
     }
 
@@ -414,9 +415,12 @@ impl WithoutUrl for reqwest::Error {
 }
 
 async fn read<T: DeserializeOwned>(response: Response) -> Result<T, CliError> {
-    let bytes = response.bytes().await.map_err(|error| match error.is_timeout() {
-        true => CliError::unreachable("the answer did not come in time"),
-        false => CliError::unreachable(chain(&error)),
+    let bytes = response.bytes().await.map_err(|error| {
+        if error.is_timeout() {
+            CliError::unreachable("the answer did not come in time")
+        } else {
+            CliError::unreachable(chain(&error))
+        }
     })?;
     serde_json::from_slice(&bytes)
         .map_err(|error| CliError::because("the answer makes no sense to this version of sensorctl", &error))

@@ -58,9 +58,10 @@ pub async fn let_back(cluster: &LocalCluster, node: &LocalNode) -> Result<(), Cl
         return Ok(());
     }
     let addrs: Vec<String> = process::running(cluster).iter().map(|(other, _)| other.api.clone()).collect();
-    match addrs.is_empty() {
-        true => enroll(&cluster.nodes, false),
-        false => let_in(&Client::new(Target { addrs, cluster: Some(cluster.name.clone()) }), node).await,
+    if addrs.is_empty() {
+        enroll(&cluster.nodes, false)
+    } else {
+        let_in(&Client::new(Target { addrs, cluster: Some(cluster.name.clone()) }), node).await
     }
 }
 

@@ -227,9 +227,10 @@ pub fn value_text(value: f64, sigma: Option<f64>) -> String {
 /// The ends of a range, to as many digits as its uncertainty has.
 pub fn range_text((lo, hi): (f64, f64), sigma: f64) -> String {
     let digits = if sigma > 0.0 { decimals(sigma) } else { 6 };
-    match digits <= DECIMALS_MAX && lo.abs().max(hi.abs()) < LARGE {
-        true => format!("[{lo:.0$}, {hi:.0$}]", digits.max(0) as usize),
-        false => format!("[{}, {}]", alone(lo), alone(hi)),
+    if digits <= DECIMALS_MAX && lo.abs().max(hi.abs()) < LARGE {
+        format!("[{lo:.0$}, {hi:.0$}]", digits.max(0) as usize)
+    } else {
+        format!("[{}, {}]", alone(lo), alone(hi))
     }
 }
 
@@ -242,9 +243,8 @@ const DECIMALS_MAX: i32 = 9;
 /// A number to six digits; what stands before the point is whole, and a large one keeps three behind it: those of a
 /// meter.
 fn alone(value: f64) -> String {
-    let trimmed = |text: &str| match text.contains('.') {
-        true => text.trim_end_matches('0').trim_end_matches('.').to_owned(),
-        false => text.to_owned(),
+    let trimmed = |text: &str| {
+        if text.contains('.') { text.trim_end_matches('0').trim_end_matches('.').to_owned() } else { text.to_owned() }
     };
     if value == 0.0 {
         return "0".to_owned();

@@ -83,9 +83,12 @@ pub async fn backup(cx: &Context, args: BackupArgs) -> Result<(), CliError> {
         blocks: 0,
     };
     read(&String::from_utf8_lossy(&bytes))
-        .and_then(|(document, _)| match document.hash().to_string() == written.hash {
-            true => Ok(()),
-            false => Err("it is another checkpoint than the one that was asked for".to_owned()),
+        .and_then(|(document, _)| {
+            if document.hash().to_string() == written.hash {
+                Ok(())
+            } else {
+                Err("it is another checkpoint than the one that was asked for".to_owned())
+            }
         })
         .map_err(|why| CliError::failed(format!("the gateway's answer is damaged: {why}")))?;
     let mut part = args.file.clone().into_os_string();
@@ -120,11 +123,10 @@ pub async fn backup(cx: &Context, args: BackupArgs) -> Result<(), CliError> {
         return Err(error);
     }
     output::print(cx.format, &written, std::slice::from_ref(&written), COLUMNS)?;
-    match missing.is_empty() {
-        true => Ok(()),
-        false => {
-            Err(CliError::new(Kind::Unreachable, format!("the backup is written, and lacks {}", missing.join("; "))))
-        }
+    if missing.is_empty() {
+        Ok(())
+    } else {
+        Err(CliError::new(Kind::Unreachable, format!("the backup is written, and lacks {}", missing.join("; "))))
     }
 }
 

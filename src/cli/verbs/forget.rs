@@ -77,9 +77,10 @@ pub async fn forget_matching(client: &Client, pattern: &str) -> Result<usize, Cl
         rows = vec![named];
     }
     let forgets = rows.iter().map(|row| async {
-        match found.forwarded.iter().any(|other| other.region == row.region) {
-            true => forget(&client.of_region(&status, &row.region), &key(row)).await,
-            false => forget(client, &key(row)).await,
+        if found.forwarded.iter().any(|other| other.region == row.region) {
+            forget(&client.of_region(&status, &row.region), &key(row)).await
+        } else {
+            forget(client, &key(row)).await
         }
     });
     stream::iter(forgets).buffer_unordered(AT_ONCE).try_collect::<()>().await?;

@@ -148,9 +148,10 @@ async fn past(
 }
 
 fn answered(silent: &[String]) -> Result<(), CliError> {
-    match silent.is_empty() {
-        true => Ok(()),
-        false => Err(CliError::unreachable(format!("nobody who keeps them gives readings of {}", silent.join(", ")))),
+    if silent.is_empty() {
+        Ok(())
+    } else {
+        Err(CliError::unreachable(format!("nobody who keeps them gives readings of {}", silent.join(", "))))
     }
 }
 

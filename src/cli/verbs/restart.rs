@@ -37,10 +37,8 @@ pub async fn run(cx: &Context, args: RestartArgs) -> Result<(), CliError> {
         return Err(CliError::usage("which gateway is to restart?")
             .hint("name it: sensorctl restart NAME; on one machine, `sensorctl cluster restart --all` does all"));
     }
-    let (path, timeout) = match args.in_turn {
-        true => ("/v1/restart?in_turn=true", TURN_TIMEOUT),
-        false => ("/v1/restart", TIMEOUT),
-    };
+    let (path, timeout) =
+        if args.in_turn { ("/v1/restart?in_turn=true", TURN_TIMEOUT) } else { ("/v1/restart", TIMEOUT) };
     let progress = Progress::new();
     progress.show(if args.in_turn { "waiting for its turn" } else { "waiting for the gateway" });
     client.try_command::<serde_json::Value>(Method::POST, path, None::<&()>, timeout).await.map_err(with_exit_code)?;

@@ -185,9 +185,10 @@ async fn admin(client: &Client, status: &Status, now: &AccessState, admin_closed
         client.command::<serde_json::Value>(Method::PUT, "/v1/access/admin", Some(&wanted), TIMEOUT).await?;
     }
     everywhere(client, status, |now| now.admin_closed == admin_closed).await;
-    say(match admin_closed {
-        true => "administration needs root, the gateway's own user, or an admin token",
-        false => "every program on a gateway's machine may administer, as `access.local` says",
+    say(if admin_closed {
+        "administration needs root, the gateway's own user, or an admin token"
+    } else {
+        "every program on a gateway's machine may administer, as `access.local` says"
     });
     Ok(())
 }

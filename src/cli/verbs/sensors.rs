@@ -75,9 +75,10 @@ async fn all(cx: &Context, client: &Client) -> Result<(), CliError> {
     if cx.format.is_for_people() {
         all.gateways.iter().for_each(print_notes);
     }
-    match all.silent.is_empty() {
-        true => Ok(()),
-        false => Err(CliError::unreachable(format!("no answer from {}", all.silent.join(", ")))),
+    if all.silent.is_empty() {
+        Ok(())
+    } else {
+        Err(CliError::unreachable(format!("no answer from {}", all.silent.join(", "))))
     }
 }
 

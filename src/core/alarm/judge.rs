@@ -487,10 +487,11 @@ fn end(alarm: &mut Alarm, ending: Option<Ending>, now: Wall) -> bool {
         return false;
     }
     (alarm.state, alarm.over, alarm.ended, alarm.unsure) = (State::Over, Some(now), ending, None);
-    match alarm.silenced {
+    if alarm.silenced {
         // Who has not heard of it need not hear of its end.
-        true => alarm.told.retain(|_, delivery| delivery.is_known()),
-        false => alarm.last_wrong = Some(alarm.sight.clone()),
+        alarm.told.retain(|_, delivery| delivery.is_known())
+    } else {
+        alarm.last_wrong = Some(alarm.sight.clone());
     }
     alarm.tell(now);
     true

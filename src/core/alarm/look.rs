@@ -123,9 +123,10 @@ pub fn look(rules: &[Checked], scene: &Scene<'_>) -> Findings {
                     finding.contradicted_until = contradicted_until(&rules[at], &estimate, expired, scene);
                 }
                 // A sensor that has failed says no unit, and so stands apart from the others of its group.
-                match key.measures.is_none() && estimate.status == Status::Insufficient {
-                    true => unitless.push(((at, about.clone()), finding)),
-                    false => add(at, about.clone(), finding),
+                if key.measures.is_none() && estimate.status == Status::Insufficient {
+                    unitless.push(((at, about.clone()), finding))
+                } else {
+                    add(at, about.clone(), finding)
                 }
             }
         }

@@ -47,9 +47,10 @@ impl Silence {
                 });
             }
         }
-        match self.from < self.until {
-            true => Ok(()),
-            false => Err(RuleError { key: "for", why: "must be longer than nothing".into() }),
+        if self.from < self.until {
+            Ok(())
+        } else {
+            Err(RuleError { key: "for", why: "must be longer than nothing".into() })
         }
     }
 

@@ -285,10 +285,11 @@ impl Group {
         leading.current = true;
         let round = leading.round;
         self.commit(cx, position_of(self.hard.accepted), self.accepted.clone(), Vec::new());
-        match self.idle_interval.is_zero() {
-            true => self.send_heartbeats(round),
+        if self.idle_interval.is_zero() {
+            self.send_heartbeats(round)
+        } else {
             // The next idle round is due an interval from here.
-            false => self.beat(cx),
+            self.beat(cx)
         }
         self.start_reads(cx);
         // C7: a leader that has committed its own removal steps down. At the top that depends on its region alone.

@@ -301,9 +301,10 @@ fn weighted_average<'a>(
     let priors = said(&fresh, terms, at);
     let sigmas = small::sigma_range(&priors, terms, estimate.subject.unit.as_deref());
     let has_small_rules = terms.edition >= Edition::SMALL_GROUPS;
-    let agreement = match has_small_rules {
-        true => small::compare(&priors, terms, estimate.subject.unit.as_deref()),
-        false => Agreement::Usual,
+    let agreement = if has_small_rules {
+        small::compare(&priors, terms, estimate.subject.unit.as_deref())
+    } else {
+        Agreement::Usual
     };
     let mut budget = budget(fresh.len() as u64, terms);
     let Some((weighed, location)) = weigh_and_locate(&priors, agreement, budget, sigmas) else {
@@ -441,12 +442,11 @@ fn average_sketch(estimate: &mut Estimate, sketch: &Sketch, terms: &Terms) {
     };
     let intervals: Vec<(Interval, u64)> = cells.iter().map(reach).collect();
     // The ends that are kept are exact; beyond them cells, rounded outward, are safe.
-    let agreed = match (budget as usize) < sketch.lowers.len() && cut.is_none() {
-        true => {
-            let once = |ends: &[f64]| ends.iter().map(|end| (*end, 1)).collect::<Vec<_>>();
-            interval::between(&once(&sketch.lowers), &once(&sketch.uppers), budget)
-        }
-        false => terms.method.apply(&intervals, budget),
+    let agreed = if (budget as usize) < sketch.lowers.len() && cut.is_none() {
+        let once = |ends: &[f64]| ends.iter().map(|end| (*end, 1)).collect::<Vec<_>>();
+        interval::between(&once(&sketch.lowers), &once(&sketch.uppers), budget)
+    } else {
+        terms.method.apply(&intervals, budget)
     };
     let used = weighed.data.iter().zip(&location.part).filter(|(_, part)| **part);
     estimate.used = used.map(|(d, _)| d.count).sum();

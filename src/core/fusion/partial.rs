@@ -387,9 +387,10 @@ impl Partial {
 impl Share {
     /// Of members in order of sensor, each once; word for word if they are few enough.
     pub fn new(members: Vec<Member>, exact_max: usize, terms: &Terms, taken: Wall) -> Self {
-        let content = match members.len() <= exact_max {
-            true => Content::Members(members),
-            false => Content::Sketch(Box::new(Sketch::of(&members, terms, taken))),
+        let content = if members.len() <= exact_max {
+            Content::Members(members)
+        } else {
+            Content::Sketch(Box::new(Sketch::of(&members, terms, taken)))
         };
         Self { taken, content }
     }

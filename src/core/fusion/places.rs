@@ -91,10 +91,8 @@ pub(super) fn places<'a>(
     let given =
         if is_first { None } else { rules.sensor(region, node, channel).and_then(|rule| rule.kind).map(Kind::fused) };
     let measures = move |unit: &'a str| if is_first { unit } else { measures(unit) };
-    let kind = move |name: &str, unit: Option<&str>| match is_first {
-        true => None,
-        false => given.or_else(|| Kind::told(name, unit)),
-    };
+    let kind =
+        move |name: &str, unit: Option<&str>| if is_first { None } else { given.or_else(|| Kind::told(name, unit)) };
     let own = (is_first || !compat::is_of_machine(channel, reading)).then(|| {
         let quantity = if is_first { quantity(channel) } else { channel.as_str() };
         let group = GroupRef { quantity, measures: unit.map(measures), rule: None, kind: kind(quantity, unit) };

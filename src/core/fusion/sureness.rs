@@ -43,9 +43,10 @@ pub(super) fn voters<'a>(fresh: &[(&'a Member, f64)], terms: &Terms, at: Wall) -
 ///
 /// Source: JCGM 100:2008 (GUM), 4.3.7 and F.2.2.1.
 pub(super) fn said(fresh: &[(&Member, f64)], terms: &Terms, at: Wall) -> Vec<Prior> {
-    let shown = match fresh.iter().any(|(member, _)| member.sigma.is_none() && member.step.is_none()) {
-        true => likely_step(fresh.iter().map(|(_, value)| *value)),
-        false => 0.0,
+    let shown = if fresh.iter().any(|(member, _)| member.sigma.is_none() && member.step.is_none()) {
+        likely_step(fresh.iter().map(|(_, value)| *value))
+    } else {
+        0.0
     };
     let of_member = |(member, value): &(&Member, f64)| {
         let age_s = at.millis_after(member.time).max(0) as f64 / 1000.0;

@@ -329,9 +329,10 @@ impl Gossip {
                 .then(|| (Key::new(origin.clone(), keyed.channel.clone()), keyed.stamp));
             let is_reading = !has_priority(&keyed.channel);
             let marked_on = marked.as_ref().map(|_| link);
-            let outcome = match abroad && !own && keyed.scope == Scope::Region {
-                true => Outcome::Refused { key: keyed.into_parts().0, why: EntryRefusal::Foreign },
-                false => replica.admit(keyed, wall),
+            let outcome = if abroad && !own && keyed.scope == Scope::Region {
+                Outcome::Refused { key: keyed.into_parts().0, why: EntryRefusal::Foreign }
+            } else {
+                replica.admit(keyed, wall)
             };
             // A refused entry is not held, so it is not confirmed.
             if !matches!(outcome, Outcome::Refused { .. }) {
@@ -369,10 +370,12 @@ impl Gossip {
                         _ => self.overlay.is_foreign(&origin),
                     };
                     let passing = Passing { key: &key, stamp: entry.stamp, lag, marked_on };
-                    let route = match !is_reading && self.push.marks_foreign(way == Mechanism::Repair) && is_foreign() {
-                        true => Route::Foreign,
-                        false if is_suitable => Route::SharedIfUsed,
-                        false => Route::OfOrigin,
+                    let route = if !is_reading && self.push.marks_foreign(way == Mechanism::Repair) && is_foreign() {
+                        Route::Foreign
+                    } else if is_suitable {
+                        Route::SharedIfUsed
+                    } else {
+                        Route::OfOrigin
                     };
                     self.forward(
                         cx.now.mono,
@@ -381,9 +384,10 @@ impl Gossip {
                         is_off_the_tree && way != Mechanism::Uplink,
                     );
                     self.offer_to_uplinks(replica, &key, entry.scope, Some(link), false);
-                    self.facts.push(match own {
-                        true => Fact::OwnOrigin { key, entry },
-                        false => Fact::Accepted { from: from.clone(), key, entry, meaning },
+                    self.facts.push(if own {
+                        Fact::OwnOrigin { key, entry }
+                    } else {
+                        Fact::Accepted { from: from.clone(), key, entry, meaning }
                     });
                 }
                 Outcome::Duplicate if let Some((key, stamp)) = &marked => {

@@ -59,9 +59,10 @@ impl Regions {
             return;
         }
         self.set_wish(claim.region.clone(), claim.metered);
-        match claim.quiet {
-            true => self.outdated.remove(&claim.region),
-            false => self.outdated.insert(claim.region.clone()),
+        if claim.quiet {
+            self.outdated.remove(&claim.region)
+        } else {
+            self.outdated.insert(claim.region.clone())
         };
     }
 

@@ -230,9 +230,10 @@ impl Node {
         if self.led_index(cx, request).is_none() {
             return;
         }
-        match self.see_alarm(cx, number) {
-            true => reply(cx, request, Reply::Done),
-            false => refuse(cx, request, RefusedCommand::UnknownAlarm(number)),
+        if self.see_alarm(cx, number) {
+            reply(cx, request, Reply::Done)
+        } else {
+            refuse(cx, request, RefusedCommand::UnknownAlarm(number))
         }
     }
 
@@ -339,10 +340,7 @@ fn read(cx: &mut Cx<'_>, request: RequestId, group: &mut Group, linearizable: bo
     if !linearizable {
         return reply(cx, request, Reply::Latest { latest: group.hard().committed });
     }
-    match group.is_leader() {
-        true => group.read_latest(cx, request),
-        false => redirect(cx, request, leader),
-    }
+    if group.is_leader() { group.read_latest(cx, request) } else { redirect(cx, request, leader) }
 }
 
 fn redirect(cx: &mut Cx<'_>, request: RequestId, leader: Option<NodeId>) {

@@ -217,10 +217,11 @@ impl Node {
                 if let Some(addr) = &dialed {
                     self.sharing.on_connected(link, addr);
                 }
-                match self.access.on_link_up(link, key) {
-                    true => self.sessions.on_link_up(cx, link, dialed),
+                if self.access.on_link_up(link, key) {
+                    self.sessions.on_link_up(cx, link, dialed)
+                } else {
                     // Strangers are told nothing.
-                    false => cx.fx.push(Effect::Hangup { link }),
+                    cx.fx.push(Effect::Hangup { link })
                 }
             }
             Event::LinkDown { link } => {

@@ -140,9 +140,10 @@ impl Node {
     }
 
     fn members_for(&self, set: &RuleSet) -> Vec<(NodeId, RegionId)> {
-        match set.needs_members() {
-            true => self.sharing.members().map(|(node, info)| (node.clone(), info.region)).collect(),
-            false => Vec::new(),
+        if set.needs_members() {
+            self.sharing.members().map(|(node, info)| (node.clone(), info.region)).collect()
+        } else {
+            Vec::new()
         }
     }
 

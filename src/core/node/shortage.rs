@@ -102,9 +102,10 @@ impl Shortage {
         let seconds = now.since(since).min(INTERVAL).as_secs_f64();
         let discount = if copies > rate * LEARNING_COPIES { LEARNING_DISCOUNT } else { 1 };
         let counted = by.clamp(LATENESS_COUNTED, INTERVAL) / discount;
-        self.lateness = match by.is_zero() {
-            true => self.lateness.mul_f64(1.0 - seconds / 2.0),
-            false => (self.lateness + counted.mul_f64(seconds)).min(LATENESS_MAX),
+        self.lateness = if by.is_zero() {
+            self.lateness.mul_f64(1.0 - seconds / 2.0)
+        } else {
+            (self.lateness + counted.mul_f64(seconds)).min(LATENESS_MAX)
         };
         rate
     }

@@ -448,10 +448,7 @@ impl Replica {
         if let Some((old, _)) = self.last_global.insert(key, (print, entry)) {
             self.global.remove(old);
         }
-        match self.global.is_empty() {
-            true => self.grow_sketches(Scope::Global),
-            false => self.global.insert(print),
-        }
+        if self.global.is_empty() { self.grow_sketches(Scope::Global) } else { self.global.insert(print) }
     }
 
     /// Newest entries of `origin` were dropped. The global entries below them are dropped as well if `gone` says so;

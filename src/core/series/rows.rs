@@ -173,9 +173,10 @@ fn rounded(mut row: Row, span: Span, profile: Profile) -> Row {
         2
     };
     let mean = places.and_then(|places| numbers::rounded(values.mean, places + more)).unwrap_or(values.mean);
-    values.mean = match detail.resultant == 1.0 && (values.min..=values.max).contains(&values.mean) {
-        true => mean.clamp(values.min, values.max),
-        false => profile.turn(values.unit.as_deref()).map_or(mean, |turn| mean % turn),
+    values.mean = if detail.resultant == 1.0 && (values.min..=values.max).contains(&values.mean) {
+        mean.clamp(values.min, values.max)
+    } else {
+        profile.turn(values.unit.as_deref()).map_or(mean, |turn| mean % turn)
     };
     if profile.kind != Kind::Counter {
         (detail.counts, detail.first, detail.resets) = (false, 0.0, 0.0);

@@ -102,9 +102,10 @@ impl Mark {
             _ => false,
         };
         // A voter's answer to its relay is its own alone; a relay's to the asker holds those of others.
-        match answer.answers.iter().all(own) {
-            true => Some(Self::Wrote { index }),
-            false => Some(Self::PassedOn { index, region: answer.region.to_string() }),
+        if answer.answers.iter().all(own) {
+            Some(Self::Wrote { index })
+        } else {
+            Some(Self::PassedOn { index, region: answer.region.to_string() })
         }
     }
 

@@ -61,9 +61,10 @@ impl Axis {
 
     /// Place of a value on the axis, from 0 to 1.
     pub fn place(&self, value: f64) -> f64 {
-        let place = match self.log {
-            true => (value.max(self.lo) / self.lo).ln() / (self.hi / self.lo).ln(),
-            false => (value - self.lo) / (self.hi - self.lo),
+        let place = if self.log {
+            (value.max(self.lo) / self.lo).ln() / (self.hi / self.lo).ln()
+        } else {
+            (value - self.lo) / (self.hi - self.lo)
         };
         place.clamp(0.0, 1.0)
     }

@@ -258,9 +258,10 @@ impl Injector {
         for victim in victims {
             process::signal(victim, Signal::KILL);
         }
-        match process::ended(victims, END_TIMEOUT).await {
-            true => Ok(()),
-            false => Err(CliError::failed("a killed process does not end")),
+        if process::ended(victims, END_TIMEOUT).await {
+            Ok(())
+        } else {
+            Err(CliError::failed("a killed process does not end"))
         }
     }
 
@@ -290,10 +291,11 @@ impl Injector {
         drop(file);
         let noticed = process::ended(&[&victim], FULL_TIMEOUT).await;
         fs::remove_file(&ballast)?;
-        match noticed {
-            true => self.start(&victim, &[]).await,
+        if noticed {
+            self.start(&victim, &[]).await
+        } else {
             // The gateway had nothing to write that did not fit, and runs on.
-            false => Ok(()),
+            Ok(())
         }
     }
 
@@ -321,9 +323,10 @@ fn ip(namespace: &str, verb: &str, host: &str) -> Result<(), CliError> {
     command.args(["-n", namespace, "route", verb, "blackhole"]).arg(format!("{host}/32"));
     let output = command.stdin(Stdio::null()).output()?;
     let said = String::from_utf8_lossy(&output.stderr);
-    match output.status.success() {
-        true => Ok(()),
-        false => Err(CliError::failed(format!("ip -n {namespace} route {verb} blackhole {host}: {}", said.trim()))),
+    if output.status.success() {
+        Ok(())
+    } else {
+        Err(CliError::failed(format!("ip -n {namespace} route {verb} blackhole {host}: {}", said.trim())))
     }
 }
 

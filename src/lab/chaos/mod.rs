@@ -169,12 +169,11 @@ fn choose(args: &ChaosArgs, injector: &Injector) -> Result<(Vec<Fault>, BTreeMap
             }
         }
     }
-    match faults.is_empty() {
-        true => {
-            let why: Vec<String> = skipped.iter().map(|(fault, why)| format!("{fault}: {why}")).collect();
-            Err(CliError::failed(format!("none of these faults can be caused here: {}", why.join("; "))))
-        }
-        false => Ok((faults, skipped)),
+    if faults.is_empty() {
+        let why: Vec<String> = skipped.iter().map(|(fault, why)| format!("{fault}: {why}")).collect();
+        Err(CliError::failed(format!("none of these faults can be caused here: {}", why.join("; "))))
+    } else {
+        Ok((faults, skipped))
     }
 }
 
@@ -313,15 +312,13 @@ impl ChaosReport {
         if let Some(file) = &self.history {
             eprintln!("history: {file}");
         }
-        match self.violations.is_empty() {
-            true => eprintln!(
+        if self.violations.is_empty() {
+            eprintln!(
                 "{} checkpoints seen: one chain, all reads linearizable, no acknowledged write lost",
                 self.checkpoints
-            ),
-            false => self
-                .violations
-                .iter()
-                .for_each(|broken| eprintln!("VIOLATION of {:?}: {}", broken.oracle, broken.detail)),
+            )
+        } else {
+            self.violations.iter().for_each(|broken| eprintln!("VIOLATION of {:?}: {}", broken.oracle, broken.detail))
         }
         Ok(())
     }

@@ -250,9 +250,10 @@ async fn load(cx: &Context, args: LoadArgs) -> Result<(), CliError> {
 /// Forgets the channels that the run has written. The measurement counts even if that is refused.
 async fn remove_channels(cx: &Context, args: &LoadArgs) -> Result<(), CliError> {
     let pattern = format!("{}/**", drive::CHANNELS);
-    let patterns = match args.targets.is_empty() {
-        true => vec![pattern],
-        false => args.targets.iter().map(|node| format!("{node}:{pattern}")).collect(),
+    let patterns = if args.targets.is_empty() {
+        vec![pattern]
+    } else {
+        args.targets.iter().map(|node| format!("{node}:{pattern}")).collect()
     };
     let client = cx.client()?;
     for pattern in patterns {

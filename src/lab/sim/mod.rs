@@ -235,11 +235,12 @@ fn one(cx: &Context, args: &RunArgs) -> Result<(), CliError> {
     let cut = Cut { without, duration_s: args.duration };
     let plan = Plan::draw(&scenario, args.seed, &cut);
     let begun = sensorctl_runtime::clock::machine_micros();
-    let trace = match args.trace {
-        true => Trace::told(Box::new(|line| {
+    let trace = if args.trace {
+        Trace::told(Box::new(|line| {
             let _ = writeln!(anstream::stderr(), "{line}");
-        })),
-        false => Trace::default(),
+        }))
+    } else {
+        Trace::default()
     };
     let report = {
         let style = ProgressStyle::with_template("{spinner} {elapsed} {msg}").expect("a template");
@@ -356,10 +357,7 @@ impl SweepReport {
 
     /// An error without a message if a rule broke: the message is printed already.
     fn outcome(&self) -> Result<(), CliError> {
-        match self.violations.is_empty() {
-            true => Ok(()),
-            false => Err(CliError::silent(Kind::Failed)),
-        }
+        if self.violations.is_empty() { Ok(()) } else { Err(CliError::silent(Kind::Failed)) }
     }
 }
 

@@ -54,12 +54,10 @@ struct Sweeps {
 }
 
 pub fn run(cx: &Context, args: &SweepArgs) -> Result<(), CliError> {
-    let all: Vec<Scenario> = match args.scenarios.is_empty() {
-        true => scenarios::all()
-            .into_iter()
-            .filter(|scenario| scenario.nodes() <= SMALL_NODES_MAX && !scenario.week)
-            .collect(),
-        false => args.scenarios.iter().map(|name| scenarios::find(name)).collect::<Result<_, _>>()?,
+    let all: Vec<Scenario> = if args.scenarios.is_empty() {
+        scenarios::all().into_iter().filter(|scenario| scenario.nodes() <= SMALL_NODES_MAX && !scenario.week).collect()
+    } else {
+        args.scenarios.iter().map(|name| scenarios::find(name)).collect::<Result<_, _>>()?
     };
     // JSON is one document, also for several scenarios.
     let together = cx.format == Format::Json && all.len() > 1;

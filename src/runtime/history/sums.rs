@@ -278,19 +278,18 @@ fn stretches(index: &Index, time: Due, chain: Option<&Voter>, question: &Summary
         let within = (entry.from.as_millis() / length).max(first)..=(entry.to.as_millis() / length).min(last);
         for slot in within {
             let known = slots.entry(slot).or_default().entry(chain).or_default();
-            match entry.payload.is_some() {
-                true if entry.kind == time.kind => {
+            if entry.payload.is_some() {
+                if entry.kind == time.kind {
                     known.newer.clear();
                     known.sums = Some(entry);
+                } else if entry.kind < time.kind {
+                    // Rows of hours lack newer samples and newer rows of minutes, those of minutes newer samples.
+                    known.newer.push(entry)
                 }
-                // Rows of hours lack newer samples and newer rows of minutes, those of minutes newer samples.
-                true if entry.kind < time.kind => known.newer.push(entry),
-                true => {}
+            } else {
                 // Minutes are made of samples, and hours of minutes.
-                false => {
-                    known.is_thinned |=
-                        matches!((entry.kind, time.kind), (Kind::Raw, Kind::Minute) | (Kind::Minute, Kind::Hour))
-                }
+                known.is_thinned |=
+                    matches!((entry.kind, time.kind), (Kind::Raw, Kind::Minute) | (Kind::Minute, Kind::Hour))
             }
         }
     }

@@ -61,16 +61,15 @@ impl Keeper {
             let mut jobs = Vec::new();
             while waiting.recv_many(&mut jobs, JOBS_MAX).await > 0 {
                 let jobs = std::mem::take(&mut jobs);
-                let events = match history.is_in_memory() {
-                    true => work(&history, jobs),
-                    false => {
-                        let history = history.clone();
-                        // Nothing comes of a thread that the end of the process has taken away.
-                        let Ok(events) = task::spawn_blocking(move || work(&history, jobs)).await else {
-                            return;
-                        };
-                        events
-                    }
+                let events = if history.is_in_memory() {
+                    work(&history, jobs)
+                } else {
+                    let history = history.clone();
+                    // Nothing comes of a thread that the end of the process has taken away.
+                    let Ok(events) = task::spawn_blocking(move || work(&history, jobs)).await else {
+                        return;
+                    };
+                    events
                 };
                 for event in events {
                     // A node that has stopped hears no more.

@@ -64,9 +64,10 @@ impl Journal {
         while let Some(batch) = journal.next_in(&bytes) {
             batches.push(batch);
         }
-        match journal.goes_on_behind_damage(&bytes) {
-            true => Err(io::ErrorKind::InvalidData.into()),
-            false => Ok((journal, batches)),
+        if journal.goes_on_behind_damage(&bytes) {
+            Err(io::ErrorKind::InvalidData.into())
+        } else {
+            Ok((journal, batches))
         }
     }
 

@@ -76,9 +76,10 @@ impl Storage {
             let middle = without.midpoint(with);
             let at = self.position(group, Index(middle))?;
             let document = at.map(|at| self.document(&at.hash)).transpose()?.flatten();
-            match document.is_some_and(|document| document.header().anchor.is_some()) {
-                true => with = middle,
-                false => without = middle + 1,
+            if document.is_some_and(|document| document.header().anchor.is_some()) {
+                with = middle;
+            } else {
+                without = middle + 1;
             }
         }
         Ok(with)

@@ -63,10 +63,12 @@ impl HandshakeSlots {
     pub fn take(self: &Arc<Self>, origin: Origin) -> HandshakeSlot {
         let mut taken = self.taken();
         let of_origin = taken.held.iter().filter(|(_, (other, _))| *other == origin);
-        let oldest = match of_origin.clone().count() >= self.each_max {
-            true => of_origin.map(|(number, _)| *number).next(),
-            false if taken.held.len() >= self.all_max => taken.held.keys().next().copied(),
-            false => None,
+        let oldest = if of_origin.clone().count() >= self.each_max {
+            of_origin.map(|(number, _)| *number).next()
+        } else if taken.held.len() >= self.all_max {
+            taken.held.keys().next().copied()
+        } else {
+            None
         };
         if let Some((_, lost)) = oldest.and_then(|oldest| taken.held.remove(&oldest)) {
             lost.notify_one();

@@ -175,10 +175,7 @@ impl TimeProvider for NoTime {
 
 impl Verifier {
     fn judge(&self, key: &CertificateDer<'_>) -> Result<(), Error> {
-        match (self.judge)(&Hash::of(key)) {
-            true => Ok(()),
-            false => Err(CertificateError::ApplicationVerificationFailure.into()),
-        }
+        if (self.judge)(&Hash::of(key)) { Ok(()) } else { Err(CertificateError::ApplicationVerificationFailure.into()) }
     }
 
     fn signed(

@@ -148,9 +148,12 @@ async fn no_request_is_made_before_a_long_retry_after_has_passed() {
 
 #[tokio::test]
 async fn a_refusal_has_the_reason_without_secrets_and_its_message_does_not_block_others() {
-    let picky = |request: &Request, number| match request.body.contains("bad") {
-        true => (400, "", format!("no such room:\n{}", request.uri)),
-        false => ok(request, number),
+    let picky = |request: &Request, number| {
+        if request.body.contains("bad") {
+            (400, "", format!("no such room:\n{}", request.uri))
+        } else {
+            ok(request, number)
+        }
     };
     let (url, _) = mock(picky).await;
     let notifier = notifier(&format!("webhook = '{url}/hook/secret-part'"));

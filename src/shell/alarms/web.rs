@@ -67,10 +67,7 @@ impl WebClient {
         let headers = headers(send)?;
         secrets.extend(headers.values().filter_map(|value| value.to_str().ok()).map(str::to_owned).chain(token));
         let answer = request.headers(headers).send().await.map_err(|error| explain(&error.without_url()))?;
-        match answer.status().is_success() {
-            true => Ok(()),
-            false => Err(refusal(answer, secrets).await),
-        }
+        if answer.status().is_success() { Ok(()) } else { Err(refusal(answer, secrets).await) }
     }
 
     async fn client(&self, send: &SendConfig, url: &Url) -> Result<Client, String> {

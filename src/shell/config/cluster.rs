@@ -194,9 +194,10 @@ impl ClusterConfig {
         for region in regions {
             for i in 0..each {
                 let number = nodes.len() + 1;
-                let sources = match many {
-                    true => vec![SourceConfig::Simulated(SimulatedSource { interval, ..simulated(number) })],
-                    false => own_sources(number),
+                let sources = if many {
+                    vec![SourceConfig::Simulated(SimulatedSource { interval, ..simulated(number) })]
+                } else {
+                    own_sources(number)
                 };
                 nodes.push(ClusterNode {
                     id: format!("gw-{number}"),

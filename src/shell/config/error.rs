@@ -30,10 +30,7 @@ impl ConfigError {
     /// # Errors
     /// An error with these findings, unless there are none.
     pub fn from_findings(findings: Vec<String>) -> Result<(), Self> {
-        match findings.is_empty() {
-            true => Ok(()),
-            false => Err(Self { findings: findings.into_iter().map(shortened).collect() }),
-        }
+        if findings.is_empty() { Ok(()) } else { Err(Self { findings: findings.into_iter().map(shortened).collect() }) }
     }
 }
 

@@ -26,19 +26,18 @@ pub(super) fn filter(text: &str) -> Result<String, String> {
              \"info,sensorctl::shell=debug\""
         )
     };
-    let filter = match text.contains('[') {
+    let filter = if text.contains('[') {
         // The fields of a span may hold commas of their own.
-        true => text.to_owned(),
-        false => {
-            let parts: Vec<&str> = text.split(',').map(str::trim).filter(|part| !part.is_empty()).collect();
-            let says = |part: &&str| {
-                level(part).is_some() || part.contains(['=', ':']) || CRATES.iter().any(|name| name.starts_with(part))
-            };
-            if !parts.is_empty() && !parts.iter().any(says) {
-                return Err(wrong());
-            }
-            parts.into_iter().map(in_short).collect::<Vec<_>>().join(",")
+        text.to_owned()
+    } else {
+        let parts: Vec<&str> = text.split(',').map(str::trim).filter(|part| !part.is_empty()).collect();
+        let says = |part: &&str| {
+            level(part).is_some() || part.contains(['=', ':']) || CRATES.iter().any(|name| name.starts_with(part))
+        };
+        if !parts.is_empty() && !parts.iter().any(says) {
+            return Err(wrong());
         }
+        parts.into_iter().map(in_short).collect::<Vec<_>>().join(",")
     };
     EnvFilter::try_new(&filter).map(|_| filter).map_err(|_| wrong())
 }

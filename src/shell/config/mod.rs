@@ -208,9 +208,10 @@ pub fn check(path: &Path) -> Result<(ConfigKind, Vec<String>), ConfigError> {
     let text = text::read(path)?;
     // A cluster's file is the one that lists nodes.
     let is_cluster = text.parse::<toml::Table>().is_ok_and(|table| table.contains_key("nodes"));
-    match is_cluster {
-        true => Ok((ConfigKind::Cluster, ClusterConfig::load_with_doubts(path)?.1)),
-        false => Ok((ConfigKind::Node, NodeConfig::load(path, &Overrides::default())?.doubts)),
+    if is_cluster {
+        Ok((ConfigKind::Cluster, ClusterConfig::load_with_doubts(path)?.1))
+    } else {
+        Ok((ConfigKind::Node, NodeConfig::load(path, &Overrides::default())?.doubts))
     }
 }
 

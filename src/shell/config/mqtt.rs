@@ -174,9 +174,10 @@ fn server(text: &str) -> Result<(String, u16, bool), String> {
             None => (rest, usual),
         },
     };
-    match host.is_empty() || port == 0 || host.contains(['/', ' ', '"']) {
-        true => Err(wrong()),
-        false => Ok((host.to_owned(), port, tls)),
+    if host.is_empty() || port == 0 || host.contains(['/', ' ', '"']) {
+        Err(wrong())
+    } else {
+        Ok((host.to_owned(), port, tls))
     }
 }
 

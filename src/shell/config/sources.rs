@@ -251,13 +251,14 @@ impl SourceConfig {
     pub(super) fn settle(&mut self, folder: &FsPath) -> Result<(), (&'static str, String)> {
         let is_command = matches!(self, Self::Exec(_));
         let Some((key, text)) = self.source_mut().place().filter(|(_, text)| !text.is_empty()) else { return Ok(()) };
-        let path = match is_command && !text.contains('/') {
+        let path = if is_command && !text.contains('/') {
             // A program without a slash is looked for where the system keeps its programs, and only then beside the file.
-            true => match FsPath::new(".").join(folder).join(&text) {
+            match FsPath::new(".").join(folder).join(&text) {
                 beside if lines::program(text).is_none() && beside.is_file() => beside,
                 _ => return Ok(()),
-            },
-            false => paths::of_source(text, folder).map_err(|why| (key, why))?,
+            }
+        } else {
+            paths::of_source(text, folder).map_err(|why| (key, why))?
         };
         if let Some(path) = path.to_str() {
             path.clone_into(text);

@@ -26,10 +26,11 @@ pub fn client(url: &str, ca_file: &str, timeout: Duration) -> Result<Client, Str
 
 /// Like [`client`], through an HTTP proxy unless that is empty. Requests to this machine or its link never go there.
 pub(crate) fn client_through(proxy: &str, url: &str, ca_file: &str, timeout: Duration) -> Result<Client, String> {
-    let tls = match url.trim_start().get(..SECURE.len()).is_some_and(|start| start.eq_ignore_ascii_case(SECURE)) {
-        true => ca_file::client_config((!ca_file.is_empty()).then_some(Path::new(ca_file)))?,
+    let tls = if url.trim_start().get(..SECURE.len()).is_some_and(|start| start.eq_ignore_ascii_case(SECURE)) {
+        ca_file::client_config((!ca_file.is_empty()).then_some(Path::new(ca_file)))?
+    } else {
         // A machine may have no authorities at all, and needs none for plain HTTP.
-        false => ca_file::trusting(RootCertStore::empty()),
+        ca_file::trusting(RootCertStore::empty())
     };
     build(tls, proxy, timeout)
 }

@@ -370,10 +370,10 @@ impl Link {
             }
             Err(Error::Protocol(_)) => format!("device {unit} answers something else than was asked"),
             Err(Error::Transport(error)) if error.kind() == std::io::ErrorKind::InvalidData => {
-                match self.endpoint.is_rtu() {
-                    true => "the answer is no Modbus RTU; check baud, parity and framing".to_owned(),
-                    false => "what answers there does not speak Modbus TCP; a converter may need framing = \"rtu\""
-                        .to_owned(),
+                if self.endpoint.is_rtu() {
+                    "the answer is no Modbus RTU; check baud, parity and framing".to_owned()
+                } else {
+                    "what answers there does not speak Modbus TCP; a converter may need framing = \"rtu\"".to_owned()
                 }
             }
             Err(Error::Transport(_)) => return Err(LinkError::Closed),

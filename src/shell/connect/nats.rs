@@ -163,9 +163,8 @@ impl Link {
             (None, Login::User(user, password)) => options.user_and_password(user, password),
             (None, Login::Token(token)) => options.token(token),
         };
-        let addr = |Server { host, port, .. }: &Server| match host.contains(':') {
-            true => format!("[{host}]:{port}"),
-            false => format!("{host}:{port}"),
+        let addr = |Server { host, port, .. }: &Server| {
+            if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
         };
         let client = options.connect(servers.iter().map(addr).collect::<Vec<_>>()).await.map_err(|it| explain(&it))?;
         let inbox = client.new_inbox();
@@ -179,9 +178,10 @@ impl Link {
     /// If it was broken. What was published before may be lost, also if there is a new one by now.
     pub async fn ping(&mut self) -> Result<(), String> {
         let is_first = self.client.statistics().connects.load(Ordering::Relaxed) <= 1;
-        match is_first && self.client.connection_state() == State::Connected {
-            true => Ok(()),
-            false => Err("the server has closed the connection".to_owned()),
+        if is_first && self.client.connection_state() == State::Connected {
+            Ok(())
+        } else {
+            Err("the server has closed the connection".to_owned())
         }
     }
 
@@ -307,9 +307,10 @@ impl Link {
             }
             (Some(answer), _) => answer.streams.is_none_or(|streams| streams.is_empty()),
         };
-        match is_plain {
-            true => self.plain.insert(subject.to_owned()),
-            false => self.plain.remove(subject),
+        if is_plain {
+            self.plain.insert(subject.to_owned())
+        } else {
+            self.plain.remove(subject)
         };
         Ok(())
     }

@@ -264,12 +264,12 @@ fn read_any_batch(body: &[u8], now: Wall) -> Result<Readings, String> {
 pub fn split(text: &str) -> Result<Vec<String>, String> {
     let text = json(text.as_bytes())?;
     let lines = || text.split(['\r', '\n']).map(str::trim).filter(|line| !line.is_empty());
-    let readings: Result<Vec<Box<RawValue>>, _> = match text.starts_with('[') {
-        true => serde_json::from_str(&text),
-        false if lines().all(|line| line.starts_with('{') && line.ends_with('}')) => {
-            return Ok(lines().map(ToOwned::to_owned).collect());
-        }
-        false => serde_json::Deserializer::from_str(&text).into_iter().collect(),
+    let readings: Result<Vec<Box<RawValue>>, _> = if text.starts_with('[') {
+        serde_json::from_str(&text)
+    } else if lines().all(|line| line.starts_with('{') && line.ends_with('}')) {
+        return Ok(lines().map(ToOwned::to_owned).collect());
+    } else {
+        serde_json::Deserializer::from_str(&text).into_iter().collect()
     };
     let readings = readings.map_err(|error| format!("it is not JSON: {error}"))?;
     Ok(readings.into_iter().map(|reading| reading.get().to_owned()).collect())

@@ -86,10 +86,7 @@ pub(crate) fn short(name: &str, bytes_max: usize) -> String {
 
 /// A name in the one spelling that gateways know: `ü` may be written as one character or as two.
 pub fn composed(name: &str) -> Cow<'_, str> {
-    match name.is_ascii() {
-        true => name.into(),
-        false => ComposingNormalizerBorrowed::new_nfc().normalize(name),
-    }
+    if name.is_ascii() { name.into() } else { ComposingNormalizerBorrowed::new_nfc().normalize(name) }
 }
 
 /// Keeps names apart that become the same channel: the second gets `.2`, in the order in which they come.

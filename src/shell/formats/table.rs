@@ -94,9 +94,10 @@ impl Cells<'_> {
         self.check_decimals(column)?;
         let said = self.text(column);
         // Semicolons stand between columns where commas stand before decimals.
-        Ok(match self.layout.delimiter == b';' && !said.contains('.') {
-            true => said.replacen(',', ".", 1),
-            false => said.into_owned(),
+        Ok(if self.layout.delimiter == b';' && !said.contains('.') {
+            said.replacen(',', ".", 1)
+        } else {
+            said.into_owned()
         })
     }
 
@@ -367,9 +368,10 @@ impl Table {
 /// The text of a file, unpacked and not in UTF-16.
 fn open(path: &Path) -> io::Result<impl Read> {
     let mut file = BufReader::with_capacity(64 * 1024, File::open(path)?);
-    let mut bytes: Box<dyn BufRead> = match file.fill_buf()?.starts_with(&[0x1F, 0x8B]) {
-        true => Box::new(BufReader::new(Gunzip::new(file))),
-        false => Box::new(file),
+    let mut bytes: Box<dyn BufRead> = if file.fill_buf()?.starts_with(&[0x1F, 0x8B]) {
+        Box::new(BufReader::new(Gunzip::new(file)))
+    } else {
+        Box::new(file)
     };
     let text: Box<dyn Read> = match utf16::byte_order(bytes.fill_buf()?) {
         Some(order) => Box::new(Utf16::new(bytes, order)),

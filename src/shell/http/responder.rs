@@ -108,9 +108,10 @@ impl Parts {
         loop {
             part.extend_from_slice(&self.rest.split_to(self.rest.len().min(PART_BYTES_MAX - part.len())));
             let Some(body) = self.body.as_mut().filter(|_| self.rest.is_empty()) else { return Ok(part) };
-            let next = match part.is_empty() && !wait.is_zero() {
-                true => timeout(wait, body.next()).await.ok(),
-                false => body.next().now_or_never(),
+            let next = if part.is_empty() && !wait.is_zero() {
+                timeout(wait, body.next()).await.ok()
+            } else {
+                body.next().now_or_never()
             };
             match next {
                 Some(Some(bytes)) => self.rest = bytes?,

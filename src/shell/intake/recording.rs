@@ -102,12 +102,13 @@ fn parse(row: &table::Row<'_, 4>, config: &ReplaySource, names: &mut Names) -> R
             return Err(format!("its {name} is empty"));
         }
     }
-    let prefix = match config.nodes.is_empty() {
-        true => part(&node),
-        false => match said_of(&config.nodes, &node) {
+    let prefix = if config.nodes.is_empty() {
+        part(&node)
+    } else {
+        match said_of(&config.nodes, &node) {
             Some(prefix) => prefix.clone(),
             None => return Ok(None),
-        },
+        }
     };
     let recorded_ms =
         millis(&time).ok_or_else(|| format!("timestamp {time:?} is no date and time: write 2026-01-09 06:05:00"))?;

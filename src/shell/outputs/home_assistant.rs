@@ -75,10 +75,12 @@ impl Device<'_> {
             "origin": {"name": "sensorctl", "sw_version": env!("CARGO_PKG_VERSION")},
         });
         let fields = config.as_object_mut().expect("it was made as one");
-        match entity.is_doubt {
-            true => fields.extend(doubt()),
-            false if entity.is_alarm => fields.extend(alarm(entity)),
-            false => fields.extend(value(entity)),
+        if entity.is_doubt {
+            fields.extend(doubt())
+        } else if entity.is_alarm {
+            fields.extend(alarm(entity))
+        } else {
+            fields.extend(value(entity))
         }
         if entity.is_unavailable {
             // Any one topic of the list makes it available, so those of the gateways must go.

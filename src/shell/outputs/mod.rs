@@ -201,9 +201,10 @@ fn channel(config: &OutputConfig, node: &NodeHandle) -> Channel {
 fn target(url: &str, addr: &str) -> String {
     let host = url.parse().ok().and_then(|url: Url| url.host_str().map(str::to_owned)).unwrap_or_default();
     let ip = host.trim_matches(['[', ']']).parse::<IpAddr>();
-    match host == "localhost" || ip.is_ok_and(|ip| ip.is_loopback()) {
-        true => format!("{url} on {}", addr.rsplit_once(':').map_or(addr, |(host, _)| host)),
-        false => url.to_owned(),
+    if host == "localhost" || ip.is_ok_and(|ip| ip.is_loopback()) {
+        format!("{url} on {}", addr.rsplit_once(':').map_or(addr, |(host, _)| host))
+    } else {
+        url.to_owned()
     }
 }
 

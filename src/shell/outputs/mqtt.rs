@@ -412,9 +412,10 @@ fn fused(shown: Vec<EstimateView>, prefix: &str, rules: &Rules) -> Vec<Topic> {
         let place: Vec<&str> = region.filter(|_| has_several).into_iter().chain([subject.group.as_str()]).collect();
         let topic = format!("{prefix}/fused/{}/{}", topic_part(&quantity), topic_part(&place.join("/")));
         let is_automatic = subject.region.as_ref().is_some_and(|region| region.as_str() == subject.group);
-        let name = match is_automatic && !has_several {
-            true => quantity.to_string(),
-            false => format!("{} {quantity}", one.label(rules).unwrap_or_else(|| place.join(" "))),
+        let name = if is_automatic && !has_several {
+            quantity.to_string()
+        } else {
+            format!("{} {quantity}", one.label(rules).unwrap_or_else(|| place.join(" ")))
         };
         let size = estimate.n + estimate.stale;
         let entity = |name: String, is_doubt| Entity {

@@ -71,9 +71,10 @@ async fn output(command: &[String], limit: Duration) -> Result<Vec<u8>, String> 
         let words = words.lines().rfind(|line| !line.trim().is_empty()).map(|line| format!(": {}", shown(line)));
         return Err(format!("{program} ended with {status}{}", words.unwrap_or_default()));
     }
-    match text.len() > OUTPUT_BYTES_MAX {
-        true => Err(format!("{program} printed more than {OUTPUT_BYTES_MAX} bytes")),
-        false => Ok(text),
+    if text.len() > OUTPUT_BYTES_MAX {
+        Err(format!("{program} printed more than {OUTPUT_BYTES_MAX} bytes"))
+    } else {
+        Ok(text)
     }
 }
 

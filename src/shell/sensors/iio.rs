@@ -71,9 +71,10 @@ fn read_device(device: &Path) -> Vec<Input> {
             return None;
         }
         let kind = name.split(|c: char| !c.is_ascii_alphabetic()).next().unwrap_or_default();
-        let (offset, scale) = match is_raw {
-            true => (setting(device, name, kind, "offset"), setting(device, name, kind, "scale")),
-            false => (None, Some(Ok(1.0))),
+        let (offset, scale) = if is_raw {
+            (setting(device, name, kind, "offset"), setting(device, name, kind, "scale"))
+        } else {
+            (None, Some(Ok(1.0)))
         };
         let has_unit = scale.is_some();
         let value = (1..TRIES).fold(number(&file), |read, _| read.or_else(|_| number(&file)));

@@ -49,9 +49,10 @@ impl<T: Send + 'static> Reader<T> {
 
 /// Sends what a bus has given. `none` says why it may have no sensor, on `channel` if it never had one.
 pub async fn send(feed: &Feed, (readings, silent): (Readings, Vec<String>), channel: &str, none: String) {
-    match readings.is_empty() && silent.is_empty() {
-        true => feed.fail(channel, none).await,
-        false => feed.send_all(readings, silent).await,
+    if readings.is_empty() && silent.is_empty() {
+        feed.fail(channel, none).await
+    } else {
+        feed.send_all(readings, silent).await
     }
 }
 

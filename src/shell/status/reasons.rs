@@ -31,9 +31,10 @@ fn not_joined(node: &NodeHandle, view: &View) -> String {
         return format!("refused by its peers: {why}");
     }
     let names: Vec<&str> = view.waiting_for.iter().map(|other| other.as_str()).collect();
-    let waiting = match names.is_empty() {
-        true => "not yet a member of a cluster".to_owned(),
-        false => format!("waiting for: {}", names.join(", ")),
+    let waiting = if names.is_empty() {
+        "not yet a member of a cluster".to_owned()
+    } else {
+        format!("waiting for: {}", names.join(", "))
     };
     let params = node.params();
     let failed = params.bootstrap.iter().filter_map(|addr| Some((addr, node.dials().why(addr)?)));

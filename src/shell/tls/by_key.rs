@@ -89,9 +89,10 @@ impl ServerCertVerifier for ByKey {
         _: &[u8],
         _: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        match (self.accepts)(&key_of(certificate)?) {
-            true => Ok(ServerCertVerified::assertion()),
-            false => Err(CertificateError::Other(OtherError(Arc::new(UnknownKey))).into()),
+        if (self.accepts)(&key_of(certificate)?) {
+            Ok(ServerCertVerified::assertion())
+        } else {
+            Err(CertificateError::Other(OtherError(Arc::new(UnknownKey))).into())
         }
     }
 

@@ -35,9 +35,10 @@ impl Cluster {
         };
         let batch = batch.map(|batch| KeyedEntry::new(&key(BATCH), &Entry { value: Value::of(&batch), stamp, scope }));
         let entries = batch.into_iter().chain([KeyedEntry::new(&key(READING), &reading)]).collect();
-        let message = match rng.chance(0.5) {
-            true => GossipMessage::SensorUpdate(SensorUpdate { entries }),
-            false => GossipMessage::StateUpdate(StateUpdate { session: 0, entries, more: false }),
+        let message = if rng.chance(0.5) {
+            GossipMessage::SensorUpdate(SensorUpdate { entries })
+        } else {
+            GossipMessage::StateUpdate(StateUpdate { session: 0, entries, more: false })
         };
         for link in self.net.links_of(m) {
             self.send(m, link, message.clone().into(), false);

@@ -281,10 +281,7 @@ impl Cluster {
             }
             Some(Undo::Flap { pair: (a, b), turns, blocked }) => {
                 for (from, to) in [(a, b), (b, a)] {
-                    match blocked {
-                        true => self.net.unblock(&mut self.queue, from, to),
-                        false => self.net.block(from, to),
-                    }
+                    if blocked { self.net.unblock(&mut self.queue, from, to) } else { self.net.block(from, to) }
                 }
                 if turns > 0 && self.phase == Phase::Faults || !blocked {
                     let span = 50_000 + self.rng.below(400_000) as u64;

@@ -157,9 +157,10 @@ impl Cluster {
             self.goal.committed_before.retain(|(group, _)| *group == GroupId::Top || groups.contains(group));
         }
         for group in groups {
-            match founded {
-                true => healthy.extend(self.draw_quorum(&group)),
-                false => healthy.extend((0..self.members.len()).filter(|m| self.group_of(*m) == group)),
+            if founded {
+                healthy.extend(self.draw_quorum(&group))
+            } else {
+                healthy.extend((0..self.members.len()).filter(|m| self.group_of(*m) == group))
             }
         }
         for m in 0..self.members.len() {

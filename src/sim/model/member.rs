@@ -260,23 +260,22 @@ impl ModelNode {
         let asker = registry.voters[asker as usize].clone();
         let question = Relay { asker: asker.node.clone(), seq: SEQ, to: all, message: message.into() };
         let via = relay_of(registry, self.place);
-        let (from, question) = match via == self.place {
-            true => (asker, question),
-            false => {
-                let mut relay = relay_at(registry, via);
-                relay.on_relay(Mono::ZERO, &asker, &question, &|_| true);
-                let me = &self.group().me().node;
-                let passed = facts_of(&mut relay).into_iter().find_map(|fact| match fact {
-                    hierarchy::Fact::Send { to, message: Message::Relay(RelayMessage::Relay(relay)) } if to == *me => {
-                        Some(relay)
-                    }
-                    _ => None,
-                });
-                let Some(passed) = passed else {
-                    return StepResult { member: self.clone(), sent: vec![], claims: vec![] };
-                };
-                (registry.voters[via as usize].clone(), passed)
-            }
+        let (from, question) = if via == self.place {
+            (asker, question)
+        } else {
+            let mut relay = relay_at(registry, via);
+            relay.on_relay(Mono::ZERO, &asker, &question, &|_| true);
+            let me = &self.group().me().node;
+            let passed = facts_of(&mut relay).into_iter().find_map(|fact| match fact {
+                hierarchy::Fact::Send { to, message: Message::Relay(RelayMessage::Relay(relay)) } if to == *me => {
+                    Some(relay)
+                }
+                _ => None,
+            });
+            let Some(passed) = passed else {
+                return StepResult { member: self.clone(), sent: vec![], claims: vec![] };
+            };
+            (registry.voters[via as usize].clone(), passed)
         };
         self.act(registry, None, |machine, cx, known| {
             let Machine::Top { hierarchy, lead } = machine else { return };
@@ -383,10 +382,7 @@ impl ModelNode {
             answers.iter().for_each(|ack| group.on_heartbeat_ack(cx, ack));
             group.plan_voters(cx, &members, &BTreeSet::new());
             proposed = group.is_changing();
-            match proposed {
-                true => group.propose(cx, known, snapshot),
-                false => group.on_peer_up(&newcomer.node),
-            }
+            if proposed { group.propose(cx, known, snapshot) } else { group.on_peer_up(&newcomer.node) }
         });
         (result, proposed)
     }
@@ -479,10 +475,8 @@ fn route(registry: &mut Registry, place: u8, fact: hierarchy::Fact) -> Vec<u32> 
         }
         hierarchy::Fact::Send { to, message: Message::Relay(RelayMessage::RelayAnswer(answer)) } => {
             let Some(asker) = registry.place(&answer.asker) else { return Vec::new() };
-            let answers = match to == answer.asker {
-                true => answer.answers,
-                false => brought_back(registry, place, &to, asker, answer),
-            };
+            let answers =
+                if to == answer.asker { answer.answers } else { brought_back(registry, place, &to, asker, answer) };
             let messages = answers.iter().filter_map(|carried| modelled(carried.in_agreement()?.clone()));
             let via = relay_of(registry, place);
             messages.map(|message| registry.parcel(asker, Payload::Answer { via, message })).collect()

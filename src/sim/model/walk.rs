@@ -513,14 +513,15 @@ impl<'a> Walk<'a> {
             },
             Claim::Committed { position, term } => {
                 if let Some((_, first)) = history.committed.iter().find(|(index, _)| *index == position.index) {
-                    return match *first == position.hash {
-                        true => Ok(()),
-                        false => Err(format!(
+                    return if *first == position.hash {
+                        Ok(())
+                    } else {
+                        Err(format!(
                             "{} and {} are committed at {}",
                             first.short(),
                             position.hash.short(),
                             position.index
-                        )),
+                        ))
                     };
                 }
                 let document = self.registry.document(&position.hash);

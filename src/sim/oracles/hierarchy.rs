@@ -73,9 +73,10 @@ impl Hierarchy {
     /// # Errors
     /// If the voter has never given this answer.
     pub fn passed_on(&self, relay: &Voter, message: &Carried) -> OracleResult {
-        match self.said.contains(&print(message)) {
-            true => Ok(()),
-            false => Err(format!("{} relays an answer that the voter never gave: {message:?}", relay.node)),
+        if self.said.contains(&print(message)) {
+            Ok(())
+        } else {
+            Err(format!("{} relays an answer that the voter never gave: {message:?}", relay.node))
         }
     }
 

@@ -82,9 +82,10 @@ impl Spread {
 
     /// An origin has written an entry while that is measured.
     pub fn updated(&mut self, origin: &NodeId) {
-        match self.has_learned(origin) {
-            true => self.updates += 1,
-            false => self.learning.0 += 1,
+        if self.has_learned(origin) {
+            self.updates += 1;
+        } else {
+            self.learning.0 += 1;
         }
     }
 
@@ -107,9 +108,10 @@ impl Spread {
         match message {
             Message::Gossip(GossipMessage::SensorUpdate(update)) => {
                 for entry in &update.entries {
-                    match self.has_learned(&entry.origin) {
-                        true => self.pushed += 1,
-                        false => self.learning.1 += 1,
+                    if self.has_learned(&entry.origin) {
+                        self.pushed += 1;
+                    } else {
+                        self.learning.1 += 1;
                     }
                 }
             }

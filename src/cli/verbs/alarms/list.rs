@@ -52,10 +52,12 @@ pub async fn run(cx: &Context) -> Result<(), CliError> {
     if !list.silent.is_empty() {
         say(&format!("missing, because nobody answers there: alarms of {}", list.silent.join(", ")));
     }
-    match list.alarms.iter().any(|alarm| alarm.state == State::Ringing && alarm.seen.is_none() && !alarm.silenced) {
-        true => Err(CliError::silent(Kind::Unhealthy)),
-        false if !list.silent.is_empty() => Err(CliError::silent(Kind::Unreachable)),
-        false => Ok(()),
+    if list.alarms.iter().any(|alarm| alarm.state == State::Ringing && alarm.seen.is_none() && !alarm.silenced) {
+        Err(CliError::silent(Kind::Unhealthy))
+    } else if !list.silent.is_empty() {
+        Err(CliError::silent(Kind::Unreachable))
+    } else {
+        Ok(())
     }
 }
 

@@ -26,9 +26,10 @@ pub struct ExportArgs {
 
 pub async fn run(cx: &Context, args: ExportArgs) -> Result<(), CliError> {
     let client = args.group.client(cx).await?;
-    let bytes = match args.body {
-        true => client.get_bytes(&format!("/v1/checkpoints/{}/body", args.checkpoint), TIMEOUT).await?,
-        false => document(&client, &args.checkpoint, &args.group).await?.bytes().as_bytes().to_vec(),
+    let bytes = if args.body {
+        client.get_bytes(&format!("/v1/checkpoints/{}/body", args.checkpoint), TIMEOUT).await?
+    } else {
+        document(&client, &args.checkpoint, &args.group).await?.bytes().as_bytes().to_vec()
     };
     match args.out {
         None => Ok(std::io::stdout().write_all(&bytes)?),

@@ -155,9 +155,10 @@ const COLUMNS: &[Column<Verified>] = &[
 
 pub async fn run(cx: &Context, args: VerifyArgs) -> Result<(), CliError> {
     let mut chain = Chain::default();
-    let outcome = match args.files.is_empty() {
-        true => walk(cx, &mut chain, !args.documents_only, &args.group).await?,
-        false => read_files(&mut chain, &args.files)?,
+    let outcome = if args.files.is_empty() {
+        walk(cx, &mut chain, !args.documents_only, &args.group).await?
+    } else {
+        read_files(&mut chain, &args.files)?
     };
     let verdict = chain.verdict(outcome.err());
     output::print(cx.format, &verdict, std::slice::from_ref(&verdict), COLUMNS)?;

@@ -57,10 +57,11 @@ pub fn must_run_as_processes(cluster: &LocalCluster) -> Result<(), CliError> {
             "all nodes of cluster {name} run in one process: none can come or go alone"
         )));
     }
-    match process::running(cluster).is_empty() {
-        true => Err(CliError::failed(format!("cluster {name} does not run"))
-            .hint(format!("`sensorctl cluster start --name {name}` starts it"))),
-        false => Ok(()),
+    if process::running(cluster).is_empty() {
+        Err(CliError::failed(format!("cluster {name} does not run"))
+            .hint(format!("`sensorctl cluster start --name {name}` starts it")))
+    } else {
+        Ok(())
     }
 }
 

@@ -54,9 +54,10 @@ pub struct RemoveRegionArgs {
 
 /// A client for the cluster that is meant: of this machine, or elsewhere.
 fn any_client(cx: &Context, named: &ClusterName) -> Result<Client, CliError> {
-    match cx.is_elsewhere(named.name.as_deref())? {
-        true => cx.client(),
-        false => client(&cx.local_cluster(named.name.as_deref())?),
+    if cx.is_elsewhere(named.name.as_deref())? {
+        cx.client()
+    } else {
+        client(&cx.local_cluster(named.name.as_deref())?)
     }
 }
 
@@ -90,10 +91,7 @@ pub async fn add(cx: &Context, args: AddRegionArgs) -> Result<(), CliError> {
         return Ok(());
     }
     may_be_added(&client, &known, region).await?;
-    let there = match elsewhere {
-        true => alive_in(&known, region),
-        false => start(cx, &args, &client).await?,
-    };
+    let there = if elsewhere { alive_in(&known, region) } else { start(cx, &args, &client).await? };
     if there.is_empty() {
         return Err(CliError::failed(format!("no gateway of region {region} runs"))
             .hint(format!("start its gateways first, with region = {region:?} in their files")));
@@ -124,10 +122,11 @@ async fn may_be_added(client: &Client, known: &Status, region: &str) -> Result<(
     let bytes = client.get_bytes(&format!("/v1/documents/{}", latest.hash), COMMIT_TIMEOUT).await?;
     let document = Document::parse(&String::from_utf8_lossy(&bytes));
     let document = document.map_err(|error| CliError::because("the newest global checkpoint", &error))?;
-    match document.header().regions.keys().any(|old: &RegionId| old.as_str() == region) {
-        true => Err(CliError::failed(format!("region {region} was removed, and a name is used once"))
-            .hint("choose another name, for instance with a number behind it")),
-        false => Ok(()),
+    if document.header().regions.keys().any(|old: &RegionId| old.as_str() == region) {
+        Err(CliError::failed(format!("region {region} was removed, and a name is used once"))
+            .hint("choose another name, for instance with a number behind it"))
+    } else {
+        Ok(())
     }
 }
 

@@ -24,14 +24,10 @@ pub async fn run(cx: &Context, args: StopArgs) -> Result<(), CliError> {
     let count = running.len();
     let nodes: Vec<_> = running.into_iter().map(|(node, _)| node).collect();
     let killed = process::stop(&nodes).await;
-    match killed.is_empty() {
-        true => eprintln!("cluster {name}: {count} gateways stopped; their data stays"),
-        false => {
-            eprintln!(
-                "cluster {name}: {count} gateways stopped, of which these had to be killed: {}",
-                killed.join(", ")
-            )
-        }
+    if killed.is_empty() {
+        eprintln!("cluster {name}: {count} gateways stopped; their data stays")
+    } else {
+        eprintln!("cluster {name}: {count} gateways stopped, of which these had to be killed: {}", killed.join(", "))
     }
     Ok(())
 }

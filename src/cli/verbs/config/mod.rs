@@ -111,10 +111,7 @@ fn show(cx: &Context, text: &str) -> Result<(), CliError> {
 fn check(cx: &Context, files: &[PathBuf]) -> Result<(), CliError> {
     let files: Vec<Checked> = files.iter().map(|path| checked(path)).collect();
     let wrong: Vec<&str> = files.iter().filter_map(|file| file.error.as_deref()).collect();
-    let outcome = match wrong.is_empty() {
-        true => Ok(()),
-        false => Err(CliError::new(Kind::Config, wrong.join("\n"))),
-    };
+    let outcome = if wrong.is_empty() { Ok(()) } else { Err(CliError::new(Kind::Config, wrong.join("\n"))) };
     if !cx.format.is_for_people() {
         let report = Report { schema: "sensorctl/config-check/v1", ok: outcome.is_ok(), files };
         output::print_rows(cx.format, &report, (FIELDS, &report.files), |_| unreachable!("programs get no table"))?;
@@ -123,11 +120,16 @@ fn check(cx: &Context, files: &[PathBuf]) -> Result<(), CliError> {
     for Checked { file, kind, doubts, .. } in &files {
         let Some(kind) = kind else { continue };
         doubts.iter().for_each(|doubt| say(doubt));
-        match doubts.is_empty() {
-            true if *kind == "rules" => say(&format!("{file}: valid rules")),
-            false if *kind == "rules" => say(&format!("{file}: valid rules, but look at the lines above")),
-            true => say(&format!("{file}: a valid {kind}")),
-            false => say(&format!("{file}: this {kind} can start, but look at the lines above")),
+        if doubts.is_empty() {
+            if *kind == "rules" {
+                say(&format!("{file}: valid rules"))
+            } else {
+                say(&format!("{file}: a valid {kind}"))
+            }
+        } else if *kind == "rules" {
+            say(&format!("{file}: valid rules, but look at the lines above"))
+        } else {
+            say(&format!("{file}: this {kind} can start, but look at the lines above"))
         }
     }
     outcome

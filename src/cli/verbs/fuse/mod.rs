@@ -72,9 +72,10 @@ pub async fn run(cx: &Context, args: FuseArgs) -> Result<(), CliError> {
     if args.explain && args.at.is_none() && cx.format != Format::Csv {
         diagnosis::add(&client, &mut estimates).await;
     }
-    match cx.format.is_for_people() && args.explain {
-        true => explained(&estimates)?,
-        false => print(cx, &args, &estimates)?,
+    if cx.format.is_for_people() && args.explain {
+        explained(&estimates)?
+    } else {
+        print(cx, &args, &estimates)?
     }
     if !estimates.silent.is_empty() {
         let regions = estimates.silent.join(", ");
@@ -107,9 +108,10 @@ fn flat(estimates: &Estimates) -> Vec<Flat<'_>> {
         let (interval_low, interval_high) = estimate.interval.unzip();
         let row = EstimateRow { contributions: Vec::new(), ..estimate.clone() };
         let flat = |sensor| Flat { row: row.clone(), interval_low, interval_high, sensor };
-        match estimate.contributions.is_empty() {
-            true => rows.push(flat(None)),
-            false => rows.extend(estimate.contributions.iter().map(|sensor| flat(Some(sensor)))),
+        if estimate.contributions.is_empty() {
+            rows.push(flat(None))
+        } else {
+            rows.extend(estimate.contributions.iter().map(|sensor| flat(Some(sensor))))
         }
     }
     rows

@@ -151,12 +151,10 @@ impl Selection<'_> {
             Ok(())
         };
         self.each(client, count).await?;
-        match all.is_empty() {
-            true => Err(CliError::failed(format!(
-                "the history has no such readings of {}; nothing was changed",
-                self.pattern
-            ))),
-            false => Ok(all.into_values().collect()),
+        if all.is_empty() {
+            Err(CliError::failed(format!("the history has no such readings of {}; nothing was changed", self.pattern)))
+        } else {
+            Ok(all.into_values().collect())
         }
     }
 }

@@ -41,9 +41,10 @@ impl FromStr for Host {
         };
         // Digits alone at the end are a mistyped IP address (RFC 1123, section 2.1).
         let ends_in_digits = name.rsplit('.').next().is_some_and(|last| last.bytes().all(|c| c.is_ascii_digit()));
-        match name.len() <= 253 && name.split('.').all(is_label) && !ends_in_digits {
-            true => Ok(Self::Name(text.to_ascii_lowercase())),
-            false => Err("write an IP address or a DNS name, without a port; --port sets that".to_owned()),
+        if name.len() <= 253 && name.split('.').all(is_label) && !ends_in_digits {
+            Ok(Self::Name(text.to_ascii_lowercase()))
+        } else {
+            Err("write an IP address or a DNS name, without a port; --port sets that".to_owned())
         }
     }
 }

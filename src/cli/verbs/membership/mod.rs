@@ -189,9 +189,10 @@ fn cluster_of(welcome: &Welcome, first_port: u16) -> ClusterConfig {
 
 fn gateway_of(welcome: &Welcome, host: &Host, (listen, api): (u16, u16), metered: bool) -> ClusterNode {
     let reached = host.with_port(listen);
-    let (listen, mut node) = match host.listens_on().is_loopback() {
-        true => (reached, Table::new()),
-        false => (format!("0.0.0.0:{listen}"), Table::from_iter([("advertise".to_owned(), Value::from(reached))])),
+    let (listen, mut node) = if host.listens_on().is_loopback() {
+        (reached, Table::new())
+    } else {
+        (format!("0.0.0.0:{listen}"), Table::from_iter([("advertise".to_owned(), Value::from(reached))]))
     };
     node.extend(metered.then(|| ("uplink".to_owned(), Value::from("metered"))));
     let settings = Table::from_iter((!node.is_empty()).then(|| ("node".to_owned(), Value::Table(node))));

@@ -96,12 +96,11 @@ fn make(machine: &Machine) -> Result<(), CliError> {
     let hint = format!("run it as root (sudo); or make a user {USER} yourself, and say it again");
     let made = command.arg(USER).stdin(Stdio::null()).output();
     let made = made.map_err(|error| CliError::because("useradd cannot be run", &error).hint(&hint))?;
-    match made.status.success() {
-        true => Ok(()),
-        false => {
-            let why = String::from_utf8_lossy(&made.stderr);
-            Err(CliError::failed(format!("user {USER} cannot be made: {}", why.trim())).hint(hint))
-        }
+    if made.status.success() {
+        Ok(())
+    } else {
+        let why = String::from_utf8_lossy(&made.stderr);
+        Err(CliError::failed(format!("user {USER} cannot be made: {}", why.trim())).hint(hint))
     }
 }
 

@@ -44,10 +44,8 @@ impl ConfigFile {
         if file.path.exists() {
             return Ok((file, false));
         }
-        let (peers, api) = match machine.is_elsewhere {
-            true => (7401, 7501),
-            false => free_ports(Ipv4Addr::LOCALHOST.into(), None)?,
-        };
+        let (peers, api) =
+            if machine.is_elsewhere { (7401, 7501) } else { free_ports(Ipv4Addr::LOCALHOST.into(), None)? };
         let write = || {
             if !folder.is_dir() {
                 fs::create_dir_all(&folder)?;

@@ -135,18 +135,21 @@ fn print_next_steps(config: &NodeConfig, runs: bool) -> std::io::Result<()> {
         Some(api) => format!(" --node {api}"),
     };
     let mut out = std::io::stdout().lock();
-    match alone {
-        true => writeln!(out, "sensorctl {is} as {name}, on this machine only.")?,
-        false => writeln!(out, "sensorctl {is} as {name}, and other gateways reach it at {}.", config.params.addr)?,
+    if alone {
+        writeln!(out, "sensorctl {is} as {name}, on this machine only.")?
+    } else {
+        writeln!(out, "sensorctl {is} as {name}, and other gateways reach it at {}.", config.params.addr)?
     }
     let mut line = |command: &str, what: &str| writeln!(out, "  {command:<42} {what}");
-    match runs {
-        true => line(&format!("sensorctl status{node}"), "look at it")?,
-        false => line("sudo systemctl enable --now sensorctl", "start it, where systemd runs")?,
+    if runs {
+        line(&format!("sensorctl status{node}"), "look at it")?
+    } else {
+        line("sudo systemctl enable --now sensorctl", "start it, where systemd runs")?
     }
-    match alone {
-        true => line("sudo sensorctl setup --address ADDRESS", "let other gateways reach it")?,
-        false => line(&format!("sudo sensorctl token gateway{node}"), "let another gateway in")?,
+    if alone {
+        line("sudo sensorctl setup --address ADDRESS", "let other gateways reach it")?
+    } else {
+        line(&format!("sudo sensorctl token gateway{node}"), "let another gateway in")?
     }
     line("sudo sensorctl setup --join TOKEN", "make it one of an existing cluster")
 }

@@ -32,10 +32,10 @@ fn columns<'a>() -> [Column<Row<'a>>; 17] {
         number("checkpoint", |(node, _)| or_dash(node.own.checkpoint_index)),
         number("age", |(node, _)| or_dash(node.own.checkpoint_age_ms.map(duration_ms))),
         number("lag", |(node, _)| or_dash(node.own.lag_ms.map(|lag| duration_ms(lag as u64)))),
-        number("heard", |(node, answered)| match answered {
-            true => "here".to_owned(),
-            false => or_dash(node.last_heard_ms.map(duration_ms)),
-        }),
+        number(
+            "heard",
+            |(node, answered)| if answered { "here".to_owned() } else { or_dash(node.last_heard_ms.map(duration_ms)) },
+        ),
         number("clock", |(node, _)| or_dash(node.clock_offset_ms.map(|offset| format!("{offset:+} ms")))),
         wide(text("voter", |(node, _)| if node.voter { "yes" } else { "no" }.to_owned())),
         wide(text("peers at", |(node, _)| node.addr.clone())),
@@ -70,9 +70,10 @@ pub fn print(format: Format, status: &Status) -> Result<(), CliError> {
     for note in rejected(status).iter().chain(&ringing(status)).chain(&status.notes).chain(config_notes) {
         writeln!(out, "{}", wrap::folded(&printable(note), width).join("\n"))?;
     }
-    match status.healthy {
-        true => writeln!(out, "\x1b[32mhealthy\x1b[0m")?,
-        false => writeln!(out, "\x1b[1;31munhealthy\x1b[0m: {}", reasons(status, format == Format::Wide, width))?,
+    if status.healthy {
+        writeln!(out, "\x1b[32mhealthy\x1b[0m")?
+    } else {
+        writeln!(out, "\x1b[1;31munhealthy\x1b[0m: {}", reasons(status, format == Format::Wide, width))?
     }
     Ok(())
 }

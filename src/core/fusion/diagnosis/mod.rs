@@ -281,9 +281,10 @@ impl Diagnosis {
     /// in another unit than before begins anew.
     pub fn observe(&mut self, heard: &Observation<'_>, limits: &Limits, peers: Option<Peers>) -> Option<Verdict> {
         if heard.unit != self.unit.as_deref() {
-            match is_same_unit(heard.unit, self.unit.as_deref()) {
-                true => self.unit = heard.unit.map(Box::from),
-                false => *self = Self::new(heard),
+            if is_same_unit(heard.unit, self.unit.as_deref()) {
+                self.unit = heard.unit.map(Box::from);
+            } else {
+                *self = Self::new(heard);
             }
         }
         self.heard = heard.arrived;

@@ -66,9 +66,10 @@ struct Amount<'a>(f64, Option<&'a str>);
 impl fmt::Display for Amount<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let size = self.0.abs();
-        match size == 0.0 || (1e-4..1e10).contains(&size) {
-            true => write!(f, "{}", (self.0 * 1e6).round() / 1e6)?,
-            false => write!(f, "{:.3e}", self.0)?,
+        if size == 0.0 || (1e-4..1e10).contains(&size) {
+            write!(f, "{}", (self.0 * 1e6).round() / 1e6)?
+        } else {
+            write!(f, "{:.3e}", self.0)?
         }
         self.1.map_or(Ok(()), |unit| write!(f, " {unit}"))
     }

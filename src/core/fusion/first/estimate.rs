@@ -81,9 +81,10 @@ pub(in crate::fusion) fn of_sketch(subject: Subject, sketch: &Sketch, terms: &Te
         .collect();
     let once = |ends: &[f64]| ends.iter().map(|end| (*end, 1)).collect::<Vec<_>>();
     // The ends that are kept are exact; beyond them cells, rounded outward, are safe.
-    let agreed = match (budget as usize) < sketch.lowers.len() {
-        true => interval::between(&once(&sketch.lowers), &once(&sketch.uppers), budget),
-        false => terms.method.apply(&intervals, budget),
+    let agreed = if (budget as usize) < sketch.lowers.len() {
+        interval::between(&once(&sketch.lowers), &once(&sketch.uppers), budget)
+    } else {
+        terms.method.apply(&intervals, budget)
     };
     fill(&mut estimate, location, &intervals, agreed, budget);
     estimate.used = data.iter().zip(&parts).filter(|(_, part)| **part).map(|(d, _)| d.count).sum();

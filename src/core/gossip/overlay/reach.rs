@@ -55,9 +55,10 @@ impl Overlay {
             if !wanted(contact) || self.is_busy(addr) {
                 continue;
             }
-            match contact.retry.due <= now {
-                true => due.push((addr.clone(), contact.node.clone())),
-                false => next = next.min(contact.retry.due),
+            if contact.retry.due <= now {
+                due.push((addr.clone(), contact.node.clone()))
+            } else {
+                next = next.min(contact.retry.due);
             }
         }
         self.wait_for(next);

@@ -164,9 +164,10 @@ impl Lane {
 
     /// When anything is due on this link.
     pub fn due(&self) -> Mono {
-        match self.sending || self.outbox.is_empty() {
-            true => self.wishes_due(),
-            false => self.next_flush.max(self.paused_until).min(self.wishes_due()),
+        if self.sending || self.outbox.is_empty() {
+            self.wishes_due()
+        } else {
+            self.next_flush.max(self.paused_until).min(self.wishes_due())
         }
     }
 

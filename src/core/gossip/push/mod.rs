@@ -196,9 +196,10 @@ impl Push {
         let Some((own, number, lane)) = self.ends(link) else { return };
         lane.temporary = true;
         lane.pruned.set(own);
-        match by_us {
-            true => lane.send_prune(number),
-            false => lane.prune_sent.set(number),
+        if by_us {
+            lane.send_prune(number)
+        } else {
+            lane.prune_sent.set(number)
         }
         self.note_work(link);
     }
@@ -330,10 +331,11 @@ impl Push {
             return false;
         }
         origin.replaced = Some(now);
-        match self.lag.is_quick() {
-            true => self.claim(rival, number),
+        if self.lag.is_quick() {
+            self.claim(rival, number)
+        } else {
             // While push is late, parents change often, and a GRAFT for each change would make it later still.
-            false => self.adopt(rival, number),
+            self.adopt(rival, number)
         }
         true
     }

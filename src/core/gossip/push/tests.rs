@@ -308,9 +308,10 @@ fn what_was_written_before_anybody_was_asked_says_nothing_of_those_who_were() {
             world.now = world.now + since;
             // Several of one message are one sign, and so are several messages at a time.
             for _ in 0..3 {
-                match settled {
-                    false => world.push.on_repaired(world.now, &name("z"), lag),
-                    true => world.push.on_missed(world.now, LinkId(3), &name("z"), lag),
+                if settled {
+                    world.push.on_missed(world.now, LinkId(3), &name("z"), lag)
+                } else {
+                    world.push.on_repaired(world.now, &name("z"), lag)
                 }
             }
             let everybody = if settled && others > 0 { 2 } else { 0 };

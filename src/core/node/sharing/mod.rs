@@ -230,9 +230,10 @@ impl Sharing {
     /// A dial failed; `refused` if nobody listens there.
     pub fn on_dial_failed(&mut self, cx: &mut Cx<'_>, addr: &Addr, refused: bool) {
         let Some((node, since)) = self.gossip.on_dial_failed(cx, addr) else { return };
-        match self.has_many_regions && self.is_abroad(&node) {
-            true => self.liveness.on_dial_failed_abroad(cx.now.mono, &node, since),
-            false => self.liveness.on_dial_failed(cx, &self.me.node, &node, since, refused),
+        if self.has_many_regions && self.is_abroad(&node) {
+            self.liveness.on_dial_failed_abroad(cx.now.mono, &node, since)
+        } else {
+            self.liveness.on_dial_failed(cx, &self.me.node, &node, since, refused)
         }
     }
 

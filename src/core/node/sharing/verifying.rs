@@ -118,9 +118,10 @@ impl Sharing {
             }
             for keyed in entries {
                 let digest = digest(key_of(&keyed), keyed.stamp, keyed.scope, &keyed.value);
-                match signed.contains(&digest) {
-                    true => verified.push(keyed),
-                    false => self.unverified.push(Waiting { keyed, digest, link, until: cx.now.mono + TIMEOUT }),
+                if signed.contains(&digest) {
+                    verified.push(keyed)
+                } else {
+                    self.unverified.push(Waiting { keyed, digest, link, until: cx.now.mono + TIMEOUT })
                 }
             }
         }

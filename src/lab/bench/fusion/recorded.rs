@@ -209,9 +209,10 @@ fn load(plan: &Plan) -> Result<(Vec<Node>, Vec<String>), CliError> {
     let (Some(begin), Some(end)) = (begin, end) else {
         let refused =
             why.as_ref().map(|why| format!("; {refused} rows could not be read, the first: {why}")).unwrap_or_default();
-        let others = match other_sensors.is_empty() {
-            true => String::new(),
-            false => format!("; --sensor chooses another: {}", some(&other_sensors)),
+        let others = if other_sensors.is_empty() {
+            String::new()
+        } else {
+            format!("; --sensor chooses another: {}", some(&other_sensors))
         };
         let missing = format!("{} has no readings of {}{others}{refused}", plan.data.display(), plan.sensor);
         return Err(CliError::failed(missing));

@@ -194,9 +194,10 @@ impl Register {
     /// What is wrong with it, as words that follow its name.
     fn wrong(&self) -> Option<String> {
         if let Some((_, why)) = channel(&self.channel) {
-            return Some(match self.channel.is_empty() {
-                true => "an entry without a channel; write what the number is called here".to_owned(),
-                false => format!("a channel that {why}"),
+            return Some(if self.channel.is_empty() {
+                "an entry without a channel; write what the number is called here".to_owned()
+            } else {
+                format!("a channel that {why}")
             });
         }
         let mut places = self.places();
@@ -331,8 +332,9 @@ pub fn server(text: &str) -> Result<(String, u16), String> {
         },
     };
     let port = port.map_or(Ok(PORT), |port| port.parse().map_err(|_| wrong()))?;
-    match host.is_empty() || port == 0 || host.contains(['/', ' ', '"', '@']) {
-        true => Err(wrong()),
-        false => Ok((host.to_owned(), port)),
+    if host.is_empty() || port == 0 || host.contains(['/', ' ', '"', '@']) {
+        Err(wrong())
+    } else {
+        Ok((host.to_owned(), port))
     }
 }

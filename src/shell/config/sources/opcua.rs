@@ -80,9 +80,10 @@ impl Variable {
     /// What is wrong with it, as words that follow its name.
     fn wrong(&self) -> Option<String> {
         if let Some((_, why)) = channel(&self.channel) {
-            return Some(match self.channel.is_empty() {
-                true => "an entry without a channel; write what the number is called here".to_owned(),
-                false => format!("a channel that {why}"),
+            return Some(if self.channel.is_empty() {
+                "an entry without a channel; write what the number is called here".to_owned()
+            } else {
+                format!("a channel that {why}")
             });
         }
         let name = &self.channel;
@@ -206,9 +207,10 @@ mod tests {
     fn a_program_without_it_says_how_to_get_it() {
         let source = OpcuaSource { server: "plant".into(), read: vec![Variable::default()], ..OpcuaSource::default() };
         let told = source.findings().into_iter().flatten().find(|(key, _)| *key == "kind");
-        match cfg!(feature = "opcua") {
-            true => assert_eq!(told, None),
-            false => assert!(told.unwrap().1.contains("--features opcua")),
+        if cfg!(feature = "opcua") {
+            assert_eq!(told, None)
+        } else {
+            assert!(told.unwrap().1.contains("--features opcua"))
         }
     }
 

@@ -78,9 +78,10 @@ pub fn read(text: &str, marks: DecimalMarks) -> Content {
         (None, Some(number)) if marks.comma || digits.contains(',') => number,
         (None, _) => return as_written(text, text, ""),
     };
-    match number == digits {
-        true => as_written(text, text, digits),
-        false => as_written(text, &format!("{sign}{number}{rest}"), &number),
+    if number == digits {
+        as_written(text, text, digits)
+    } else {
+        as_written(text, &format!("{sign}{number}{rest}"), &number)
     }
 }
 

@@ -73,10 +73,7 @@ pub fn check_size(path: &Path) -> Result<(), String> {
         return Err(too_large("has", FILE_BYTES_MAX));
     }
     let bytes = std::fs::read(path).map_err(|error| error.to_string())?;
-    match unpacks_within(&bytes, UNPACKED_BYTES_MAX) {
-        true => Ok(()),
-        false => Err(too_large("unpacks to", UNPACKED_BYTES_MAX)),
-    }
+    if unpacks_within(&bytes, UNPACKED_BYTES_MAX) { Ok(()) } else { Err(too_large("unpacks to", UNPACKED_BYTES_MAX)) }
 }
 
 /// Whether the parts of a zip file unpack to at most so many bytes. The sizes that it states may be wrong, so each part is

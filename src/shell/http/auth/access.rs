@@ -222,13 +222,20 @@ impl Caller {
         if needs == Role::Admin && roster.is_outpost(&self.access.keyring.key()) {
             return Err(Refusal::NoToken(needs));
         }
-        match self.is_local() {
-            false if self.access.anyone.contains(&needs) => Ok(Proof::None),
-            false => Err(Refusal::NoToken(needs)),
-            true if self.is_owner(headers) => Ok(Proof::Owner),
-            true if !self.access.local.contains(&needs) => Err(Refusal::NoToken(needs)),
-            true if needs == Role::Admin && !self.access.is_admin_for_all_local(roster) => Err(Refusal::NotOwner),
-            true => Ok(Proof::Local),
+        if self.is_local() {
+            if self.is_owner(headers) {
+                Ok(Proof::Owner)
+            } else if !self.access.local.contains(&needs) {
+                Err(Refusal::NoToken(needs))
+            } else if needs == Role::Admin && !self.access.is_admin_for_all_local(roster) {
+                Err(Refusal::NotOwner)
+            } else {
+                Ok(Proof::Local)
+            }
+        } else if self.access.anyone.contains(&needs) {
+            Ok(Proof::None)
+        } else {
+            Err(Refusal::NoToken(needs))
         }
     }
 

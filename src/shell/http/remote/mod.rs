@@ -83,14 +83,15 @@ pub async fn send(api: &Api, node: &NodeId, request: &Request, timeout: Duration
     if matches!(life, Some(Liveness::Dead | Liveness::Left)) {
         return Err(RemoteError::new(node, "it is offline"));
     }
-    let why = match info.supports(Feature::Queries) {
-        true => match links::send(api, node, request, timeout).await {
+    let why = if info.supports(Feature::Queries) {
+        match links::send(api, node, request, timeout).await {
             Ok(response) => return Ok(response),
             Err(error @ QueryError::TimedOut(_)) => return Err(RemoteError::new(node, error)),
             // All ways may lead through gateways of an older version.
             Err(QueryError::Failed(why)) => why,
-        },
-        false => "it runs an older version, which is asked only over HTTP, and only to read".to_owned(),
+        }
+    } else {
+        "it runs an older version, which is asked only over HTTP, and only to read".to_owned()
     };
     match info.api.filter(|_| request.method == Method::GET) {
         Some(addr) => compat::get_over_http(api, node, &addr, &request.path, timeout)

@@ -154,9 +154,10 @@ pub(super) async fn payload(
             return Ok(([(header::CONTENT_TYPE, "application/octet-stream")], bytes).into_response());
         }
     }
-    match is_gone {
-        true => Err(Failure::gone(format!("the readings of block {number} of {node} are no longer kept"))),
-        false => Err(silent(&chain)),
+    if is_gone {
+        Err(Failure::gone(format!("the readings of block {number} of {node} are no longer kept")))
+    } else {
+        Err(silent(&chain))
     }
 }
 
@@ -173,9 +174,12 @@ async fn holders(api: &Api, chain: &Voter, here: bool) -> Result<Vec<Holder>, Fa
     let look = move |node: &Node| {
         let holders =
             held(node).into_iter().filter(|(_, chain)| (&chain.node, chain.store) == (&wanted.node, wanted.store));
-        let holders = holders.filter_map(|(holder, Chain { number, .. })| match holder == me {
-            true => Some(Holder { number, other: None }),
-            false => (!here).then_some(Holder { number, other: Some(holder) }),
+        let holders = holders.filter_map(|(holder, Chain { number, .. })| {
+            if holder == me {
+                Some(Holder { number, other: None })
+            } else {
+                (!here).then_some(Holder { number, other: Some(holder) })
+            }
         });
         holders.collect::<Vec<_>>()
     };

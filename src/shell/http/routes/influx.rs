@@ -131,10 +131,7 @@ pub(crate) struct Statements {
 
 /// Answers those who want to be sure that their database is there. Any name is one.
 pub(crate) async fn query(Query(query): Query<Statements>, body: Bytes) -> Result<Json<Value>, Failure> {
-    let said = match query.q.is_empty() {
-        true => form_value(&body, "q"),
-        false => query.q,
-    };
+    let said = if query.q.is_empty() { form_value(&body, "q") } else { query.q };
     let statements = said.split(';').map(str::trim).filter(|statement| !statement.is_empty());
     let results = statements.enumerate().map(|(id, statement)| {
         let words: Vec<String> = statement.split_whitespace().take(2).map(str::to_uppercase).collect();

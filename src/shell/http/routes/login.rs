@@ -82,9 +82,10 @@ pub(super) async fn enter(
         return Err(Failure::new(StatusCode::FORBIDDEN, "forbidden", why).hint("open the link as it was printed"));
     }
     let Some(permission) = api.links.take(&secret.id(), now.mono) else {
-        let (status, kind, why) = match caller.may_try_again() {
-            true => (StatusCode::FORBIDDEN, "forbidden", "this link was used already, or is older than five minutes"),
-            false => (StatusCode::TOO_MANY_REQUESTS, "too_many", "too many wrong links came from this address"),
+        let (status, kind, why) = if caller.may_try_again() {
+            (StatusCode::FORBIDDEN, "forbidden", "this link was used already, or is older than five minutes")
+        } else {
+            (StatusCode::TOO_MANY_REQUESTS, "too_many", "too many wrong links came from this address")
         };
         return Err(Failure::new(status, kind, why).hint(another));
     };

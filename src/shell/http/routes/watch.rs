@@ -58,9 +58,12 @@ pub(super) async fn watch(
     let pattern = parse_pattern(query.pattern.as_deref())?;
     // Subscribe first: what changes between the two is shown twice rather than not at all.
     let wanted = pattern.clone();
-    let changes = api.node.watch(move |key| match key.channel.is_system() {
-        true => key.channel.as_str() == system::NODE,
-        false => wanted.matches_in_any_region(key.origin.as_str(), &key.channel.written()),
+    let changes = api.node.watch(move |key| {
+        if key.channel.is_system() {
+            key.channel.as_str() == system::NODE
+        } else {
+            wanted.matches_in_any_region(key.origin.as_str(), &key.channel.written())
+        }
     });
     let held = pattern.clone();
     let look = move |node: &Node, now: Now| {

@@ -41,10 +41,7 @@ pub async fn run(config: FileSource, feed: &Feed, places: Positions) {
         let is_stream = tokio::fs::metadata(path)
             .await
             .is_ok_and(|about| about.file_type().is_fifo() || about.file_type().is_char_device());
-        let done = match is_stream {
-            true => listen(path, config.interval.0, feed).await,
-            false => catch_up(&mut tail).await,
-        };
+        let done = if is_stream { listen(path, config.interval.0, feed).await } else { catch_up(&mut tail).await };
         match done {
             Ok(()) => is_failing = false,
             Err(error) if !is_failing => {

@@ -147,9 +147,10 @@ impl Reading {
                 let _ = task::spawn_blocking(move || places.add_piece(&name, id, piece)).await;
             }
         }
-        match is_past {
-            true => feed.send_past(said.readings, said.refused).await,
-            false => feed.send_beside(said.readings, said.refused).await,
+        if is_past {
+            feed.send_past(said.readings, said.refused).await
+        } else {
+            feed.send_beside(said.readings, said.refused).await
         }
         Ok(read)
     }

@@ -121,12 +121,10 @@ impl<'a> Models<'a> {
                 maker: owner.0.clone(),
             });
         }
-        match found.is_empty() {
-            true => {
-                Err("it has no SunSpec model of an inverter, a meter or storage; name its registers in `read`"
-                    .to_owned())
-            }
-            false => Ok(found),
+        if found.is_empty() {
+            Err("it has no SunSpec model of an inverter, a meter or storage; name its registers in `read`".to_owned())
+        } else {
+            Ok(found)
         }
     }
 }

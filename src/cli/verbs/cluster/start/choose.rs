@@ -13,9 +13,10 @@ pub fn configuration(cx: &Context, args: &StartArgs) -> Result<ClusterConfig, Cl
         return Ok(asked);
     }
     let known = cx.home.cluster(&asked.name)?;
-    match known.made_from == asked.to_toml() {
-        true => Ok(ClusterConfig { folder: asked.folder, ..parse(&known.config, &format!("cluster {}", known.name))? }),
-        false => Ok(asked),
+    if known.made_from == asked.to_toml() {
+        Ok(ClusterConfig { folder: asked.folder, ..parse(&known.config, &format!("cluster {}", known.name))? })
+    } else {
+        Ok(asked)
     }
 }
 

@@ -84,9 +84,10 @@ pub fn run(cx: &Context, args: StartArgs) -> Result<(), CliError> {
     };
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
     let outcome = runtime.block_on(async {
-        match args.in_process {
-            true => in_process::run(&cluster, &config, ready).await,
-            false => processes::run(&cluster, args.detach, ready).await,
+        if args.in_process {
+            in_process::run(&cluster, &config, ready).await
+        } else {
+            processes::run(&cluster, args.detach, ready).await
         }
     });
     runtime.shutdown_timeout(Duration::from_secs(1));

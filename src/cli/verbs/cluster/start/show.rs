@@ -48,22 +48,22 @@ pub fn welcome(cluster: &LocalCluster, status: &Status, is_demo: bool) -> Result
     let program = std::env::args().next().unwrap_or_else(|| "sensorctl".to_owned());
     let kill = format!("cluster kill {leader}");
     // Gateways of one process cannot be killed one by one.
-    let last = match cluster.in_process {
-        true => ("leader", "which gateway leads"),
-        false => (kill.as_str(), "kill the leader: another takes over"),
+    let last = if cluster.in_process {
+        ("leader", "which gateway leads")
+    } else {
+        (kill.as_str(), "kill the leader: another takes over")
     };
     let fuse = ("fuse", "one estimate from each group of sensors");
-    let next = match is_demo {
-        true => {
-            vec![fuse, ("plot greenhouse --since 24h", "a day of readings"), ("alarms", "the alarms that ring"), last]
-        }
-        false => vec![
+    let next = if is_demo {
+        vec![fuse, ("plot greenhouse --since 24h", "a day of readings"), ("alarms", "the alarms that ring"), last]
+    } else {
+        vec![
             ("status", "all gateways, and whether anything is wrong"),
             ("get", "the latest readings"),
             fuse,
             ("put lobby/temp 21.5 --unit °C", "write a reading"),
             last,
-        ],
+        ]
     };
     let width = next.iter().map(|(verb, _)| verb.chars().count()).max().unwrap_or(0);
     for (verb, about) in next {
@@ -101,10 +101,8 @@ pub async fn live(cluster: &LocalCluster) {
 }
 
 fn live_line(status: &Status) -> String {
-    let health = match status.healthy {
-        true => "healthy".to_owned(),
-        false => format!("unhealthy: {}", status.reasons.join("; ")),
-    };
+    let health =
+        if status.healthy { "healthy".to_owned() } else { format!("unhealthy: {}", status.reasons.join("; ")) };
     let leader = status.leader.as_ref().map_or_else(|| "no leader".to_owned(), |leader| format!("{leader} leads"));
     let checkpoint = status.checkpoint.as_ref().map_or_else(
         || "no checkpoint".to_owned(),
