@@ -140,7 +140,8 @@ pub(crate) fn read_file(
     let mut line = String::new();
     // Until a whole document was read, this may be any file.
     let mut is_backup = false;
-    let (mut sum, mut is_whole) = (Hash::of(&[]), true);
+    let mut sum = Hash::of(&[]);
+    let mut is_whole = true;
     for number in 1.. {
         line.clear();
         let limit = if is_backup { LINE_BYTES_MAX } else { DOCUMENT_BYTES_MAX as u64 + 2 };

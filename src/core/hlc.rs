@@ -164,7 +164,9 @@ impl Clock {
     /// count, since everybody refuses them. A new mark has to be written first.
     pub fn reset(&mut self, wall: Wall, bound: Hlc) {
         let floor = self.issued.last_up_to(bound).unwrap_or(Hlc::ZERO).max(Hlc::new(wall, 0));
-        (self.last, self.mark, self.asked) = (floor, floor, floor);
+        self.last = floor;
+        self.mark = floor;
+        self.asked = floor;
     }
 }
 
@@ -191,7 +193,8 @@ impl Issued {
         let at = runs.partition_point(|(_, last)| last.wall() + RUN_GAP < stamp.wall());
         match runs.get_mut(at) {
             Some((first, last)) if first.wall() <= stamp.wall() + RUN_GAP => {
-                (*first, *last) = ((*first).min(stamp), (*last).max(stamp));
+                *first = (*first).min(stamp);
+                *last = (*last).max(stamp);
             }
             _ => runs.insert(at, (stamp, stamp)),
         }

@@ -196,7 +196,8 @@ impl Liveness {
     fn set(&mut self, now: Mono, node: &NodeId, state: Life, why: SuspicionCause) {
         let member = self.member(now, node);
         if member.state != state {
-            (member.state, member.since) = (state, now);
+            member.state = state;
+            member.since = now;
             if let Some(trouble) = &mut member.trouble {
                 trouble.sought = false;
             }
@@ -234,7 +235,9 @@ impl Liveness {
     pub fn on_link_up(&mut self, cx: &mut Cx<'_>, peer: &Peer) {
         let now = cx.now.mono;
         let kind = if peer.region == self.params.region { LinkKind::Near } else { LinkKind::Cross };
-        let (node, timers, hurried_until) = (peer.node.clone(), self.timers(kind, &peer.node), Mono::ZERO);
+        let node = peer.node.clone();
+        let timers = self.timers(kind, &peer.node);
+        let hurried_until = Mono::ZERO;
         let watched = Watched { node, up: now, heard: now, sent: now, doubted: false, kind, timers, hurried_until };
         self.links.insert(peer.link, watched);
         self.first.take();
@@ -254,7 +257,8 @@ impl Liveness {
     /// The link is the uplink of a metered region.
     pub(crate) fn on_metered(&mut self, link: LinkId) {
         if let Some(watched) = self.links.get_mut(&link) {
-            (watched.kind, watched.timers) = (LinkKind::Metered, Timers::of(&self.params, LinkKind::Metered, None));
+            watched.kind = LinkKind::Metered;
+            watched.timers = Timers::of(&self.params, LinkKind::Metered, None);
             self.first.take();
         }
     }
@@ -462,10 +466,12 @@ impl Liveness {
         let member = self.member(now, node);
         let newborn = info.start > member.known;
         if stamp > member.known {
-            (member.known, member.told) = (stamp, now);
+            member.known = stamp;
+            member.told = now;
         }
         let known = member.known;
-        (member.is_foreign, member.is_metered) = (is_foreign, info.metered.is_some());
+        member.is_foreign = is_foreign;
+        member.is_metered = info.metered.is_some();
         member.bears_ms = info.cross_ms.map_or(0, |(_, silence)| silence);
         if let Some(trouble) = &mut member.trouble {
             if newborn {
@@ -526,7 +532,8 @@ impl Liveness {
 
     /// Drops suspicions that our working link has outlived (L5).
     fn drop_outlived(&mut self, now: Mono, node: &NodeId) {
-        let (is_linked, timeout) = (self.is_linked(node), self.params.liveness.suspicion_timeout);
+        let is_linked = self.is_linked(node);
+        let timeout = self.params.liveness.suspicion_timeout;
         let trouble = self.members.get_mut(node).and_then(|member| member.trouble.as_mut());
         if let Some(trouble) = trouble.filter(|trouble| trouble.outlived_at(timeout) <= now) {
             trouble.kept = None;

@@ -74,7 +74,8 @@ struct Hop {
 impl Probes {
     /// Knows no probe.
     pub fn new(params: &Params) -> Self {
-        let (me, region) = (params.node.clone(), params.region.clone());
+        let me = params.node.clone();
+        let region = params.region.clone();
         Self { me, region, seen: BTreeMap::new(), requests: Requests::default(), in_repair: false, due: Mono::NEVER }
     }
 
@@ -170,12 +171,14 @@ impl Probes {
         let Some(hop) = seen.hops.get_mut(&(link, by_repair)) else { return };
         let now = cx.now.mono;
         let round_trip_us = *hop.round_trip_us.get_or_insert(micros(hop.sent, now).saturating_sub(held_us));
-        let (waited_us, one_way_us) = (micros(seen.got, hop.sent), round_trip_us.div_ceil(2));
+        let waited_us = micros(seen.got, hop.sent);
+        let one_way_us = round_trip_us.div_ceil(2);
         arrivals.truncate(ARRIVALS_PER_PROBE - seen.taken);
         seen.taken += arrivals.len();
         for arrival in &mut arrivals {
             if arrival.node == *peer {
-                (arrival.from, arrival.round_trip_us) = (Some(self.me.clone()), round_trip_us);
+                arrival.from = Some(self.me.clone());
+                arrival.round_trip_us = round_trip_us;
             }
             arrival.after_us = arrival.after_us.saturating_add(waited_us + one_way_us);
             arrival.error_us = arrival.error_us.saturating_add(one_way_us);
@@ -196,14 +199,16 @@ impl Probes {
 
     /// Forgets old probes, and answers clients whose time is over. Returns the answers that are due, with their links.
     pub fn on_deadline(&mut self, cx: &mut Cx<'_>) -> Vec<(LinkId, ProbeAnswer)> {
-        let (now, mut answers) = (cx.now.mono, Vec::new());
+        let now = cx.now.mono;
+        let mut answers = Vec::new();
         if now < self.due {
             return answers;
         }
         self.requests.expire(cx);
         self.seen.retain(|(origin, stamp), seen| {
             if let Some(link) = seen.parent.filter(|_| seen.send_due <= now) {
-                let (by_repair, held_us) = (seen.by_repair, micros(seen.got, now));
+                let by_repair = seen.by_repair;
+                let held_us = micros(seen.got, now);
                 for part in std::mem::take(&mut seen.unsent).chunks(ARRIVALS_PER_MESSAGE) {
                     answers.push((
                         link,

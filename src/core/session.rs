@@ -295,7 +295,10 @@ impl Sessions {
     pub fn on_link_up(&mut self, cx: &mut Cx<'_>, link: LinkId, dialed: Option<Addr>) {
         let now = cx.now.mono;
         let state = State::Greeting;
-        let (opened, heard, greeted, queued) = (now, now, now, Mono::NEVER);
+        let opened = now;
+        let heard = now;
+        let greeted = now;
+        let queued = Mono::NEVER;
         let founding = self.cluster.is_none();
         let held =
             Link { dialed, opened, heard, greeted, founding, peer: None, early: None, state, contested: None, queued };
@@ -453,7 +456,8 @@ impl Sessions {
     /// The reason to refuse this peer, if there is one.
     fn objection(&self, hello: &Hello) -> Option<(ErrorCode, String)> {
         // Two nodes speak the highest version that both know. During a rolling upgrade there always is one.
-        let ((low, high), (lowest, highest)) = (hello.versions, self.params.versions);
+        let (low, high) = hello.versions;
+        let (lowest, highest) = self.params.versions;
         if low.max(lowest) > high.min(highest) {
             let why = format!(
                 "{} speaks protocol versions {low} to {high}, {} speaks {lowest} to {highest}: upgrade the older of them",
@@ -461,7 +465,8 @@ impl Sessions {
             );
             return Some((ErrorCode::Version, why));
         }
-        let (me, other) = (&self.params.node, &hello.node);
+        let me = &self.params.node;
+        let other = &hello.node;
         match (self.cluster, hello.cluster) {
             (Some(ours), Some(theirs)) if ours != theirs => Some((
                 ErrorCode::Cluster,
@@ -528,7 +533,8 @@ impl Sessions {
             self.dismiss(cx, rival);
         }
         self.set_state(link, State::Ready);
-        (self.refused, self.is_denied) = (None, false);
+        self.refused = None;
+        self.is_denied = false;
         self.refusals.on_accepted(&hello.node);
         self.in_use.insert(hello.node.clone(), link);
         cx.notice(Notice::PeerUp { link, peer: hello.node.clone(), addr: hello.addr.clone() });

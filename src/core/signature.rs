@@ -69,7 +69,8 @@ pub fn digest(key: KeyRef<'_>, stamp: Hlc, scope: Scope, value: &Value) -> Diges
 
 /// Names have no zero byte, so different entries never give the same input.
 fn hash(key: KeyRef<'_>, stamp: Hlc, scope: Scope, content: &[u8]) -> [u8; 32] {
-    let (origin, channel) = (key.origin.as_str().as_bytes(), key.channel.as_str().as_bytes());
+    let origin = key.origin.as_str().as_bytes();
+    let channel = key.channel.as_str().as_bytes();
     let parts = [origin, &[0], channel, &[0], &stamp.bits().to_be_bytes(), &[u8::from(scope.is_global())], content];
     let mut hasher = Sha256::new();
     parts.into_iter().for_each(|part| hasher.update(part));

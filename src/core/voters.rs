@@ -135,7 +135,8 @@ impl Voters {
         if Arc::ptr_eq(&self.0, &next.0) {
             return true;
         }
-        let (ours, theirs) = (self.regions(), next.regions());
+        let ours = self.regions();
+        let theirs = next.regions();
         let changed_voters = |region: &RegionId| match (ours.get(region), theirs.get(region)) {
             (Some(a), Some(b)) => a.symmetric_difference(b).count(),
             _ => 0,

@@ -209,7 +209,8 @@ impl Sights {
         let read = |entries: &[(Key, Entry)]| -> Vec<_> {
             entries.iter().filter_map(|(key, entry)| Some((key.clone(), entry.value.reading()?))).collect()
         };
-        let (readings, before) = (read(&self.entries), read(&self.before));
+        let readings = read(&self.entries);
+        let before = read(&self.before);
         let Self { at, region, fusion: rules, gateways, regions, .. } = &self;
         let scene = Scene { at: *at, region, rules, readings: &readings, gateways, regions };
         let mut rules = self.rules.to_vec();

@@ -23,7 +23,8 @@ impl FromStr for Threshold {
         let form = || format!("{text:?} is not of the form METRIC<VALUE, for example p99<50ms");
         let at = text.find(['<', '>']).ok_or_else(form)?;
         let (metric, rest) = text.split_at(at);
-        let (above, rest) = (rest.starts_with('>'), &rest[1..]);
+        let above = rest.starts_with('>');
+        let rest = &rest[1..];
         let (inclusive, value) = rest.strip_prefix('=').map_or((false, rest), |value| (true, value));
         let value = value.trim();
         let unit_at = value.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(value.len());

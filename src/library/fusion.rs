@@ -61,7 +61,8 @@ pub enum Status {
 /// # Errors
 /// [`ErrorKind::Invalid`](crate::ErrorKind::Invalid) if a channel's name, a value or a sigma is not allowed.
 pub fn fuse(measurements: &[Measurement]) -> Result<Vec<Estimate>, Error> {
-    let (now, region) = (Wall::default(), RegionId::new("main").expect("a valid name"));
+    let now = Wall::default();
+    let region = RegionId::new("main").expect("a valid name");
     let mut groups = Groups::new(Rules::default());
     let mut indices = BTreeMap::new();
     for (index, measurement) in measurements.iter().enumerate() {

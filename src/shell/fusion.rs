@@ -255,7 +255,8 @@ impl Fuser {
 
     /// Reads on while nobody asks for a moment, so that nothing runs over, and stops when nobody asks for long.
     fn stop_when_idle(&self) {
-        let (state, clock) = (Arc::downgrade(&self.state), self.node.clock());
+        let state = Arc::downgrade(&self.state);
+        let clock = self.node.clock();
         task::spawn(async move {
             let mut ticks = tokio::time::interval(DRAIN_INTERVAL);
             loop {

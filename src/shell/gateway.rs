@@ -244,7 +244,9 @@ impl Gateway {
         let mut serving = None;
         if let Some(listener) = api_listener {
             let gate = OriginCheck::new(own_names(node.params()), config.api_hosts);
-            let (node, health, intake) = (node.clone(), health.clone(), intake.clone());
+            let node = node.clone();
+            let health = health.clone();
+            let intake = intake.clone();
             let auth = AuthConfig { gate, keyring, access: config.access, door: door.clone() };
             let events = Events::open(config.data_dir.as_deref());
             if process.is_none() {
@@ -265,7 +267,8 @@ impl Gateway {
         if process.is_none() {
             task::spawn(new_regions::run(node.clone()));
         }
-        let (stopped, running) = (stop.clone(), intake.clone());
+        let stopped = stop.clone();
+        let running = intake.clone();
         let owned = tasks.clone();
         task::spawn(async move {
             stopped.run_until_cancelled(running.run(sensed)).await;

@@ -19,7 +19,8 @@ pub async fn offload<F: Future<Output: Send> + Send + 'static>(work: F) -> F::Ou
 async fn poll_on_other_threads<T: Send + 'static>(mut work: BoxFuture<'static, T>) -> T {
     let woken = Arc::new(Woken::default());
     loop {
-        let (waker, span) = (Waker::from(woken.clone()), Span::current());
+        let waker = Waker::from(woken.clone());
+        let span = Span::current();
         let step = move || (span.in_scope(|| work.as_mut().poll(&mut Context::from_waker(&waker))), work);
         work = match task::spawn_blocking(step).await.map_err(JoinError::try_into_panic) {
             Ok((Poll::Ready(output), _)) => return output,

@@ -99,14 +99,16 @@ impl Spans {
         let wall = |millis: i64| Wall::from_millis(millis.max(0).unsigned_abs());
         let local: [Option<DateTime>; 2] = match self.length {
             Length::Months(months) => {
-                let (now, months) = (zone.to_datetime(at), months as i32);
+                let now = zone.to_datetime(at);
+                let months = months as i32;
                 let first = (i32::from(now.year()) * 12 + i32::from(now.month()) - 1) / months * months;
                 let of =
                     |month: i32| jiff::civil::Date::new((month / 12).try_into().ok()?, (month % 12 + 1) as i8, 1).ok();
                 [first, first + months].map(|month| of(month).map(DateTime::from))
             }
             Length::Millis(millis) => {
-                let (offset, length) = (i64::from(zone.to_offset(at).seconds()) * 1000, millis as i64);
+                let offset = i64::from(zone.to_offset(at).seconds()) * 1000;
+                let length = millis as i64;
                 let origin = if millis.is_multiple_of(7 * DAY) { MONDAY } else { 0 };
                 let first = (at.as_millisecond() + offset - origin).div_euclid(length) * length + origin;
                 // The hour that comes twice is two spans.

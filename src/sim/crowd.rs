@@ -329,7 +329,8 @@ impl Crowd {
 
     fn start(&mut self, node: usize) {
         let store = StoreId((u128::from(self.rng.bits()) << 64) | u128::from(self.rng.bits()));
-        let (identity, seed) = (StoreIdentity { id: store, fresh: true }, self.rng.bits());
+        let identity = StoreIdentity { id: store, fresh: true };
+        let seed = self.rng.bits();
         let started = Node::recover(self.plan.params(node), identity, Recovered::default(), seed, self.clock());
         self.members[node].node = Some(started);
         self.step(node, Event::Wake);

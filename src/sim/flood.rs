@@ -91,18 +91,24 @@ impl Flood {
         (0..plan.nodes).for_each(|node| begins[node + 1] += begins[node]);
         let mut next = begins.clone();
         let ends = pairs.len() * 2;
-        let (mut peers, mut twins, mut least_us) = (vec![0; ends], vec![0; ends], vec![0; ends]);
+        let mut peers = vec![0; ends];
+        let mut twins = vec![0; ends];
+        let mut least_us = vec![0; ends];
         for (a, b) in pairs {
             let mut end = |node: u32| {
                 let end = next[node as usize];
                 next[node as usize] += 1;
                 end
             };
-            let (near, far) = (end(a), end(b));
+            let near = end(a);
+            let far = end(b);
             let least = plan.links.draw(&mut rng, false) as u32;
-            (peers[near as usize], peers[far as usize]) = (b, a);
-            (twins[near as usize], twins[far as usize]) = (far, near);
-            (least_us[near as usize], least_us[far as usize]) = (least, least);
+            peers[near as usize] = b;
+            peers[far as usize] = a;
+            twins[near as usize] = far;
+            twins[far as usize] = near;
+            least_us[near as usize] = least;
+            least_us[far as usize] = least;
         }
         Self { plan, rng, begins, peers, twins, least_us }
     }

@@ -23,7 +23,8 @@ pub fn minimize(scenario: &Scenario, seed: u64, mut tried: impl FnMut(&Cut)) -> 
         let report = go(&cut);
         let same = report.violation.as_ref().is_some_and(|violation| violation.oracle == broken);
         if same {
-            (*best, *kept) = (report, cut);
+            *best = report;
+            *kept = cut;
         }
         same
     };

@@ -170,7 +170,8 @@ impl Network {
     }
 
     fn distance(&self, from: usize, to: usize) -> Distance {
-        let ((region, near), (other, _)) = (self.places[from], self.places[to]);
+        let (region, near) = self.places[from];
+        let (other, _) = self.places[to];
         if region == other { near } else { Distance::Wan }
     }
 

@@ -38,7 +38,8 @@ impl Plan {
         let mut rates = PerFault::default();
         for fault in Fault::ALL {
             let full = scenario.faults.get(fault).copied().unwrap_or(0.0);
-            let (on, strength) = (rng.chance(SHARE_ON), strength(&mut rng));
+            let on = rng.chance(SHARE_ON);
+            let strength = strength(&mut rng);
             rates[*fault] = if !scenario.swarm {
                 full
             } else if on {

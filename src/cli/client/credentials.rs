@@ -98,7 +98,8 @@ impl Credentials {
     }
 
     fn known_keys(&self) -> impl Fn(&Hash) -> bool + Send + Sync + 'static {
-        let (token, keys) = (self.token.clone(), self.keys.clone());
+        let token = self.token.clone();
+        let keys = self.keys.clone();
         move |key| token.is_of(key) || keys.read().unwrap_or_else(PoisonError::into_inner).contains(key)
     }
 
@@ -168,7 +169,8 @@ pub(super) fn owner_proof(refusal: &reqwest::Response) -> Option<String> {
 /// # Errors
 /// If the file cannot be read, or has no token.
 pub fn read_token(path: &Path) -> Result<String, CliError> {
-    let (mut bytes, is_stdin) = (Vec::new(), path == Path::new("-"));
+    let mut bytes = Vec::new();
+    let is_stdin = path == Path::new("-");
     let name = if is_stdin { "standard input".to_owned() } else { path.display().to_string() };
     let read = if is_stdin {
         io::stdin().take(TOKEN_FILE_BYTES_MAX).read_to_end(&mut bytes)

@@ -201,7 +201,8 @@ impl Client {
 
     /// The answer of the first address that gives one, whatever it says.
     async fn reach(&self, build: impl Fn(&str) -> RequestBuilder) -> Result<Response, CliError> {
-        let (mut failures, mut offline) = (Vec::new(), None);
+        let mut failures = Vec::new();
+        let mut offline = None;
         for addr in &self.addrs().await? {
             match self.try_at(addr, &build).await {
                 // The gateway behind the one that was reached is offline. The next address may name another.

@@ -46,7 +46,8 @@ pub fn axis_labels<const N: usize>(times: [i64; N]) -> [String; N] {
 }
 
 fn labels_at<const N: usize>(times: [i64; N], now: &Zoned) -> [String; N] {
-    let (zone, times) = (now.time_zone(), times.map(|ms| Timestamp::from_millisecond(ms).unwrap_or_default()));
+    let zone = now.time_zone();
+    let times = times.map(|ms| Timestamp::from_millisecond(ms).unwrap_or_default());
     let is_today = times.iter().all(|time| time.to_zoned(zone.clone()).date() == now.date());
     times.map(|time| written(time, zone, if is_today { "%H:%M:%S" } else { "%Y-%m-%d %H:%M" }))
 }
@@ -106,7 +107,8 @@ impl Since {
     /// The parameters of a request for spans of this length: those of the user's zone, unless the time was given in UTC.
     pub fn spans(&self, every: &str) -> String {
         let name = zone().iana_name().map_or_else(|| zone().to_offset(self.time).to_string(), str::to_owned);
-        let (local, utc) = (Spans::parse(every, Some(&name)), Spans::parse(every, None));
+        let local = Spans::parse(every, Some(&name));
+        let utc = Spans::parse(every, None);
         // Released gateways know no zone, so it is named only where it matters.
         let differs = |(local, utc): (&Spans, &Spans)| {
             let times =

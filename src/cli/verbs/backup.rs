@@ -93,7 +93,8 @@ pub async fn backup(cx: &Context, args: BackupArgs) -> Result<(), CliError> {
         .map_err(|why| CliError::failed(format!("the gateway's answer is damaged: {why}")))?;
     let mut part = args.file.clone().into_os_string();
     part.push(".part");
-    let (part, mut missing) = (PathBuf::from(part), Vec::new());
+    let part = PathBuf::from(part);
+    let mut missing = Vec::new();
     let write = async {
         let mut file = BufWriter::new(std::fs::File::create(&part)?);
         file.write_all(&bytes)?;
@@ -219,7 +220,8 @@ async fn write_history(
     }
     let (found, mut blocks): (BlockChains, _) = (client.get("/v1/history/blocks", TIMEOUT).await?, 0);
     for chain in found.chains {
-        let (newest, chain) = (chain.number, Voter { node: chain.node, store: chain.store });
+        let newest = chain.number;
+        let chain = Voter { node: chain.node, store: chain.store };
         let headers = match headers(client, &chain).await {
             Err(error) if error.kind == Kind::Unreachable => Vec::new(),
             headers => headers?,

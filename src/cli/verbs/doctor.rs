@@ -196,7 +196,9 @@ fn history(found: &HistoryUse) -> Finding {
         Some(format!(", {what} since {}", time::date_time(from)))
     });
     let sums: String = sums.collect();
-    let (bytes, size_max, written) = (size(*bytes), size(*size_max), size(*written_bytes));
+    let bytes = size(*bytes);
+    let size_max = size(*size_max);
+    let written = size(*written_bytes);
     let full = full_in_days.map_or_else(String::new, |days| format!(" {}", until_full(days)));
     let what = format!(
         "{reach}{sums}; {bytes} of {size_max}, and the oldest go when it is full{full}; {written} written in the last day"

@@ -30,7 +30,8 @@ pub struct ForgetArgs {
 }
 
 pub async fn run(cx: &Context, args: ForgetArgs) -> Result<(), CliError> {
-    let (client, what) = (cx.client()?, args.what);
+    let client = cx.client()?;
+    let what = args.what;
     if is_pattern(&what) {
         let path = format!("/v1/calibrations?pattern={}", encode(&what));
         let records = client.get::<Calibrations>(&path, TIMEOUT).await.map(|found| found.calibrations);

@@ -101,7 +101,8 @@ async fn serve(config: NodeConfig, manager: &Manager, mut signals: GatewaySignal
     }
     task::spawn(manager.clone().follow(gateway.node.clone()));
     let door = gateway.door();
-    let (mut leaves, mut again) = (false, false);
+    let mut leaves = false;
+    let mut again = false;
     let mut terminated = std::pin::pin!(signals.terminated());
     loop {
         tokio::select! {

@@ -121,7 +121,8 @@ pub(super) async fn add_to_group(
 
 /// Sends a change that does no harm if it is made twice, and waits out an election.
 async fn change(client: &Client, method: Method, body: &(impl Serialize + Sync)) -> Result<RulesApplied, CliError> {
-    let (no_leader, end) = (RefusedCommand::NoLeader.to_string(), Instant::now() + ELECTION_TIMEOUT);
+    let no_leader = RefusedCommand::NoLeader.to_string();
+    let end = Instant::now() + ELECTION_TIMEOUT;
     loop {
         match client.command(method.clone(), PATH, Some(body), TIMEOUT).await {
             Err(error) if error.message == no_leader && Instant::now() < end => sleep(LOOK_INTERVAL).await,
@@ -225,7 +226,8 @@ fn lines(difference: &RuleDifference) -> String {
 
 /// Waits until all running gateways use the rules of an answer.
 async fn wait_until_in_use(client: &Client, applied: &RulesApplied) -> Result<(), CliError> {
-    let (number, end) = (applied.number, Instant::now() + SPREAD_TIMEOUT);
+    let number = applied.number;
+    let end = Instant::now() + SPREAD_TIMEOUT;
     loop {
         let mut now = agreed(client).await?;
         if now.number < number {

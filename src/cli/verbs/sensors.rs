@@ -58,7 +58,8 @@ pub async fn run(cx: &Context, args: SensorsArgs) -> Result<(), CliError> {
 
 async fn all(cx: &Context, client: &Client) -> Result<(), CliError> {
     let status: Status = client.get("/v1/status", TIMEOUT).await?;
-    let (mut gateways, mut silent) = (Vec::new(), Vec::new());
+    let mut gateways = Vec::new();
+    let mut silent = Vec::new();
     let home = status.nodes.iter().find(|node| node.id == status.answered_by).map(|node| node.region.as_str());
     let regions: BTreeSet<&str> = status.nodes.iter().map(|node| node.region.as_str()).collect();
     let asked = regions.into_iter().map(|region| of_region(client, &status, region, Some(region) == home));
@@ -91,7 +92,8 @@ async fn of_region(client: &Client, status: &Status, region: &str, is_home: bool
         theirs.as_ref().filter(|theirs| theirs.forwards).map_or((client, status), |theirs| (&there, theirs));
     let nodes: Vec<&NodeStatus> =
         status.nodes.iter().filter(|node| node.region == region && node.liveness != "left").collect();
-    let (mut gateways, mut silent) = (Vec::new(), Vec::new());
+    let mut gateways = Vec::new();
+    let mut silent = Vec::new();
     for (node, answer) in nodes.iter().zip(client.ask_each::<Sources>(status, &nodes, "/v1/sensors", TIMEOUT).await) {
         match answer {
             Ok(sources) if sources.node == node.id => gateways.push(sources),

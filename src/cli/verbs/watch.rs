@@ -71,7 +71,8 @@ pub async fn run(cx: &Context, args: WatchArgs) -> Result<(), CliError> {
             Ok(WatchEvent::Missed(missed)) => eprintln!("{missed} changes came too fast to be shown"),
             Ok(WatchEvent::Unreachable(region)) => {
                 say(&format!("region {region} cannot be reached: its readings are missing until it is back"));
-                (is_whole, shown.is_again) = (false, true);
+                is_whole = false;
+                shown.is_again = true;
             }
             Err(error) if is_away(&error) => {
                 // With all readings that are there: some have changed meanwhile.

@@ -239,7 +239,8 @@ impl Alarm {
     }
 
     pub(super) fn tell(&mut self, now: Wall) {
-        (self.news, self.news_at) = (self.news + 1, Some(now));
+        self.news = self.news + 1;
+        self.news_at = Some(now);
     }
 }
 
@@ -321,7 +322,8 @@ impl Alarms {
                 omitted[at] += 1;
                 continue;
             }
-            (total, *own) = (total + 1, *own + 1);
+            total = total + 1;
+            *own = *own + 1;
             let mut alarm = Alarm::begin(&rules[at], about, &finding, now);
             step(&mut alarm, &rules[at], finding, now, &mut self.last);
             self.alarms.push(alarm);
@@ -434,14 +436,16 @@ fn step(alarm: &mut Alarm, rule: &Checked, finding: Finding, now: Wall, last: &m
         Verdict::Between if !is_ringing => return false,
         Verdict::Between => {
             // It still rings for what was wrong.
-            let (cause, limit) = (alarm.sight.cause, alarm.sight.limit);
+            let cause = alarm.sight.cause;
+            let limit = alarm.sight.limit;
             alarm.sight = Sight { cause, limit, ..finding.sight };
         }
         Verdict::Wrong => {
             alarm.sight = finding.sight;
             alarm.evidence = alarm.evidence.max(finding.evidence).min(Some(now));
             if alarm.is_provisional() {
-                (alarm.since, alarm.rang) = (finding.since.unwrap_or(now).min(now), Some(now));
+                alarm.since = finding.since.unwrap_or(now).min(now);
+                alarm.rang = Some(now);
                 alarm.tell(now);
                 return true;
             }
@@ -452,7 +456,9 @@ fn step(alarm: &mut Alarm, rule: &Checked, finding: Finding, now: Wall, last: &m
     }
     if !is_ringing && alarm.since + rule.delay() <= now {
         *last += 1;
-        (alarm.state, alarm.number, alarm.rang) = (State::Ringing, Some(*last), Some(now));
+        alarm.state = State::Ringing;
+        alarm.number = Some(*last);
+        alarm.rang = Some(now);
         alarm.tell(now);
     }
     if let Some(valid) = rule.rule().seen_for_ms.map(Duration::from_millis)
@@ -486,7 +492,10 @@ fn end(alarm: &mut Alarm, ending: Option<Ending>, now: Wall) -> bool {
     if alarm.state == State::Waiting {
         return false;
     }
-    (alarm.state, alarm.over, alarm.ended, alarm.unsure) = (State::Over, Some(now), ending, None);
+    alarm.state = State::Over;
+    alarm.over = Some(now);
+    alarm.ended = ending;
+    alarm.unsure = None;
     if alarm.silenced {
         // Who has not heard of it need not hear of its end.
         alarm.told.retain(|_, delivery| delivery.is_known())

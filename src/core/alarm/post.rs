@@ -136,7 +136,8 @@ impl Notification {
     /// Says that it was sent, or why not.
     pub fn mark(&self, at: Wall, outcome: Result<(), String>) -> Mark {
         let Alarm { number, news, .. } = self.alarm;
-        let (region, to) = (self.region.clone(), self.to.clone());
+        let region = self.region.clone();
+        let to = self.to.clone();
         let failed = outcome.err().map(|why| why.chars().take(FAILED_CHARS_MAX).collect());
         Mark { region, number: number.unwrap_or_default(), news, to, at, failed, fired: self.alarm.rang }
     }

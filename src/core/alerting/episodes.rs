@@ -118,7 +118,8 @@ impl Tracker {
     pub fn feed(&mut self, inputs: &Inputs<'_>, rules: &[Checked], readings: &[(Key, Reading)]) {
         let region = &inputs.params.region;
         let watches_groups = rules.iter().any(Checked::watches_groups);
-        let (gateways, regions) = (&BTreeMap::new(), &BTreeMap::new());
+        let gateways = &BTreeMap::new();
+        let regions = &BTreeMap::new();
         // Sensors that were read together change their group together.
         for together in readings.chunk_by(|(a, first), (b, second)| a != b && first.time == second.time) {
             if watches_groups {

@@ -125,7 +125,8 @@ impl Skipped {
 
     /// The arrived readings to evaluate, each sensor's by time: those that continue its series, and recent ones that do not.
     fn select(&mut self, now: Wall, inputs: &Inputs<'_>) -> (Readings, Readings) {
-        let (mut in_order, mut overtaken) = (Readings::new(), Readings::new());
+        let mut in_order = Readings::new();
+        let mut overtaken = Readings::new();
         if self.arrived.is_empty() || self.rules.is_empty() {
             self.arrived.clear();
             return (in_order, overtaken);

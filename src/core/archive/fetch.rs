@@ -198,7 +198,8 @@ impl Archive {
     /// own task and ends with [`Archive::on_body_made`].
     fn check_body(&mut self, cx: &mut Cx<'_>, hash: Hash, from: Source, answer: Answer) {
         let Some(fetch) = self.fetches.get_mut(&(Content::Body, hash)) else { return };
-        (fetch.checking, fetch.due) = (Some(answer), Mono::NEVER);
+        fetch.checking = Some(answer);
+        fetch.due = Mono::NEVER;
         cx.fx.push(Effect::Compute { work: Work::Body { hash, from } });
     }
 
@@ -208,7 +209,8 @@ impl Archive {
         let is_sound = body.map(|body| self.cache_body(body)).is_ok();
         self.serve_loaded(cx, key);
         let Some(fetch) = self.fetches.get_mut(&key) else { return };
-        let (answer, from) = (fetch.checking.take(), fetch.from.clone());
+        let answer = fetch.checking.take();
+        let from = fetch.from.clone();
         if answer.is_some() {
             fetch.due = cx.now.mono + FETCH_TIMEOUT;
         }
@@ -231,7 +233,8 @@ impl Archive {
     /// Makes a document or body from `base` and the difference received. If that fails, the same peer is asked for the
     /// whole.
     fn apply_difference(&mut self, cx: &mut Cx<'_>, chunk: CheckpointBody, base: Hash, from: &NodeId) {
-        let (key, difference) = ((chunk.content, chunk.hash), chunk.data);
+        let key = (chunk.content, chunk.hash);
+        let difference = chunk.data;
         let document = self.cache.document(&base).filter(|_| key.0 == Content::Document);
         let body = self.cache.body(&base).filter(|_| key.0 == Content::Body).cloned();
         if let Some(base) = body {

@@ -117,7 +117,8 @@ impl Archive {
                 // The two parts meet, unless what was held below belongs to another history.
                 let forks = |ours: &Position| next.is_some_and(|next| next.index == ours.index && next != *ours);
                 self.facts.extend(floor.filter(forks).map(|ours| {
-                    let (group, theirs) = (gap.group.clone(), gap.next);
+                    let group = gap.group.clone();
+                    let theirs = gap.next;
                     Fact::Forked { group, ours, theirs }
                 }));
                 self.gaps.pop();

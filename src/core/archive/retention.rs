@@ -133,7 +133,8 @@ impl Retention {
     pub(super) fn on_named(&mut self, global: &Document, named: &Document) -> Option<(HeldBody, Vec<Hash>)> {
         let hash = named.header().body.filter(|hash| self.is_written(hash))?;
         let place = |document: &Document| (document.header().taken_at.time.wall(), document.header().index);
-        let (at, (taken_at, index)) = (place(global), place(named));
+        let at = place(global);
+        let (taken_at, index) = place(named);
         let known = self.find(&hash).copied().unwrap_or(HeldBody { index, taken_at, hash, global: None });
         let held = HeldBody { global: Some(at), ..known };
         let gone = self.of_globals.add(at, held, self.newest_kept).into_iter().map(|old| old.hash).collect();

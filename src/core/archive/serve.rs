@@ -131,7 +131,8 @@ impl Archive {
     fn difference(&mut self, (content, hash): Key, base: Hash) -> Option<ContentMessage> {
         let (data, whole) = match content {
             Content::Document => {
-                let (document, base) = (self.cache.document(&hash)?, self.cache.document(&base)?);
+                let document = self.cache.document(&hash)?;
+                let base = self.cache.document(&base)?;
                 (self.differences.of_document(base, document), document.bytes().len())
             }
             Content::Body => {

@@ -67,7 +67,8 @@ impl Group {
         if !leading.settled {
             return;
         }
-        let (change, next) = (leading.change.take(), leading.next.take());
+        let change = leading.change.take();
+        let next = leading.next.take();
         // A region's ledger may begin with a global document, whose lists it does not inherit.
         let inherited = (self.id == GroupId::Top).then(|| self.accepted.header());
         let metered = leading.metered.take().or_else(|| Some(inherited?.metered.clone())).unwrap_or_default();
@@ -138,7 +139,8 @@ impl Group {
         leading.acks = BTreeSet::new();
         leading.settled = false;
         leading.resend_due = resend_due;
-        let (group, term) = (self.id.clone(), self.hard.term);
+        let group = self.id.clone();
+        let term = self.hard.term;
         cx.notice(Notice::Proposed { group, term, position: position_of(accepted) });
         self.resend_proposal(|_| true);
         self.after(cx, self.accepted_write, AfterWrite::OwnAck { accepted });
@@ -207,7 +209,8 @@ impl Group {
                 return;
             }
             self.take_accepted(cx, documents, accepted, document);
-            let (group, term) = (self.id.clone(), propose.term);
+            let group = self.id.clone();
+            let term = propose.term;
             cx.notice(Notice::Accepted { group, term, position: position_of(accepted) });
         }
         self.bodyless = None;
@@ -307,7 +310,8 @@ impl Group {
         assert!(index.is_none_or(|index| index < position.index), "a committed index keeps its hash for ever");
         self.hard.committed = Some(position);
         self.committed = Some(document.clone());
-        let (group, term) = (self.id.clone(), self.hard.term);
+        let group = self.id.clone();
+        let term = self.hard.term;
         cx.notice(Notice::Committed { group: group.clone(), term, position });
         records.push(Record::Committed(group, position));
         let write = self.write_hard(cx, records);

@@ -147,11 +147,13 @@ impl Group {
             self.hard.voted_for = Some(request.candidate.clone());
             self.term_write = self.write_hard(cx, Vec::new());
             self.rearm_election(cx);
-            let (group, term) = (self.id.clone(), self.hard.term);
+            let group = self.id.clone();
+            let term = self.hard.term;
             cx.notice(Notice::Voted { group, term, candidate: request.candidate.clone() });
         }
         if let Some(reason) = refusal {
-            let (group, term) = (self.id.clone(), request.term);
+            let group = self.id.clone();
+            let term = request.term;
             cx.notice(Notice::VoteRefused { group, term, candidate: request.candidate.node.clone(), reason });
         }
         if request.pre && refusal.is_none() {
@@ -307,7 +309,8 @@ impl Group {
         self.part = Part::Follower;
         if self.leader.as_ref() != Some(leader) {
             self.leader = Some(leader.clone());
-            let (group, leader) = (self.id.clone(), self.leader.clone());
+            let group = self.id.clone();
+            let leader = self.leader.clone();
             cx.notice(Notice::BecameFollower { group, term, leader });
         }
         self.heard_leader = cx.now.mono;
@@ -341,10 +344,12 @@ impl Group {
         if !self.hears_quorum(now) {
             return self.become_follower(cx, StepDown::NoQuorum);
         }
-        let (checkpoint_interval, resend_interval) = (self.params.checkpoint_interval, self.params.election_timeout);
+        let checkpoint_interval = self.params.checkpoint_interval;
+        let resend_interval = self.params.election_timeout;
         let Part::Leader(leading) = &mut self.part else { return };
         if leading.settled && leading.checkpoint_due <= now {
-            (leading.checkpoint_made, leading.checkpoint_due) = (now, now + checkpoint_interval);
+            leading.checkpoint_made = now;
+            leading.checkpoint_due = now + checkpoint_interval;
             self.facts.push(Fact::WantCheckpoint);
         } else if !leading.settled && leading.resend_due <= now {
             leading.resend_due = now + resend_interval;
@@ -368,7 +373,8 @@ impl Group {
         let due = cx.now.mono + self.params.heartbeat_interval;
         let Part::Leader(leading) = &mut self.part else { return };
         leading.round = leading.round.next();
-        (leading.round_began, leading.heartbeat_due) = (cx.now.mono, due);
+        leading.round_began = cx.now.mono;
+        leading.heartbeat_due = due;
         let round = leading.round;
         self.send_heartbeats(round);
     }

@@ -36,7 +36,9 @@ impl Group {
         }
         self.become_follower(cx, StepDown::Forked);
         self.part = Part::Follower;
-        (self.raise_to, self.bodyless, self.learning) = (None, None, None);
+        self.raise_to = None;
+        self.bodyless = None;
+        self.learning = None;
         self.election_due = Mono::NEVER;
         self.hard.fork = Some(Fork { ours, theirs });
         self.write_hard(cx, Vec::new());

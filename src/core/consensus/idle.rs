@@ -46,7 +46,8 @@ impl Group {
     /// Puts off the election if the leader's next round is not overdue yet. Returns true if it has.
     pub(super) fn wait_for_idle_leader(&mut self, cx: &mut Cx<'_>) -> bool {
         let expected = self.heard_leader + self.leader_interval + self.election_delay;
-        let (least, most) = (self.params.election_timeout, self.params.election_timeout_max());
+        let least = self.params.election_timeout;
+        let most = self.params.election_timeout_max();
         let waits = !self.leader_interval.is_zero() && self.leader.is_some() && cx.now.mono < expected + least;
         if waits {
             self.election_due = expected + cx.rng.between(least, most);
@@ -56,7 +57,8 @@ impl Group {
 
     /// Between two rounds, repeats the heartbeat for those who need it. Returns false if a new round is due instead.
     pub(super) fn beat_for_silent(&mut self, cx: &Cx<'_>) -> bool {
-        let (now, timeout) = (cx.now.mono, self.answer_timeout());
+        let now = cx.now.mono;
+        let timeout = self.answer_timeout();
         let Part::Leader(leading) = &self.part else { return false };
         if leading.round_began + self.idle_interval <= now {
             return false;

@@ -95,7 +95,8 @@ impl Group {
             return;
         }
         let all = |of: &Voters, but: &Voters| of.iter().filter(|v| !but.contains(v)).cloned().collect::<Vec<_>>();
-        let (added, removed) = (all(&next, &voters).pop(), all(&voters, &next).pop());
+        let added = all(&next, &voters).pop();
+        let removed = all(&voters, &next).pop();
         cx.notice(Notice::VotersChanging { group: self.id.clone(), added, removed });
         let Part::Leader(leading) = &mut self.part else { return };
         leading.next = Some(next);

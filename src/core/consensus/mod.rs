@@ -582,7 +582,8 @@ impl Group {
     }
 
     fn rearm_election(&mut self, cx: &mut Cx<'_>) {
-        let (least, most) = (self.params.election_timeout, self.params.election_timeout_max());
+        let least = self.params.election_timeout;
+        let most = self.params.election_timeout_max();
         self.election_due = cx.now.mono + self.election_delay + cx.rng.between(least, most);
     }
 }

@@ -37,7 +37,8 @@ pub struct Source {
 /// The gateways of this region whose past the pattern can match, also if they have no current reading.
 pub fn sources(node: &Node, pattern: &Pattern) -> Vec<Source> {
     let Some(history) = node.history() else { return Vec::new() };
-    let (me, home) = (&node.params().node, &node.params().region);
+    let me = &node.params().node;
+    let home = &node.params().region;
     let is_near = |origin: &NodeId| coverage::is_near(node, origin);
     let members = node.replica().of_channel(system::HISTORY).map(|(origin, _)| origin.clone());
     let mut members: BTreeSet<NodeId> = members.filter(is_near).collect();

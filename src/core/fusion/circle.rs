@@ -13,7 +13,8 @@ pub(super) struct Cut {
 impl Cut {
     /// The cut for these angles, `turn` being a full turn.
     pub fn of(angles: impl IntoIterator<Item = f64>, turn: f64) -> Self {
-        let (mut signed, mut beyond) = (false, false);
+        let mut signed = false;
+        let mut beyond = false;
         let wrap = |angle: f64| {
             signed |= angle < 0.0;
             beyond |= angle > turn / 2.0;
@@ -21,11 +22,13 @@ impl Cut {
         };
         let mut angles: Vec<f64> = angles.into_iter().map(wrap).collect();
         angles.sort_unstable_by(f64::total_cmp);
-        let (mut first, mut widest) = (0.0, f64::NEG_INFINITY);
+        let mut first = 0.0;
+        let mut widest = f64::NEG_INFINITY;
         for (at, angle) in angles.iter().enumerate() {
             let before = if at > 0 { angles[at - 1] } else { angles[angles.len() - 1] - turn };
             if angle - before > widest {
-                (first, widest) = (*angle, angle - before);
+                first = *angle;
+                widest = angle - before;
             }
         }
         Self { first, turn, signed: signed && !beyond }

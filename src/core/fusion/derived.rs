@@ -278,10 +278,12 @@ const PERCENT: (f64, f64) = (0.01, 110.0);
 
 /// In the unit of the temperature.
 fn dew_point(temperature: &Estimate, humidity: &Estimate) -> Option<Term> {
-    let (unit, of_humidity) = (temperature.subject.unit.as_deref()?, humidity.subject.unit.as_deref());
+    let unit = temperature.subject.unit.as_deref()?;
+    let of_humidity = humidity.subject.unit.as_deref();
     let back = Conversion::between(Some("°C"), unit).ok()?;
     let is_percent = of_humidity.is_none_or(|unit| units::find(unit).is_some_and(|unit| unit.name == "%"));
-    let (t, h) = (Term::of(temperature, Some("°C"))?, Term::of(humidity, of_humidity).filter(|_| is_percent)?);
+    let t = Term::of(temperature, Some("°C"))?;
+    let h = Term::of(humidity, of_humidity).filter(|_| is_percent)?;
     if !(CELSIUS.0..=CELSIUS.1).contains(&t.value) || !(PERCENT.0..=PERCENT.1).contains(&h.value) {
         return None;
     }
@@ -293,7 +295,8 @@ fn dew_point(temperature: &Estimate, humidity: &Estimate) -> Option<Term> {
     let dew = |t: f64, h: f64| b * gamma(t, h) / (a - gamma(t, h));
     let rest = a - gamma(t.value, h.value);
     let by_gamma = a * b / (rest * rest);
-    let (by_t, by_h) = (by_gamma * a * b / ((b + t.value) * (b + t.value)), by_gamma / h.value);
+    let by_t = by_gamma * a * b / ((b + t.value) * (b + t.value));
+    let by_h = by_gamma / h.value;
     let propagated = |t: Option<f64>, h: Option<f64>| joint(t.map(|t| by_t * t), h.map(|h| by_h * h));
     let term = Term {
         value: dew(t.value, h.value),

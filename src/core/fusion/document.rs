@@ -255,7 +255,8 @@ pub fn fuse_global<'a>(summaries: impl IntoIterator<Item = &'a Summary>, rules: 
         }
         estimate(key.subject(None, unit), &partial, &terms, at).naming(REJECTED_MAX)
     });
-    let (params, estimates) = (rules.params().clone(), estimates.collect());
+    let params = rules.params().clone();
+    let estimates = estimates.collect();
     let omitted = count.saturating_sub(ESTIMATES_MAX) as u64 + twice;
     Fused { params, estimates, omitted, of: BTreeMap::new() }
 }
@@ -342,7 +343,8 @@ fn same(fused: &Fused, again: &Fused) -> Result<(), String> {
         Some((ours, theirs)) => {
             let shown = |e: &Estimate| e.value.map_or_else(|| e.status.as_str().to_owned(), |value| value.to_string());
             let subject = &theirs.subject;
-            let (theirs, ours) = (shown(theirs), shown(ours));
+            let theirs = shown(theirs);
+            let ours = shown(ours);
             format!(
                 "its estimate of {} in {} is {theirs}, but its readings give {ours}",
                 subject.quantity, subject.group

@@ -201,7 +201,8 @@ fn exact<'a>(subject: Subject, sorted: &Sorted<'a>, terms: &Terms, at: Wall) -> 
     if terms.edition == Edition::FIRST {
         return first::estimate::exact(subject, sorted, terms, at);
     }
-    let (faulty, voters) = (sorted.faulty.len() as u64, sorted.fresh.len() as u64);
+    let faulty = sorted.faulty.len() as u64;
+    let voters = sorted.fresh.len() as u64;
     let mut estimate = blank(subject, faulty, voters, sorted.stale.len() as u64, terms);
     estimate.rejected = sorted.faulty.iter().map(|(member, reason)| rejected(member, reason.clone())).collect();
     estimate.oldest = sorted.fresh.iter().map(|(member, _)| member.time).min();
@@ -394,7 +395,8 @@ pub fn of_sketch(subject: Subject, sketch: &Sketch, terms: &Terms) -> Estimate {
     let voters = sketch.grid.n();
     let mut estimate = blank(subject, sketch.faulty, voters, sketch.stale, terms);
     estimate.rejected = sketch.named.clone();
-    (estimate.oldest, estimate.newest) = (sketch.oldest, sketch.newest);
+    estimate.oldest = sketch.oldest;
+    estimate.newest = sketch.newest;
     let by_values = || Kind::by_values(sketch.grid.cells().map(|cell| cell.range.lo));
     estimate.kind = terms.measure.kind.unwrap_or_else(by_values);
     match estimate.kind {
@@ -527,7 +529,8 @@ impl Estimate {
         self.inflation = location.inflation;
         match agreed.filter(|_| out <= budget && interval::is_consistent(all, budget)) {
             Some(agreed) => {
-                let (low, high) = (location.value - 2.0 * location.sigma, location.value + 2.0 * location.sigma);
+                let low = location.value - 2.0 * location.sigma;
+                let high = location.value + 2.0 * location.sigma;
                 self.status = Status::Ok;
                 self.sigma = Some(location.sigma);
                 self.interval = Some(Interval::new(agreed.lo.min(low), agreed.hi.max(high)));
@@ -560,7 +563,8 @@ impl Estimate {
             self.status = Status::Inconsistent;
         }
         let by = cut.back(value);
-        let (lo, hi) = (interval.lo.max(value - cut.half()), interval.hi.min(value + cut.half()));
+        let lo = interval.lo.max(value - cut.half());
+        let hi = interval.hi.min(value + cut.half());
         self.value = Some(value + by);
         self.sigma = Some(sigma.min(cut.half() / 3f64.sqrt()));
         self.interval = Some(Interval::new(lo + by, hi + by));
@@ -569,14 +573,19 @@ impl Estimate {
     /// So many of the voters are on.
     fn count_on(&mut self, on: u64, voters: u64) {
         if voters > 0 {
-            (self.value, self.used, self.status) = (Some(on as f64), voters, Status::Ok);
+            self.value = Some(on as f64);
+            self.used = voters;
+            self.status = Status::Ok;
         }
     }
 
     /// The value of one voter stands for all.
     fn take(&mut self, value: f64, sigma: Option<f64>, from: &Sensor, voters: u64) {
-        (self.value, self.sigma, self.from) = (Some(value), sigma, Some(from.clone()));
-        (self.used, self.status) = (voters, Status::Ok);
+        self.value = Some(value);
+        self.sigma = sigma;
+        self.from = Some(from.clone());
+        self.used = voters;
+        self.status = Status::Ok;
     }
 
     /// Names at most so many of the rejected, and counts the others.

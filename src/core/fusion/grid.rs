@@ -168,7 +168,8 @@ impl Grid {
 
 /// The smallest exponent from `from` on that is `enough`; what is enough stays so for wider cells.
 fn narrowest(from: i32, enough: impl Fn(i32) -> bool) -> i32 {
-    let (mut low, mut high) = (from, EXPONENT_MAX);
+    let mut low = from;
+    let mut high = EXPONENT_MAX;
     while low < high {
         let middle = low + (high - low) / 2;
         if enough(middle) { high = middle } else { low = middle + 1 }

@@ -39,7 +39,8 @@ impl Groups {
     /// Takes a sensor's newest reading.
     pub fn put(&mut self, region: &RegionId, node: &NodeId, channel: &Channel, reading: &Reading) {
         let sensor = Sensor { node: node.clone(), channel: channel.clone() };
-        let (own, unit) = (member(&self.rules, region, sensor.clone(), reading), reading.unit.as_deref());
+        let own = member(&self.rules, region, sensor.clone(), reading);
+        let unit = reading.unit.as_deref();
         let edition = self.rules.params().edition;
         let placed = places(&self.rules, region, node, channel, reading);
         let mut members: Vec<(GroupKey, Held)> =

@@ -105,7 +105,8 @@ pub fn fault_tolerant(intervals: &[(Interval, u64)], f: u64) -> Option<Interval>
 /// As [`fault_tolerant`], from the largest lower ends, descending, and the smallest upper ends, ascending; `None` also
 /// if these are fewer than `f + 1`.
 pub fn between(lowers: &[(f64, u64)], uppers: &[(f64, u64)], f: u64) -> Option<Interval> {
-    let (lo, hi) = (place(lowers, f)?, place(uppers, f)?);
+    let lo = place(lowers, f)?;
+    let hi = place(uppers, f)?;
     (lo <= hi).then_some(Interval { lo, hi })
 }
 
@@ -132,7 +133,8 @@ pub fn marzullo(intervals: &[(Interval, u64)], f: u64) -> Option<Interval> {
 /// Source: Brooks and Iyengar, Robust distributed computing and sensing algorithm, IEEE Computer 29 (1996).
 pub fn brooks_iyengar(intervals: &[(Interval, u64)], f: u64) -> Option<(f64, Interval)> {
     let pieces = covered(intervals, f);
-    let (mut weight, mut sum) = (0.0, 0.0);
+    let mut weight = 0.0;
+    let mut sum = 0.0;
     for (piece, count) in &pieces {
         weight += *count as f64;
         sum += *count as f64 * (piece.lo + (piece.hi - piece.lo) / 2.0);
@@ -155,7 +157,10 @@ fn covered(intervals: &[(Interval, u64)], f: u64) -> Vec<(Interval, u64)> {
     starts.sort_unstable_by(|a, b| a.0.total_cmp(&b.0));
     ends.sort_unstable_by(|a, b| a.0.total_cmp(&b.0));
     let mut pieces = Vec::new();
-    let (mut s, mut e, mut cover, mut from) = (0, 0, 0, f64::NEG_INFINITY);
+    let mut s = 0;
+    let mut e = 0;
+    let mut cover = 0;
+    let mut from = f64::NEG_INFINITY;
     while e < ends.len() {
         // Ends belong to their intervals: at one point, what starts comes before what ends.
         let starting = s < starts.len() && starts[s].0 <= ends[e].0;

@@ -165,7 +165,8 @@ fn chi_squared(data: &[Datum], center: f64) -> f64 {
 ///
 /// Source: Huber and Ronchetti, Robust Statistics, 2009, section 6.3.
 fn sandwich(data: &[Datum], center: f64, scale: f64) -> f64 {
-    let (mut pull, mut within) = (0.0, 0.0);
+    let mut pull = 0.0;
+    let mut within = 0.0;
     for d in data {
         let residual = (d.value - center) / (scale * d.sigma);
         let bent = residual.clamp(-MANY_C, MANY_C) * scale / d.sigma;

@@ -29,7 +29,9 @@ impl Moments {
     pub fn merge(&mut self, other: &Self) {
         let count = self.count.saturating_add(other.count);
         let share = f64::from(other.count) / f64::from(count.max(1));
-        let (dx, dy, weight) = (other.x - self.x, other.y - self.y, f64::from(self.count) * share);
+        let dx = other.x - self.x;
+        let dy = other.y - self.y;
+        let weight = f64::from(self.count) * share;
         *self = Self {
             count,
             x: self.x + dx * share,

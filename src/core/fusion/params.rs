@@ -291,7 +291,9 @@ impl Rules {
             Glob::new(text).map_err(|e| RuleError { rule, why: format!("{text:?} is no glob: {}", e.msg) })
         });
         let exclude = exclude.collect::<Result<Vec<_>, _>>()?;
-        let (mut sensors, mut describing, mut adding) = (Vec::new(), Vec::new(), BTreeMap::<_, Vec<_>>::new());
+        let mut sensors = Vec::new();
+        let mut describing = Vec::new();
+        let mut adding = BTreeMap::<_, Vec<_>>::new();
         for (at, rule) in params.sensors.iter().enumerate() {
             let error = |why: String| RuleError { rule: format!("sensors {:?}", rule.sensors), why };
             sensors.push(Pattern::parse(&rule.sensors).map_err(|e| error(e.to_string()))?);
@@ -496,7 +498,8 @@ impl Rules {
     /// The longest time for which any reading counts, in milliseconds.
     #[doc(hidden)]
     pub fn longest_ttl_ms(&self) -> u64 {
-        let (groups, sensors) = (self.params.groups.iter(), self.params.sensors.iter());
+        let groups = self.params.groups.iter();
+        let sensors = self.params.sensors.iter();
         let stated = groups.filter_map(|rule| rule.ttl).chain(sensors.filter_map(|rule| rule.ttl));
         stated.map(Ttl::as_millis).fold(self.params.ttl_ms, u64::max)
     }
@@ -575,7 +578,8 @@ impl Compiled {
             return Err("channels is empty; write for instance [\"**/temp\"]".into());
         }
         let glob = |text: &String| Glob::new(text).map_err(|e| format!("{text:?} is no glob: {}", e.msg));
-        let (mut channels, mut templates) = (Vec::new(), Vec::new());
+        let mut channels = Vec::new();
+        let mut templates = Vec::new();
         for text in &rule.channels {
             // Edition 1 has no templates: braces were letters, which no channel has.
             match Template::parse(text).filter(|_| edition > Edition::FIRST) {

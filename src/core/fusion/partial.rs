@@ -278,7 +278,8 @@ impl Extremes {
     fn of(voters: &[(&Member, Datum)]) -> Self {
         let end = |order: fn(f64, f64) -> std::cmp::Ordering| {
             let by_value = |a: &usize, b: &usize| {
-                let ((one, d), (other, e)) = (&voters[*a], &voters[*b]);
+                let (one, d) = &voters[*a];
+                let (other, e) = &voters[*b];
                 order(d.value, e.value).then_with(|| one.sensor.cmp(&other.sensor))
             };
             let mut places: Vec<usize> = (0..voters.len()).collect();
@@ -505,7 +506,8 @@ impl Sorted<'_> {
             return;
         }
         let values = || jumped.iter().map(|(_, value)| *value);
-        let (low, high) = (values().fold(f64::INFINITY, f64::min), values().fold(f64::NEG_INFINITY, f64::max));
+        let low = values().fold(f64::INFINITY, f64::min);
+        let high = values().fold(f64::NEG_INFINITY, f64::max);
         // They are nearer to each other than to any that has stayed.
         if self.fresh.iter().all(|(_, stayed)| (low - stayed).max(stayed - high) > high - low) {
             self.faulty.retain(|(member, reason)| !is_jump(member, reason) || member.value.is_none());
@@ -589,7 +591,8 @@ impl Sketch {
     #[must_use]
     pub fn merge(&self, other: &Self) -> Self {
         let join = |a: &[f64], b: &[f64]| [a, b].concat();
-        let (mut lowers, mut uppers) = (join(&self.lowers, &other.lowers), join(&self.uppers, &other.uppers));
+        let mut lowers = join(&self.lowers, &other.lowers);
+        let mut uppers = join(&self.uppers, &other.uppers);
         keep_smallest(&mut uppers, f64::total_cmp);
         keep_smallest(&mut lowers, |a, b| b.total_cmp(a));
         let mut named = [self.named.clone(), other.named.clone()].concat();

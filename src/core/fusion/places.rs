@@ -133,7 +133,8 @@ pub fn quantity(channel: &Channel) -> &str {
 
 /// Whether somebody who asks for `wanted` means this quantity: by its whole path, by the last part of it, by a synonym, or by a glob.
 pub fn is_meant(wanted: &str, quantity: &str) -> bool {
-    let (wanted, quantity) = (&*written(wanted), &*written(quantity));
+    let wanted = &*written(wanted);
+    let quantity = &*written(quantity);
     let last = quantity.rsplit('/').next().unwrap_or_default();
     let glob = || Glob::new(wanted).is_ok_and(|glob| glob.matches_with(quantity, OPTIONS));
     quantity == wanted

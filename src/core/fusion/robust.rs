@@ -37,7 +37,8 @@ pub fn median(values: &mut [(f64, u64)]) -> Option<f64> {
             (before > place).then_some(*value)
         })
     };
-    let (low, high) = (at(n.checked_sub(1)? / 2)?, at(n / 2)?);
+    let low = at(n.checked_sub(1)? / 2)?;
+    let high = at(n / 2)?;
     Some(low + (high - low) / 2.0)
 }
 
@@ -72,7 +73,8 @@ pub fn huber(data: &[Datum], start: f64, scale: f64, bend: f64) -> (f64, f64) {
     let mut center = start;
     let mut total = 0.0;
     for _ in 0..STEPS_MAX {
-        let (mut weights, mut pull) = (0.0, 0.0);
+        let mut weights = 0.0;
+        let mut pull = 0.0;
         for d in data {
             let weight =
                 d.count as f64 / (d.sigma * d.sigma) * huber_weight((d.value - center) / (scale * d.sigma), bend);

@@ -78,7 +78,8 @@ pub(super) fn compare(values: &[Prior], terms: &Terms, unit: Option<&str>) -> Ag
             let [low, middle, high] = order;
             let gap = |end: usize| (values[end].value - values[middle].value).abs();
             let (near, far) = if gap(low) <= gap(high) { (low, high) } else { (high, low) };
-            let (centre, is_beyond) = (&values[middle], contradict(&values[middle], &values[far]));
+            let centre = &values[middle];
+            let is_beyond = contradict(&values[middle], &values[far]);
             let apart = gap(near) + 2.0 * known_sigma(centre).max(known_sigma(&values[far]));
             let stands_out = fixed.is_none() && gap(far) > VERY_FAR * apart && gap(far) > centre.value.abs() / 10.0;
             if !contradict(centre, &values[near]) && (stands_out || is_beyond && gap(far) > FAR * gap(near)) {

@@ -33,7 +33,8 @@ impl Template {
     }
 
     fn read(text: &str) -> Result<Self, String> {
-        let (mut tokens, mut names) = (Vec::new(), Vec::new());
+        let mut tokens = Vec::new();
+        let mut names = Vec::new();
         let mut rest = text;
         while let Some(letter) = rest.chars().next() {
             let begins_part = rest.len() == text.len() || text[..text.len() - rest.len()].ends_with('/');

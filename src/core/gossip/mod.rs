@@ -182,7 +182,8 @@ impl Gossip {
     /// A member published its `@node` entry. `life` says whether it is thought to be alive.
     pub fn on_member(&mut self, node: &NodeId, info: &NodeInfo, life: Option<Life>) {
         if *node != self.params.node {
-            let (foreign, metered) = (info.region != self.params.region, info.metered == Some(Metering::On));
+            let foreign = info.region != self.params.region;
+            let metered = info.metered == Some(Metering::On);
             self.overlay.on_member_metered(node, &info.addr, foreign, metered);
         }
         self.overlay.on_member(node, &info.addr, &info.region, life);
@@ -314,7 +315,8 @@ impl Gossip {
     ) -> BTreeSet<NodeId> {
         let mut settled = BTreeSet::new();
         let Some(peer) = self.peers.get(&link) else { return settled };
-        let (from, abroad) = (peer.node.clone(), peer.region != self.params.region);
+        let from = peer.node.clone();
+        let abroad = peer.region != self.params.region;
         let wall = cx.now.wall;
         let settled_by = wall - self.params.gossip.settle_after;
         let mut confirmed = Vec::new();

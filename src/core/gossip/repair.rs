@@ -216,8 +216,10 @@ impl Repair {
         let Some(partner) = self.partners.get_mut(&link) else { return };
         self.session += 1;
         self.owed.remove(&link);
-        let (mine, horizon) = (Vec::new(), Wall::default());
-        let (session, summary) = (self.session, Some(replica.summary_of(partner.share)));
+        let mine = Vec::new();
+        let horizon = Wall::default();
+        let session = self.session;
+        let summary = Some(replica.summary_of(partner.share));
         partner.open = Some(Open { session, young, summary, asked: 0, mine, horizon, heard: cx.now.mono });
         partner.missed = false;
         let digest = digest(cx, replica, partner.share, self.session, &Run::default());
@@ -243,10 +245,12 @@ impl Repair {
             return;
         }
         let Some(partner) = self.partners.get_mut(&link) else { return };
-        let (session, share) = (theirs.session, partner.share);
+        let session = theirs.session;
+        let share = partner.share;
         let summary = replica.summary_of(share);
         if summary == (theirs.count, theirs.sum) {
-            (partner.equal, partner.equal_at) = (Some(true), Some(summary));
+            partner.equal = Some(true);
+            partner.equal_at = Some(summary);
             let done = StateUpdate { session, entries: Vec::new(), more: false };
             return cx.send(link, GossipMessage::StateUpdate(done));
         }
@@ -265,7 +269,8 @@ impl Repair {
     fn on_symbols(&mut self, cx: &mut Cx<'_>, replica: &Replica, link: LinkId, theirs: &StateDigest) {
         let Some(partner) = self.partners.get_mut(&link) else { return };
         let Some(open) = partner.open.as_mut().filter(|open| open.session == theirs.session) else { return };
-        (open.heard, open.summary) = (cx.now.mono, None);
+        open.heard = cx.now.mono;
+        open.summary = None;
         let run = match Run::decode(theirs.count, &theirs.symbols, &theirs.counts) {
             Ok(run) => run,
             Err(error) => {
@@ -298,7 +303,8 @@ impl Repair {
     fn mend(&mut self, cx: &mut Cx<'_>, replica: &Replica, link: LinkId, horizon: Wall, difference: Difference) {
         let Some(partner) = self.partners.get_mut(&link) else { return };
         let Some(open) = &mut partner.open else { return };
-        (open.mine, open.horizon) = (difference.ours, horizon);
+        open.mine = difference.ours;
+        open.horizon = horizon;
         if difference.theirs.is_empty() {
             return self.finish(cx, replica, link);
         }
@@ -326,7 +332,9 @@ impl Repair {
     fn exchange_filters(&mut self, cx: &mut Cx<'_>, replica: &Replica, link: LinkId, theirs: &StateDigest) {
         let Some(partner) = self.partners.get_mut(&link) else { return };
         let Some(open) = &partner.open else { return };
-        let (session, young, share) = (open.session, open.young, partner.share);
+        let session = open.session;
+        let young = open.young;
+        let share = partner.share;
         // A very small replica is sent whole: that is shorter than the other's filter.
         let all = replica.summary_of(share).0.saturating_mul(MUCH_SMALLER) <= theirs.count;
         partner.filling = Some(cx.now.mono);
@@ -346,7 +354,8 @@ impl Repair {
         if scope_of(partner.share) != asked.scope {
             return reject(cx, link, "a request of another scope than the two nodes share");
         }
-        let (session, share) = (asked.session, partner.share);
+        let session = asked.session;
+        let share = partner.share;
         let terms = self.params.terms(cx, replica, share, asked.horizon, asked.young);
         if let Some(symbols) = asked.symbols {
             let run = Run::of(&replica.symbols_of(share, symbols as usize), symbols as usize, 0);
@@ -522,7 +531,8 @@ impl Repair {
 impl Answer {
     /// Takes the next chunk. Returns true with it if more may follow.
     fn take(&mut self, replica: &Replica) -> (Vec<KeyedEntry>, bool) {
-        let (mut entries, mut bytes) = (Vec::new(), 0);
+        let mut entries = Vec::new();
+        let mut bytes = 0;
         let mut add = |key: KeyRef<'_>, entry: &Entry| {
             // 64 bytes for field names, quotes and the stamp.
             bytes += 64 + key.origin.as_str().len() + key.channel.as_str().len() + entry.value.as_str().len();
@@ -578,7 +588,8 @@ impl Params {
     /// Keys of the `wanted` fingerprints (in rising order) that may be sent, and whether any of them is older than
     /// `settle_after`.
     fn find(&self, cx: &Cx<'_>, replica: &Replica, terms: &Terms, wanted: &[u64]) -> (VecDeque<Key>, bool) {
-        let (mut keys, mut settled) = (VecDeque::new(), false);
+        let mut keys = VecDeque::new();
+        let mut settled = false;
         if wanted.is_empty() {
             return (keys, settled);
         }

@@ -302,7 +302,8 @@ impl Uplinks {
             if is_all {
                 uplink.due = if uplink.is_own { now + BATCH_INTERVAL } else { Mono::NEVER };
             }
-            (uplink.bytes, uplink.is_sending) = (0, true);
+            uplink.bytes = 0;
+            uplink.is_sending = true;
             cx.send_then_notify(*link, UplinkMessage::UplinkBatch(UplinkBatch::of(&messages, is_all && uplink.is_own)));
         }
     }
@@ -311,7 +312,8 @@ impl Uplinks {
 impl Uplink {
     /// Takes the newest global entries of the keys that wait, as many as a batch holds.
     fn take_entries(&mut self, replica: &Replica) -> Vec<KeyedEntry> {
-        let (mut entries, mut bytes) = (Vec::new(), 0);
+        let mut entries = Vec::new();
+        let mut bytes = 0;
         while bytes < BATCH_BYTES
             && let Some((key, confirm)) = self.keys.pop_first()
         {

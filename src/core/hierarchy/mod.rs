@@ -402,7 +402,8 @@ impl Hierarchy {
     }
 
     fn answers(&self, asker: NodeId, seq: u64, answers: Vec<Carried>) -> Message {
-        let (region, region_term) = (self.region.clone(), self.region_term);
+        let region = self.region.clone();
+        let region_term = self.region_term;
         RelayMessage::RelayAnswer(RelayAnswer { asker, seq, region, region_term, answers }).into()
     }
 

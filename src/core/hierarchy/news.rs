@@ -47,13 +47,16 @@ impl Outbox {
         if self.summaries.len() > UNACKNOWLEDGED_MAX {
             self.summaries.remove(1);
         }
-        (self.newest, self.due) = (Some((checkpoint, substance)), Mono::ZERO);
+        self.newest = Some((checkpoint, substance));
+        self.due = Mono::ZERO;
     }
 
     /// The news to send now, if there are any. They are due again after `retry`.
     pub fn take(&mut self, now: Mono, me: &NodeId, leader: Claim, retry: Duration) -> Option<RegionNews> {
         if self.to.as_ref() != Some(&leader) {
-            (self.to, self.acknowledged, self.due) = (Some(leader.clone()), None, Mono::ZERO);
+            self.to = Some(leader.clone());
+            self.acknowledged = None;
+            self.due = Mono::ZERO;
         }
         let (checkpoint, _) = self.newest.as_ref().filter(|_| self.due <= now)?;
         self.due = now + retry;
@@ -75,7 +78,8 @@ impl Outbox {
     /// The top's leader has answered.
     pub fn on_ack(&mut self, ack: &RegionNewsAck) {
         if ack.lacks_base {
-            (self.acknowledged, self.due) = (None, Mono::ZERO);
+            self.acknowledged = None;
+            self.due = Mono::ZERO;
         } else if self.acknowledged < Some(ack.index) {
             self.acknowledged = Some(ack.index);
             while self.summaries.get(1).is_some_and(|(index, _)| *index <= ack.index) {
@@ -114,7 +118,9 @@ impl Inbox {
         let lacks_base = news.base.is_some() && made.is_none();
         let text = made.or_else(|| news.summary.as_ref().map(|summary| summary.as_str().as_bytes().to_vec()));
         if heard.index <= index {
-            (heard.index, heard.changed, heard.observers) = (index, news.changed, observers);
+            heard.index = index;
+            heard.changed = news.changed;
+            heard.observers = observers;
             heard.next = Duration::from_millis(news.next_ms);
             if let Some(text) = text.filter(|text| text.len() <= VALUE_BYTES_MAX) {
                 let summary = serde_json::from_slice::<Summary>(&text).ok();

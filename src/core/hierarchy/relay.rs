@@ -50,7 +50,8 @@ impl Relays {
             let oldest = self.passing.iter().min_by_key(|(_, passing)| passing.asked).map(|(key, _)| key.clone());
             oldest.map(|key| self.passing.remove(&key));
         }
-        let (total, due) = (waiting.len(), now + MAJORITY_TIMEOUT);
+        let total = waiting.len();
+        let due = now + MAJORITY_TIMEOUT;
         self.passing.insert((asker.clone(), seq), Passing { asked: now, due, total, waiting, answers: Vec::new() });
     }
 

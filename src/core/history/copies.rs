@@ -202,7 +202,8 @@ impl History {
         pieces.into_iter().for_each(|piece| copy.insert(piece));
         places.retain(|place| copy.has(*place));
         let gap = copy.gap(last.life, before);
-        (copy.is_whole, copy.is_recovered) = (gap.is_none(), false);
+        copy.is_whole = gap.is_none();
+        copy.is_recovered = false;
         self.reconnected.remove(from);
         if copy.is_whole {
             self.synced.insert(from.clone(), cx.now.wall);
@@ -219,7 +220,8 @@ impl History {
         }
         self.returns.add(cx.now.mono, &chain, &forgotten);
         let Some(medium) = confirm.filter(|_| !places.is_empty()) else { return };
-        let (to, confirm) = (from.clone(), HistoryConfirm { chain, places, medium });
+        let to = from.clone();
+        let confirm = HistoryConfirm { chain, places, medium };
         match medium {
             Medium::Memory => self.facts.push(Fact::Send { to, message: HistoryMessage::HistoryConfirm(confirm) }),
             Medium::Disk => self.keep_copies(cx, (to, confirm)),
@@ -244,7 +246,8 @@ impl History {
 
     /// A keeper asks for the tail after this piece.
     pub(super) fn on_tail_asked(&mut self, from: &NodeId, after: TailPosition) {
-        let (mut pieces, mut bytes) = (Vec::new(), 0);
+        let mut pieces = Vec::new();
+        let mut bytes = 0;
         for piece in self.tail.iter().filter(|piece| piece.place > after).cloned().collect::<Vec<_>>() {
             bytes += piece.samples.len();
             pieces.push(piece);

@@ -46,7 +46,8 @@ pub(super) struct Fetching {
 
 impl Default for Fetching {
     fn default() -> Self {
-        let (holders, damaged) = (BTreeMap::new(), BTreeMap::new());
+        let holders = BTreeMap::new();
+        let damaged = BTreeMap::new();
         Self {
             holders,
             under_way: None,
@@ -227,7 +228,8 @@ impl History {
         }) else {
             return;
         };
-        let (chain, number) = (under_way.chain.clone(), under_way.number);
+        let chain = under_way.chain.clone();
+        let number = under_way.number;
         let damaged = self.fetching.damaged.get(&(chain.clone(), number)).copied();
         let parent = self.heads.get(&chain).map_or(Header::no_parent(), |head| head.id);
         let is_sought = |block: &Block| match damaged {

@@ -221,7 +221,8 @@ impl History {
         self.last = TailPosition { life: start.max(self.last.life.next()), number: 0 };
         self.has_begun = true;
         // The first piece goes at once, even without readings: from it the keepers learn what we have forgotten.
-        (self.piece_due, self.members_due) = (Mono::ZERO, Mono::ZERO);
+        self.piece_due = Mono::ZERO;
+        self.members_due = Mono::ZERO;
     }
 
     /// Takes a reading of one of our own sensors, at its own time.
@@ -448,7 +449,8 @@ impl History {
     /// Says which gateways confirm pieces, and how many more may soon. Call [`on_members`](Self::on_members) next.
     #[doc(hidden)]
     pub fn expect(&mut self, confirming: BTreeSet<NodeId>, absent: usize) {
-        (self.writers.confirming, self.writers.absent) = (confirming, absent);
+        self.writers.confirming = confirming;
+        self.writers.absent = absent;
     }
 
     /// The gateways that keep a history have changed. `alive` are there, `steady` also those that died a short time ago.

@@ -59,7 +59,8 @@ impl History {
         let mut items = self.unwritten_tail(cx);
         self.storing.due = Mono::NEVER;
         items.extend(self.unwritten_copies());
-        let (durable, returns) = (self.storing.durable, &self.returns);
+        let durable = self.storing.durable;
+        let returns = &self.returns;
         let is_free = |release: &mut Release| release.after <= durable && !returns.has(&release.chain);
         for Release { chain, mut places, .. } in self.storing.releases.extract_if(.., is_free) {
             // Its gateway may have sent a piece again meanwhile.
@@ -171,14 +172,16 @@ impl History {
         if let Some(block) = block {
             self.keeping.retain(|_, other| other.chain() != block.chain());
             if block.chain() == self.me {
-                (self.sealing, self.sums_up) = (None, false);
+                self.sealing = None;
+                self.sums_up = false;
                 self.seal_due = cx.now.mono + self.params.try_again;
             }
         }
     }
 
     fn on_block_kept(&mut self, cx: &mut Cx<'_>, block: &Block) {
-        let (chain, head) = (block.chain(), block.head());
+        let chain = block.chain();
+        let head = block.head();
         self.fetching.on_kept(&chain, head.number);
         if self.number_of(&chain) >= head.number {
             // It was damaged, and is whole again.

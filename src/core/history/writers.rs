@@ -86,7 +86,8 @@ impl History {
         }
         let first = self.tail.partition_point(|piece| piece.place <= after);
         let pieces = self.tail.range(first..).filter(|_| safety.copies > 0).cloned().collect();
-        let (began, confirmed) = (cx.now.mono, BTreeMap::new());
+        let began = cx.now.mono;
+        let confirmed = BTreeMap::new();
         let writer = Writer { safety, pieces, last: self.last, confirmed, began, ask_due: began };
         self.writers.waiting.insert(request, writer);
         self.ask_keepers(cx, request);
@@ -116,7 +117,8 @@ impl History {
             return;
         }
         for to in self.ring.keepers_of(&self.me.node).filter(|keeper| !writer.is_with(keeper)) {
-            let (pieces, confirm) = (writer.pieces.clone(), Some(writer.safety.medium));
+            let pieces = writer.pieces.clone();
+            let confirm = Some(writer.safety.medium);
             let tail = HistoryTail { chain: self.me.clone(), before: self.before, pieces, confirm };
             self.facts.push(Fact::Send { to: to.clone(), message: HistoryMessage::HistoryTail(tail) });
         }
@@ -142,7 +144,8 @@ impl History {
         if self.writers.waiting.is_empty() {
             return;
         }
-        let (possible, durable) = (self.copies_possible(), self.storing.durable);
+        let possible = self.copies_possible();
+        let durable = self.storing.durable;
         let mut wanted = TailPosition::default();
         let is_safe = |_: &RequestId, writer: &mut Writer| {
             writer.safety.own_disk |= writer.copies().max(possible) < writer.safety.copies;

@@ -36,23 +36,28 @@ pub fn between(base: &[u8], text: &[u8]) -> Vec<u8> {
     let blocks = Blocks::of(base);
     let mut out = Vec::new();
     // What is written so far ends at `done`; the place in the base that keeps step with it is `step`.
-    let (mut done, mut step, mut at) = (0, 0usize, 0);
+    let mut done = 0;
+    let mut step = 0usize;
+    let mut at = 0;
     while at < text.len() {
         let in_step = step + (at - done);
         let Some(found) = in_step_copy(base, in_step, text, at).or_else(|| blocks.find(base, text, at)) else {
             at += 1;
             continue;
         };
-        let (mut from, mut begin) = (found, at);
+        let mut from = found;
+        let mut begin = at;
         while begin > done && from > 0 && base[from - 1] == text[begin - 1] {
-            (from, begin) = (from - 1, begin - 1);
+            from = from - 1;
+            begin = begin - 1;
         }
         let length = common(&base[from..], &text[begin..]);
         put_varint(&mut out, (begin - done) as u64);
         out.extend_from_slice(&text[done..begin]);
         put_varint(&mut out, length as u64);
         put_varint(&mut out, zigzag(from as i64 - (step + (begin - done)) as i64));
-        (done, step) = (begin + length, from + length);
+        done = begin + length;
+        step = from + length;
         at = done;
     }
     if done < text.len() {
@@ -67,7 +72,8 @@ pub fn between(base: &[u8], text: &[u8]) -> Vec<u8> {
 /// # Errors
 /// [`DifferenceError`] if the bytes are no difference to this base.
 pub fn apply(base: &[u8], mut difference: &[u8], max: usize) -> Result<Vec<u8>, DifferenceError> {
-    let (mut text, mut step) = (Vec::new(), 0i64);
+    let mut text = Vec::new();
+    let mut step = 0i64;
     let bounded = |have: usize, more: usize| match have.checked_add(more).filter(|length| *length <= max) {
         Some(_) => Ok(()),
         None => Err(DifferenceError::TooLong(max)),
@@ -130,7 +136,8 @@ impl Blocks {
 }
 
 fn in_step_copy(base: &[u8], from: usize, text: &[u8], at: usize) -> Option<usize> {
-    let (ours, theirs) = (base.get(from..from + IN_STEP)?, text.get(at..at + IN_STEP)?);
+    let ours = base.get(from..from + IN_STEP)?;
+    let theirs = text.get(at..at + IN_STEP)?;
     (ours == theirs).then_some(from)
 }
 

@@ -167,7 +167,8 @@ impl RuleSet {
     /// # Errors
     /// If a table is of a newer version, or the rules are refused.
     pub fn fusion(&self, local: &Rules, members: &[(NodeId, RegionId)]) -> Result<Rules, String> {
-        let (mut groups, mut sensors) = (Vec::<GroupRule>::new(), Vec::<SensorRule>::new());
+        let mut groups = Vec::<GroupRule>::new();
+        let mut sensors = Vec::<SensorRule>::new();
         let mut derived = Vec::<DerivedRule>::new();
         for table in &self.tables {
             match table.kind.as_str() {

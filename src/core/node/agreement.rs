@@ -149,7 +149,8 @@ impl Node {
     }
 
     fn make_checkpoint(&mut self, cx: &mut Cx<'_>) {
-        let (top, rules) = (self.top_level(), self.rules_for_document(false));
+        let top = self.top_level();
+        let rules = self.rules_for_document(false);
         self.quiet.awaits_change = top == TopLevel::There;
         self.region.make_checkpoint(cx, &mut self.sharing, top, rules);
     }
@@ -226,8 +227,10 @@ impl Node {
         self.mind_alarms(cx);
         if self.is_leader() {
             self.keep_pace();
-            let (region, header) = (self.params.region.clone(), document.header());
-            let (taken_at, counts) = (header.taken_at.time, header.counts);
+            let region = self.params.region.clone();
+            let header = document.header();
+            let taken_at = header.taken_at.time;
+            let counts = header.counts;
             let Position { index, hash } = position;
             let observers = Some(self.region.observers_alive(&self.sharing, cx.now.mono));
             let checkpoint = CheckpointRef { region, index, hash, taken_at, counts, observers };

@@ -261,7 +261,8 @@ impl Node {
         if let Some(why) = self.region_objection(&region) {
             return self.refuse_or_redirect_top(cx, request, why);
         }
-        let (mut voters, mut is_metered) = (BTreeSet::new(), true);
+        let mut voters = BTreeSet::new();
+        let mut is_metered = true;
         if let Some(outpost) = self.access.roster().outposts().find(|outpost| nodes.contains(outpost)).cloned() {
             return refuse(cx, request, RefusedCommand::IsOutpost(outpost));
         }

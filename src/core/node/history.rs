@@ -161,8 +161,10 @@ impl Node {
         history.follow(rules, &self.params.region);
         let sharing = &self.sharing;
         let keeping: BTreeSet<&NodeId> = sharing.replica().of_channel(system::HISTORY).map(|(node, _)| node).collect();
-        let (mut alive, mut steady) = (BTreeSet::new(), BTreeSet::new());
-        let (mut stores, mut confirming) = (BTreeSet::new(), sharing.confirming());
+        let mut alive = BTreeSet::new();
+        let mut steady = BTreeSet::new();
+        let mut stores = BTreeSet::new();
+        let mut confirming = sharing.confirming();
         let voters = self.region.group().map(|group| group.voters().iter().map(|voter| voter.node.clone()).collect());
         let mut unheard: BTreeSet<NodeId> = voters.unwrap_or_default();
         for member in sharing.members_of_region(cx.now.mono) {

@@ -175,7 +175,8 @@ impl Node {
         if !cx.writes.is_durable(*write) {
             return;
         }
-        let (genesis, founded) = (genesis.clone(), *founded);
+        let genesis = genesis.clone();
+        let founded = *founded;
         self.joining.cluster = None;
         let cluster = genesis.hash();
         for group in self.groups_of(&genesis) {
@@ -262,7 +263,8 @@ impl Node {
         let committed = hard.committed.map(|position| find(position.hash).expect("and the one it committed"));
         let me = self.me.clone();
         if id == GroupId::Top {
-            let (region, params) = (self.params.region.clone(), self.params.top.clone());
+            let region = self.params.region.clone();
+            let params = self.params.top.clone();
             let is_later = self.access.roster().is_closed() && !self.params.initial_voters.contains_key(&region);
             let mut hierarchy = Hierarchy::recover(cx, me, region, params, hard, accepted, committed);
             if is_later {

@@ -45,7 +45,8 @@ pub(super) struct Metered {
 impl Node {
     /// Decides whether our region is metered now (M1).
     pub(super) fn mind_metering(&mut self, cx: &mut Cx<'_>) {
-        let (region, top) = (&self.params.region, self.top());
+        let region = &self.params.region;
+        let top = self.top();
         // Until the loss of its vote is committed, the top may need the region.
         let header = top.map(|top| top.committed().unwrap_or(top.accepted()).header());
         let is_new = || match header {
@@ -129,7 +130,8 @@ impl Node {
     /// The gateways that a metered region may dial: the voters of the first regions.
     fn hubs(&self) -> Vec<NodeId> {
         let Some(hierarchy) = &self.hierarchy else { return Vec::new() };
-        let (regions, listed) = (self.preferred_regions(), hierarchy.group().voters());
+        let regions = self.preferred_regions();
+        let listed = hierarchy.group().voters();
         let voters = |region| hierarchy.regions().voters(region).or_else(|| listed.regions().get(region));
         regions.iter().filter_map(voters).flatten().map(|voter| voter.node.clone()).collect()
     }

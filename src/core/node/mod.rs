@@ -136,7 +136,8 @@ impl Node {
         let params = Arc::new(params);
         let me = Voter { node: params.node.clone(), store: identity.id };
         let sessions = Sessions::new(&params, identity.id, rng.bits() as u32, recovered.cluster);
-        let (documents, bodies) = (&recovered.documents, &recovered.bodies);
+        let documents = &recovered.documents;
+        let bodies = &recovered.bodies;
         let kept = params.consensus.bodies_kept;
         let mut node = Self {
             rng: rng.fork(),
@@ -165,7 +166,8 @@ impl Node {
             me,
             params,
         };
-        let (mut writes, mut fx) = (Writes::default(), Vec::new());
+        let mut writes = Writes::default();
+        let mut fx = Vec::new();
         let mut cx = Cx { now, raw_wall: now.wall, rng: &mut rng, writes: &mut writes, fx: &mut fx };
         node.sharing.keeps_history = node.history.is_some();
         node.recall_deliveries(&recovered.own);
@@ -206,7 +208,8 @@ impl Node {
                 self.quicken_for(key);
             }
         }
-        (self.rng, self.writes) = (rng, writes);
+        self.rng = rng;
+        self.writes = writes;
     }
 
     fn dispatch(&mut self, cx: &mut Cx<'_>, event: Event) {
@@ -389,7 +392,8 @@ impl Node {
 
     /// Hands a message to the part that handles it.
     fn on_message(&mut self, cx: &mut Cx<'_>, link: LinkId, message: Message) {
-        let (is_in_use, kind) = (self.sessions.on_frame(cx, link), message.type_name());
+        let is_in_use = self.sessions.on_frame(cx, link);
+        let kind = message.type_name();
         match message {
             Message::Session(SessionMessage::Hello(hello)) => {
                 if is_in_use {

@@ -48,12 +48,15 @@ impl Node {
     /// Tells the region of the newest committed checkpoint, unless an entry does. The last leader's may have expired (W7).
     pub(super) fn share_checkpoint(&mut self, cx: &mut Cx<'_>) {
         let Some(document) = self.group().and_then(Group::committed) else { return };
-        let (region, header) = (self.params.region.clone(), document.header());
+        let region = self.params.region.clone();
+        let header = document.header();
         let known = self.replica().of_channel(system::CHECKPOINT).filter_map(|(_, entry)| entry.value.read().ok());
         if known.filter_map(|it: CheckpointRef| (it.region == region).then_some(it.index)).max() >= Some(header.index) {
             return;
         }
-        let (index, taken_at, counts) = (header.index, header.taken_at.time, header.counts);
+        let index = header.index;
+        let taken_at = header.taken_at.time;
+        let counts = header.counts;
         let checkpoint = CheckpointRef { region, index, hash: document.hash(), taken_at, counts, observers: None };
         self.sharing.publish_scoped(cx, system::channel(system::CHECKPOINT), Value::of(&checkpoint), Scope::Region);
     }
@@ -113,7 +116,8 @@ impl Node {
     }
 
     fn on_news(&mut self, cx: &mut Cx<'_>, news: &RegionNews) {
-        let (region, lead) = (&news.checkpoint.region, self.region.lead());
+        let region = &news.checkpoint.region;
+        let lead = self.region.lead();
         let leads = |hierarchy: &&mut hierarchy::Hierarchy| hierarchy.group().is_leader();
         let Some(hierarchy) = self.hierarchy.as_mut().filter(leads) else { return };
         let header = hierarchy.group().accepted().header();
@@ -156,7 +160,8 @@ impl Node {
     /// True if the next global document may wait: it would say nothing new, or news are about to come.
     fn may_wait(&mut self, cx: &mut Cx<'_>, regions: &BTreeMap<RegionId, RegionCheckpoint>, rules: u64) -> bool {
         let Some(top) = self.top().filter(|top| self.is_quiet() && !top.is_changing_regions()) else { return false };
-        let (header, gathered) = (top.accepted().header(), top.leads_since().unwrap_or_default() + GATHER);
+        let header = top.accepted().header();
+        let gathered = top.leads_since().unwrap_or_default() + GATHER;
         let is_awaited = |region| self.quiet.inbox.of(region).is_none() && self.has_living_leader(region);
         if cx.now.mono < gathered && header.all_regions().any(|(region, _)| is_awaited(region)) {
             let lead = self.region.lead();
@@ -179,13 +184,15 @@ impl Node {
     /// Proposes a global document with the newest checkpoints of all regions (H4), unless it may wait.
     pub(super) fn propose_global(&mut self, cx: &mut Cx<'_>) {
         let Some(parent) = self.top().map(|top| top.accepted().clone()) else { return };
-        let (regions, rules) = (self.regions_to_name(cx, &parent), self.rules_for_document(true));
+        let regions = self.regions_to_name(cx, &parent);
+        let rules = self.rules_for_document(true);
         if self.may_wait(cx, &regions, rules.set.as_ref().map_or(0, |set| set.number)) {
             return;
         }
         let stamp = self.sharing.issue(cx);
         let time = self.sharing.checkpoint_time(cx, stamp, parent.header().taken_at.time);
-        let (counts, taken_at) = (hierarchy::total(&regions), Stamp { time, node: self.me.node.clone() });
+        let counts = hierarchy::total(&regions);
+        let taken_at = Stamp { time, node: self.me.node.clone() };
         let present = parent.header().all_regions().map(|(region, _)| region.clone()).collect();
         let fused = self.sharing.fuse_regions(self.summaries(), &present, &regions, &rules.fusion, time.wall());
         let snapshot = Snapshot { taken_at, counts, contents: Contents::Regions { regions, fused }, rules: rules.set };

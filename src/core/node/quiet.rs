@@ -68,7 +68,8 @@ impl Node {
 
     /// Does what depends on who leads the top: called every second, and whenever that may have changed.
     pub(super) fn mind_top(&mut self, cx: &mut Cx<'_>) {
-        let (is_quiet, lead) = (self.is_quiet(), self.region.lead());
+        let is_quiet = self.is_quiet();
+        let lead = self.region.lead();
         let leader = self.top().and_then(Group::leader).filter(|_| is_quiet && !self.quiet.is_leader_deposed);
         let trusted = leader.filter(|leader| self.sharing.life_of(leader) == Some(Liveness::Alive));
         let theirs = trusted.and_then(|leader| self.sharing.info_of(leader)?.cross_ms);
@@ -121,7 +122,8 @@ impl Node {
     /// The top's leader, and its term.
     pub(super) fn top_claim(&self) -> Option<Claim> {
         let hierarchy = self.hierarchy.as_ref()?;
-        let (top, claimed) = (hierarchy.group(), hierarchy.regions().top_claim());
+        let top = hierarchy.group();
+        let claimed = hierarchy.regions().top_claim();
         let followed = top.leader().map(|leader| Claim { term: top.hard().term, node: leader.clone() });
         // A gateway that has lost its vote hears no heartbeat of later leaders.
         let claimed =
@@ -166,7 +168,8 @@ impl Node {
 
     /// The leaders of other regions to which this leader keeps a link (H15). It also takes its place among the candidates.
     pub(super) fn leaders_to_pin(&mut self) -> BTreeSet<NodeId> {
-        let (preferred, is_quiet) = (self.preferred_regions(), self.is_quiet());
+        let preferred = self.preferred_regions();
+        let is_quiet = self.is_quiet();
         let waits = is_quiet && self.count_regions() > FEW_REGIONS && !preferred.contains(&self.params.region);
         let rank = if waits { self.rank() } else { None };
         let Some(hierarchy) = &mut self.hierarchy else { return BTreeSet::new() };
@@ -208,7 +211,8 @@ impl Node {
         };
         let source =
             self.source().filter(|source| self.sharing.is_abroad(sender) && self.sessions.link_of(source).is_some());
-        let (source, base) = (source.unwrap_or(sender).clone(), top.newest().clone());
+        let source = source.unwrap_or(sender).clone();
+        let base = top.newest().clone();
         self.archive.fetch_passed_on(cx, propose.hash, &base, source, propose.leader.clone());
     }
 }

@@ -245,7 +245,8 @@ impl Region {
         }
         let stamp = sharing.issue(cx);
         let Some(group) = &self.group else { return };
-        let (parent, before) = (group.accepted().hash(), group.accepted().header().taken_at.time);
+        let parent = group.accepted().hash();
+        let before = group.accepted().header().taken_at.time;
         let taken_at = sharing.checkpoint_time(cx, stamp, before);
         let is_left_out = |origin: &NodeId| top == TopLevel::There && sharing.is_abroad(origin);
         let held = sharing.replica().iter().filter(|(key, _)| !key.channel.is_system() && !is_left_out(key.origin));
@@ -258,7 +259,8 @@ impl Region {
             rules: self.params.estimates.then(|| (*rules.fusion).clone()),
             summarized: sharing.has_other_regions(),
         };
-        (self.making, self.rules) = (Making::Readings, Some(rules));
+        self.making = Making::Readings;
+        self.rules = Some(rules);
         cx.fx.push(Effect::Compute { work: Work::Checkpoint(Box::new(readings)) });
     }
 

@@ -120,13 +120,16 @@ impl Node {
     fn use_rules(&mut self, set: Arc<RuleSet>) {
         let members = self.members_for(&set);
         let Some((fusion, alarms)) = self.compile(&set, &members) else { return };
-        let (ruling, params) = (&mut self.ruling, &self.params);
+        let ruling = &mut self.ruling;
+        let params = &self.params;
         ruling.file = rules_report::digests(&params.fusion, &params.alarms.rules, &set, &params.region);
         if fusion != *ruling.fusion {
             ruling.fusion = Arc::new(fusion);
         }
         ruling.refused.take_if(|(number, _)| *number <= set.number);
-        (ruling.set, ruling.members, ruling.alarms) = (set, members, alarms);
+        ruling.set = set;
+        ruling.members = members;
+        ruling.alarms = alarms;
     }
 
     /// The fusion rules and alarms of a set. If it cannot be used, notes why.

@@ -85,7 +85,8 @@ struct Rate {
 impl Rate {
     /// Growth a second. It rises at once, and falls within two intervals.
     fn measure(&mut self, now: Mono, count: u64) -> u64 {
-        let (elapsed, grown) = (now.since(self.begun.0), count.saturating_sub(self.begun.1));
+        let elapsed = now.since(self.begun.0);
+        let grown = count.saturating_sub(self.begun.1);
         if elapsed < INTERVAL {
             return grown.max(self.last);
         }
@@ -97,8 +98,10 @@ impl Rate {
 impl Shortage {
     /// Takes note of the time that has passed, and of what has come so far. Returns the entries a second.
     fn measure(&mut self, now: Mono, tree: SharedTreeState<'_>) -> u64 {
-        let (rate, copies) = (self.entries.measure(now, tree.entries), self.copies.measure(now, tree.copies));
-        let (by, since) = (self.behind.0, std::mem::replace(&mut self.behind.1, now));
+        let rate = self.entries.measure(now, tree.entries);
+        let copies = self.copies.measure(now, tree.copies);
+        let by = self.behind.0;
+        let since = std::mem::replace(&mut self.behind.1, now);
         let seconds = now.since(since).min(INTERVAL).as_secs_f64();
         let discount = if copies > rate * LEARNING_COPIES { LEARNING_DISCOUNT } else { 1 };
         let counted = by.clamp(LATENESS_COUNTED, INTERVAL) / discount;
@@ -118,7 +121,8 @@ impl Shortage {
 
     /// True if the tree is needed now that `rate` entries come in a second.
     fn is_needed(&mut self, now: Mono, rate: u64) -> bool {
-        let (is_behind, is_trial) = (!self.behind.0.is_zero(), now < self.trial_until);
+        let is_behind = !self.behind.0.is_zero();
+        let is_trial = now < self.trial_until;
         let is_short = is_behind && (is_trial || self.lateness >= LATENESS_MAX);
         if self.hold.is_none() && is_short && RATES.contains(&rate) {
             self.begin(now, rate, is_trial);
@@ -135,7 +139,8 @@ impl Shortage {
         if hold.loaded_at + QUIET <= now {
             self.hold = None;
         } else if hold.behind_at + if hold.is_long { LONG_HOLD } else { SHORT_HOLD } <= now {
-            (self.hold, self.trial_until) = (None, now + TRIAL);
+            self.hold = None;
+            self.trial_until = now + TRIAL;
         }
         self.hold.is_some()
     }
@@ -170,7 +175,8 @@ impl Node {
             first == Some(&self.me.node) && !tree.root.is_some_and(is_there) && self.can_share_a_tree(MEMBERS_MIN);
         let is_used = tree.is_used;
         self.shortage.measure(now, tree);
-        (self.shortage.hold, self.shortage.due) = (None, Mono::ZERO);
+        self.shortage.hold = None;
+        self.shortage.due = Mono::ZERO;
         if takes_over {
             self.sharing.publish_shared_tree(cx, is_used);
         }
@@ -193,8 +199,11 @@ impl Node {
 
     /// Decides whether system entries of other regions travel on the tree, and keeps the tree in repair for them (P20).
     fn share_foreign(&mut self, cx: &mut Cx<'_>) {
-        let (now, tree) = (cx.now.mono, self.sharing.shared_tree(cx.now.mono));
-        let (is_root, is_used, passed) = (tree.root == Some(&self.me.node), tree.is_used, tree.foreign);
+        let now = cx.now.mono;
+        let tree = self.sharing.shared_tree(cx.now.mono);
+        let is_root = tree.root == Some(&self.me.node);
+        let is_used = tree.is_used;
+        let passed = tree.foreign;
         let is_there = |root: &NodeId| self.sharing.info_of(root).is_some_and(|info| self.lives_here(root, &info));
         let shares = self.sharing.has_many_regions
             && self.params.scope == Scope::Region

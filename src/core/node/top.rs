@@ -213,7 +213,8 @@ impl Node {
     /// Lets the top's voters follow those of the regions, if this node leads the top (H9).
     pub(super) fn plan_regions(&mut self, cx: &mut Cx<'_>) {
         let Some(hierarchy) = &mut self.hierarchy else { return };
-        let (sharing, sessions) = (&self.sharing, &self.sessions);
+        let sharing = &self.sharing;
+        let sessions = &self.sessions;
         let is_unreachable =
             |node: &NodeId| sharing.life_of(node) == Some(Liveness::Alive) && sessions.link_of(node).is_none();
         hierarchy.yield_if_unreachable(cx, is_unreachable);

@@ -106,7 +106,8 @@ impl Node {
     }
 
     fn mind_own_turn(&mut self, cx: &mut Cx<'_>) {
-        let (now, own) = (cx.now.mono, self.turn_of(&self.me.node));
+        let now = cx.now.mono;
+        let own = self.turn_of(&self.me.node);
         let valid = self.timeouts(VALID);
         self.turns.asked.retain(|(_, at)| now < *at + valid);
         let given = self.region.leader().and_then(|leader| self.turn_of(leader).given);
@@ -156,7 +157,8 @@ impl Node {
         let away = voters.iter().map(|voter| &voter.node).chain(&requesters).filter(|node| !is_there(node));
         let away = away.map(|node| (node.clone(), lead.missing.get(node).copied().unwrap_or(now)));
         lead.missing = away.collect();
-        let (since, given) = (lead.since, lead.given.clone());
+        let since = lead.since;
+        let given = lead.given.clone();
         let is_awaited = lead.missing.values().any(|since| now < *since + TURN_MAX);
         let missing = voters.iter().filter(|voter| !is_there(&voter.node)).count();
         let own = self.turn_of(&self.me.node);

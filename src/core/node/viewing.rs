@@ -135,7 +135,8 @@ impl Node {
             uplink: None,
         };
         let Some(hierarchy) = &self.hierarchy else { return vec![own] };
-        let (header, said) = (hierarchy.group().newest().header(), hierarchy.regions());
+        let header = hierarchy.group().newest().header();
+        let said = hierarchy.regions();
         let outline = self.outlined().map(|(_, outline)| outline);
         let global = hierarchy.group().committed().filter(|_| outline.is_none());
         let mut uplinks = self.uplinks(now.mono);
@@ -182,7 +183,8 @@ impl Node {
     }
 
     fn group_view(&self) -> GroupView {
-        let (group, own) = (self.group(), self.region.id());
+        let group = self.group();
+        let own = self.region.id();
         GroupView {
             id: own.clone(),
             role: group.map_or(Role::Observer, Group::role),

@@ -403,7 +403,8 @@ impl Replica {
         let said = said.max(up_to.wall());
         let hidden = self.hidden.entry(origin).or_default().entry(channel).or_insert(Hidden { up_to, time, said });
         if up_to > hidden.up_to {
-            (hidden.up_to, hidden.time) = (up_to, time);
+            hidden.up_to = up_to;
+            hidden.time = time;
         }
         hidden.said = said.max(hidden.said);
     }
@@ -480,7 +481,8 @@ impl Replica {
         {
             self.hide(*forget, entry.stamp.wall());
         }
-        let (scope, fingerprint) = (entry.scope, fingerprint(&key.origin, &key.channel, &entry));
+        let scope = entry.scope;
+        let fingerprint = fingerprint(&key.origin, &key.channel, &entry);
         let full = key.clone();
         let item = Item { channel: key.channel, entry, fingerprint };
         let shelf = match self.shelves.get_mut(&key.origin) {

@@ -111,7 +111,8 @@ impl Shelf {
     /// Finds the place of a channel.
     pub fn find(&self, channel: &Channel) -> Slot {
         let (row, at) = self.last.get();
-        let (row, near) = (row as usize, at as usize);
+        let row = row as usize;
+        let near = at as usize;
         if let Some(items) = self.rows.get(row) {
             for (at, item) in items.iter().enumerate().skip(near).take(NEAR) {
                 match item.channel.cmp(channel) {

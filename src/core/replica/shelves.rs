@@ -39,7 +39,8 @@ impl Shelves {
 
     pub fn remove(&mut self, origin: &NodeId) {
         let (Some(at), Some((last, _))) = (self.all.position(origin), self.all.items().last()) else { return };
-        let (gone, moved) = (self.rank(origin), self.rank(last));
+        let gone = self.rank(origin);
+        let moved = self.rank(last);
         self.order[moved] = at as u32;
         self.order.remove(gone);
         self.all.remove(origin);

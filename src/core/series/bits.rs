@@ -24,7 +24,8 @@ impl Writer {
         let over = width - room;
         let word = self.held.checked_shl(room).unwrap_or(0) | value >> over;
         self.bytes.extend_from_slice(&word.to_be_bytes());
-        (self.held, self.count) = (value, over);
+        self.held = value;
+        self.count = over;
     }
 
     /// Appends a number that is usually small: three bits at a time, the lowest first, each three after a bit that says

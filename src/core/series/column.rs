@@ -127,7 +127,8 @@ pub fn take(bits: &mut Reader, count: usize) -> Result<Vec<i64>, SeriesError> {
     };
     let mut numbers = Vec::with_capacity(count);
     numbers.push(first);
-    let (mut place, mut last_step) = (0i64, 0i64);
+    let mut place = 0i64;
+    let mut last_step = 0i64;
     while numbers.len() < count {
         let parameter = bits.take(6) as u32;
         for _ in 0..CHUNK.min(count - numbers.len()) {
@@ -187,7 +188,8 @@ fn parameter(chunk: &[u64]) -> (u32, u64) {
         if narrower > width {
             break;
         }
-        (parameter, width) = (lower, narrower);
+        parameter = lower;
+        width = narrower;
     }
     (parameter, width + 6)
 }

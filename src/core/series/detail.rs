@@ -158,13 +158,20 @@ impl Record for (Wall, Detail) {
 
     fn take_numbers(all: &mut [Self], bits: &mut Reader) -> Result<(), SeriesError> {
         let mut time = || column::take(bits, all.len());
-        let (first_ms, length, unheld) = (time()?, time()?, time()?);
+        let first_ms = time()?;
+        let length = time()?;
+        let unheld = time()?;
         let mut value = || numbers::take::<1>(bits, all.len());
-        let ([first], [resets], [resultant]) = (value()?, value()?, value()?);
+        let [first] = value()?;
+        let [resets] = value()?;
+        let [resultant] = value()?;
         for (at, (_, it)) in all.iter_mut().enumerate() {
-            (it.first_ms, it.last_ms) = (first_ms[at] as u64, first_ms[at].wrapping_add(length[at]) as u64);
+            it.first_ms = first_ms[at] as u64;
+            it.last_ms = first_ms[at].wrapping_add(length[at]) as u64;
             it.held_ms = length[at].wrapping_sub(unheld[at]) as u64;
-            (it.first, it.resets, it.resultant) = (first[at], resets[at], resultant[at]);
+            it.first = first[at];
+            it.resets = resets[at];
+            it.resultant = resultant[at];
         }
         let tallies: Vec<_> = all.iter_mut().filter_map(|(_, it)| it.tally.as_mut()).collect();
         if tallies.is_empty() { Ok(()) } else { Tally::take(tallies, bits) }

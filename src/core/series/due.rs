@@ -105,7 +105,8 @@ impl Rule {
         let group = |slot: u64| slot * self.slot / self.group;
         let is_over = |slot: u64| group(slot) < now.as_millis() / self.group;
         let first = *slots.range(from..).find(|(number, slot)| slot.is_outdated() && is_over(**number))?.0;
-        let (mut last, mut count) = (first, 0);
+        let mut last = first;
+        let mut count = 0;
         let month = |slot: u64| slot * self.slot / MONTH;
         // Whole days with few readings share a block, since each block costs two syncs of the disk.
         let is_sparse = |from: u64, before: u64| {

@@ -57,7 +57,9 @@ const RECORDS_A_BYTE: usize = 4;
 pub fn pack<R: Record>(channels: &BTreeMap<Source, Vec<R>>) -> Vec<u8> {
     let channels = channels.iter().filter(|(_, records)| !records.is_empty());
     let channels: Vec<_> = channels.map(|(source, records)| (source, ascending(records))).collect();
-    let (mut directory, mut times, mut data) = (Directory::default(), Times::default(), Vec::new());
+    let mut directory = Directory::default();
+    let mut times = Times::default();
+    let mut data = Vec::new();
     for (source, records) in &channels {
         let mut bits = Writer::default();
         let labels = directory.labels(records.iter().map(Record::label));
@@ -134,7 +136,9 @@ pub fn channels<R: Record>(
     for [records, length] in &contents.times {
         times.push(TimesRead { records: *records, bytes: split(&mut rest, *length)?, read: None });
     }
-    let (mut records, mut last, all) = (0usize, None, 0..contents.channels.len());
+    let mut records = 0usize;
+    let mut last = None;
+    let all = 0..contents.channels.len();
     let mut read = move |place: usize| {
         let entry = &contents.channels[place];
         let packed = split(&mut rest, entry.bytes)?;

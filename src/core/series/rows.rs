@@ -179,7 +179,9 @@ fn rounded(mut row: Row, span: Span, profile: Profile) -> Row {
         profile.turn(values.unit.as_deref()).map_or(mean, |turn| mean % turn)
     };
     if profile.kind != Kind::Counter {
-        (detail.counts, detail.first, detail.resets) = (false, 0.0, 0.0);
+        detail.counts = false;
+        detail.first = 0.0;
+        detail.resets = 0.0;
     }
     if let Some(tally) = &mut detail.tally {
         // Sums and differences of decimal fractions end in noise.
@@ -214,7 +216,8 @@ impl Record for Row {
     }
 
     fn blank(from: Wall, label: &Label<SmolStr>) -> Self {
-        let (sigma, unit) = (label.has_sigma.then_some(0.0), label.unit.clone());
+        let sigma = label.has_sigma.then_some(0.0);
+        let unit = label.unit.clone();
         let values = Summary { count: 0, min: 0.0, max: 0.0, mean: 0.0, last: 0.0, sigma, unit };
         Self { from, missing: 0, values: label.has_value.then_some(values), detail: None }
     }
@@ -238,7 +241,10 @@ impl Record for Row {
         let [min, max, mean, last] = numbers::take(bits, all.len())?;
         for (i, values) in all.iter_mut().enumerate() {
             values.count = counts[i] as u64;
-            (values.min, values.max, values.mean, values.last) = (min[i], max[i], mean[i], last[i]);
+            values.min = min[i];
+            values.max = max[i];
+            values.mean = mean[i];
+            values.last = last[i];
         }
         let places: Vec<&mut f64> = all.into_iter().filter_map(|values| values.sigma.as_mut()).collect();
         let [sigmas] = numbers::take(bits, places.len())?;

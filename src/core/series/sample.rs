@@ -105,7 +105,8 @@ impl Record for Sample {
 
     fn take_numbers(samples: &mut [Self], bits: &mut Reader) -> Result<(), SeriesError> {
         let count = |has: fn(&Self) -> bool| samples.iter().filter(|sample| has(sample)).count();
-        let (with_value, with_sigma) = (count(|sample| sample.value.is_some()), count(|sample| sample.sigma.is_some()));
+        let with_value = count(|sample| sample.value.is_some());
+        let with_sigma = count(|sample| sample.sigma.is_some());
         let [values] = numbers::take(bits, with_value)?;
         let [sigmas] = numbers::take(bits, with_sigma)?;
         let places = samples.iter_mut().filter_map(|sample| sample.value.as_mut());

@@ -139,7 +139,8 @@ impl Summarizer {
 
     /// Begins a later span. The last value holds on into it, and a counter goes on from there.
     pub fn restart(&mut self, from: Wall) {
-        (self.from, self.span) = (from, Totals { first: self.last, ..Totals::default() });
+        self.from = from;
+        self.span = Totals { first: self.last, ..Totals::default() };
     }
 
     /// Until when the last value holds.
@@ -159,7 +160,8 @@ impl Summarizer {
     pub fn add(&mut self, row: &Row) {
         let detail = row.detail.unwrap_or_else(|| Detail::assumed(row, 1));
         let at = |ms| Wall::from_millis(row.from.as_millis().saturating_add(ms));
-        let (first_at, last_at) = (at(detail.first_ms), at(detail.last_ms));
+        let first_at = at(detail.first_ms);
+        let last_at = at(detail.last_ms);
         let is_late = self.newest.is_some_and(|(newest, _)| last_at < newest);
         self.hold(first_at);
         self.span.first_at = Some(self.span.first_at.map_or(first_at, |known| known.min(first_at)));
@@ -237,11 +239,14 @@ impl Summarizer {
         }
         let both = self.unit.as_deref().zip(unit.as_deref());
         let conversion = both.and_then(|(from, to)| Conversion::between(Some(from), to).ok());
-        (self.unit, self.turn) = (unit.clone(), self.profile.turn(unit.as_deref()));
+        self.unit = unit.clone();
+        self.turn = self.profile.turn(unit.as_deref());
         let span = &mut self.span;
         let Some(by) = conversion else {
-            let (first_at, missing) = (span.first_at, span.missing.saturating_add(span.count));
-            (*span, self.last) = (Totals { first_at, missing, ..Totals::default() }, None);
+            let first_at = span.first_at;
+            let missing = span.missing.saturating_add(span.count);
+            *span = Totals { first_at, missing, ..Totals::default() };
+            self.last = None;
             return;
         };
         let value = |value: f64| by.value(value).clamp(f64::MIN, f64::MAX);
@@ -250,9 +255,11 @@ impl Summarizer {
             sum.sum[0] = value(sum.mean(None).0) * (sum.weight as f64 * WEIGHT);
         }
         span.range = span.range.map(|(min, max)| (value(min), value(max)));
-        (span.first, self.last) = (span.first.map(value), self.last.map(value));
+        span.first = span.first.map(value);
+        self.last = self.last.map(value);
         let scaled = |size: f64| by.sigma(size).min(f64::MAX);
-        (span.sigma, span.resets) = (span.sigma.map(scaled), scaled(span.resets));
+        span.sigma = span.sigma.map(scaled);
+        span.resets = scaled(span.resets);
         span.sum = scaled(span.sum.abs()).copysign(span.sum);
         span.tally.rise_max = scaled(span.tally.rise_max);
         self.reset_from = self.reset_from.map(value);

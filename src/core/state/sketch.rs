@@ -236,12 +236,16 @@ pub fn union(one: Vec<Symbol>, other: &[Symbol]) -> Vec<Symbol> {
 /// Applies changes in rounds: one place of each change, until none has a place left among the symbols.
 fn apply(symbols: &mut [Symbol], changes: &[Change]) {
     // An array for each part, so that one instruction finds several places.
-    let (mut added, mut states) = ([Symbol::default(); PENDING_MAX], [0; PENDING_MAX]);
-    let (mut places, mut drawn) = ([0; PENDING_MAX], [0.0; PENDING_MAX]);
+    let mut added = [Symbol::default(); PENDING_MAX];
+    let mut states = [0; PENDING_MAX];
+    let mut places = [0; PENDING_MAX];
+    let mut drawn = [0.0; PENDING_MAX];
     for (at, hashed) in changes.iter().map(|change| change.hashed()).enumerate() {
-        (added[at], states[at]) = (hashed.symbol, hashed.places.state);
+        added[at] = hashed.symbol;
+        states[at] = hashed.places.state;
     }
-    let (end, mut left) = (symbols.len().min(PLACES_MAX), changes.len());
+    let end = symbols.len().min(PLACES_MAX);
+    let mut left = changes.len();
     while left > 0 {
         let mut at = 0;
         while at < left {
@@ -251,7 +255,9 @@ fn apply(symbols: &mut [Symbol], changes: &[Change]) {
                 at += 1;
             } else {
                 left -= 1;
-                (added[at], states[at], places[at]) = (added[left], states[left], places[left]);
+                added[at] = added[left];
+                states[at] = states[left];
+                places[at] = places[left];
             }
         }
         iter::zip(&mut places[..left], &drawn).for_each(|(place, drawn)| *place = after(*place, *drawn));
@@ -312,7 +318,8 @@ pub fn distance(ours: &[Symbol], counts: &[i32]) -> u64 {
     let differ = |(own, theirs): (&Symbol, &i32)| f64::from(theirs.wrapping_sub(own.count));
     let mut differs = ours.iter().zip(counts).map(differ);
     let Some(all) = differs.next() else { return 0 };
-    let (mut sum, mut n) = (0.0, 0.0);
+    let mut sum = 0.0;
+    let mut n = 0.0;
     for (place, differ) in iter::zip(1.., differs) {
         let share = 2.0 / f64::from(place + 2);
         let off = differ - share * all;
@@ -359,7 +366,8 @@ impl Run {
     /// the count; then counts alone, apart. A count is what it is above the expected `2 total / (i + 2)`, as a
     /// zigzag varint: one or two bytes.
     pub fn encode(&self, total: u64) -> (Vec<u8>, Vec<u8>) {
-        let (mut symbols, mut counts) = (Vec::with_capacity(self.symbols.len() * 14), Vec::new());
+        let mut symbols = Vec::with_capacity(self.symbols.len() * 14);
+        let mut counts = Vec::new();
         for (place, symbol) in self.symbols.iter().enumerate() {
             symbols.extend_from_slice(&symbol.sum.to_le_bytes());
             symbols.extend_from_slice(&symbol.check.to_le_bytes());

@@ -246,7 +246,8 @@ async fn newcomer(args: &CatchupArgs, progress: &ProgressBar) -> Result<Newcomer
     crew.join(place).await?;
     let flood = Flood { writer: usize::MAX, keys: args.entries, before: 0, batch: 0, payload: 0 };
     crew.order(place, &Order::Flood { flood }).await?;
-    let (mut shares, mut filled) = (Vec::new(), None);
+    let mut shares = Vec::new();
+    let mut filled = None;
     while shares.len() < NODES || filled.is_none() {
         match crew.next(FLOOD_TIMEOUT).await?.1 {
             WorkerMessage::Wrote(share) => shares.push(share),

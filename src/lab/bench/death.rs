@@ -167,7 +167,9 @@ impl Cluster {
     }
 
     async fn measure(&mut self, how: How, deaths: u32, progress: &ProgressBar) -> Result<Deaths, CliError> {
-        let (mut each, mut last, mut gone) = (histogram(), histogram(), histogram());
+        let mut each = histogram();
+        let mut last = histogram();
+        let mut gone = histogram();
         for _ in 0..deaths {
             let Death { times, gone_us } = self.death(how).await?;
             record(&mut gone, gone_us);
@@ -175,7 +177,8 @@ impl Cluster {
             record(&mut last, times.into_iter().max().unwrap_or(0));
             progress.inc(1);
         }
-        let (nodes, times) = (self.crew.plan().nodes, deaths as usize);
+        let nodes = self.crew.plan().nodes;
+        let times = deaths as usize;
         let gone = (how == How::Killed).then(|| Percentiles::of(&gone));
         Ok(Deaths { nodes, how, times, each: Percentiles::of(&each), last: Percentiles::of(&last), gone })
     }
@@ -209,7 +212,8 @@ impl Cluster {
     /// Waits until all other gateways have reported `what` about the victim. Returns the time of each report, by the
     /// number of the gateway, in µs of the machine's clock. `have` holds reports that arrived before.
     async fn said_by_all(&mut self, victim: usize, what: &Mark, have: ReportTimes) -> Result<ReportTimes, CliError> {
-        let (others, mut all) = (self.crew.plan().nodes - 1, have);
+        let others = self.crew.plan().nodes - 1;
+        let mut all = have;
         let listening = async {
             while all.keys().filter(|place| **place != victim).count() < others {
                 let (_, told) = self.crew.next(TIMEOUT).await?;
@@ -226,7 +230,8 @@ impl Cluster {
             Ok(heard) => heard.map(|()| all),
             Err(_) => {
                 let word = if matches!(what, Mark::Died { .. }) { "dead" } else { "back" };
-                let (told, victim) = (all.len(), name(victim));
+                let told = all.len();
+                let victim = name(victim);
                 Err(CliError::unreachable(format!("{told} of {others} nodes said in a minute that {victim} is {word}")))
             }
         }

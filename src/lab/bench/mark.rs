@@ -68,7 +68,8 @@ impl Mark {
             Ok(Meaning::Top(claim)) => {
                 let leads = Self::Leads { group: TOP.to_owned(), node: node(), term: claim.term.get() };
                 let committed = claim.committed.map(|(index, _)| {
-                    let (group, index) = (TOP.to_owned(), index.get());
+                    let group = TOP.to_owned();
+                    let index = index.get();
                     Self::Committed { group, node: node(), index }
                 });
                 [leads].into_iter().chain(committed).collect()

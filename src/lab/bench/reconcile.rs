@@ -191,7 +191,8 @@ impl Pair {
     /// gateway.
     fn write(&mut self, n: u32) {
         let wall = self.now.wall;
-        let (value, stamp) = (Value::of(&Reading::new(1.0, wall)), Hlc::new(wall, 1));
+        let value = Value::of(&Reading::new(1.0, wall));
+        let stamp = Hlc::new(wall, 1);
         let newer = Entry { value, stamp, scope: Scope::Global };
         let keys = (0..n).map(|i| entry(i).0).filter(|key| key.origin != name(0));
         let update = SensorUpdate { entries: keys.map(|key| KeyedEntry::new(&key, &newer)).collect() };

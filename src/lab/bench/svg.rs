@@ -29,16 +29,20 @@ impl Axis {
     /// A logarithmic axis from the power of ten below the values to the one above. Values that are not above zero are
     /// not shown.
     pub fn log(values: impl Iterator<Item = f64>, title: &'static str, label: fn(f64) -> String) -> Self {
-        let (mut lo, mut hi) = (f64::INFINITY, 0.0f64);
+        let mut lo = f64::INFINITY;
+        let mut hi = 0.0f64;
         for value in values.filter(|value| *value > 0.0) {
-            (lo, hi) = (lo.min(value), hi.max(value));
+            lo = lo.min(value);
+            hi = hi.max(value);
         }
         if hi == 0.0 {
-            (lo, hi) = (1.0, 10.0);
+            lo = 1.0;
+            hi = 10.0;
         }
         // A little air, and at least half a decade.
         let middle = (lo * hi).sqrt();
-        let (lo, hi) = ((lo / 1.15).min(middle / 1.8), (hi * 1.15).max(middle * 1.8));
+        let lo = (lo / 1.15).min(middle / 1.8);
+        let hi = (hi * 1.15).max(middle * 1.8);
         Self { lo, hi, log: true, label, title, marks: None }
     }
 
@@ -144,7 +148,8 @@ pub fn bars(y: &Axis, names: &[String], stacks: &[Vec<(usize, f64)>], legend: &[
         let middle = MARGIN.0 + slot * (i as f64 + 0.5);
         let mut base = 0.0;
         for (style, value) in stack.iter().filter(|(_, value)| *value > 0.0) {
-            let (low, high) = (at_y(y.place(base)), at_y(y.place(base + value)));
+            let low = at_y(y.place(base));
+            let high = at_y(y.place(base + value));
             base += value;
             let title = legend.iter().find(|(_, s)| s == style).map_or("", |(name, _)| name);
             let _ = write!(
@@ -175,16 +180,19 @@ pub fn bars(y: &Axis, names: &[String], stacks: &[Vec<(usize, f64)>], legend: &[
 /// A heat map of `bins` rows and columns. Darker cells have larger values, and unknown values stay empty.
 pub fn heat(bins: usize, cells: &[Option<f64>], row: &str, column: &str, label: fn(f64) -> String) -> String {
     let side = 300.0;
-    let (left, top) = (64.0, 12.0);
+    let left = 64.0;
+    let top = 12.0;
     let height = top + side + 34.0;
     let mut svg = open(height);
     let known = || cells.iter().flatten().copied();
-    let (lo, hi) = (known().fold(f64::INFINITY, f64::min), known().fold(0.0, f64::max));
+    let lo = known().fold(f64::INFINITY, f64::min);
+    let hi = known().fold(0.0, f64::max);
     let cell = side / bins.max(1) as f64;
     for (i, value) in cells.iter().enumerate() {
         let Some(value) = value else { continue };
         let share = if hi > lo { (value - lo) / (hi - lo) } else { 0.5 };
-        let (r, c) = (i / bins, i % bins);
+        let r = i / bins;
+        let c = i % bins;
         let _ = write!(
             svg,
             "<rect class=\"heat\" fill-opacity=\"{:.3}\" x=\"{:.2}\" y=\"{:.2}\" width=\"{:.2}\" height=\"{:.2}\"><title>{row} {r} to {column} {c}: {}</title></rect>",
@@ -203,7 +211,8 @@ pub fn heat(bins: usize, cells: &[Option<f64>], row: &str, column: &str, label: 
         top + side + 22.0,
         escape(column)
     );
-    let (rx, ry) = (left - 16.0, top + side / 2.0);
+    let rx = left - 16.0;
+    let ry = top + side / 2.0;
     let _ = write!(
         svg,
         "<text x=\"{rx}\" y=\"{ry}\" text-anchor=\"middle\" transform=\"rotate(-90 {rx} {ry})\">{}</text>",
@@ -254,7 +263,9 @@ fn at_y(place: f64) -> f64 {
 }
 
 fn axes(svg: &mut String, x: &Axis, y: &Axis, x_ticks: bool) {
-    let (left, right, bottom) = (at_x(0.0), at_x(1.0), at_y(0.0));
+    let left = at_x(0.0);
+    let right = at_x(1.0);
+    let bottom = at_y(0.0);
     for tick in y.ticks() {
         let py = at_y(y.place(tick));
         let _ = write!(svg, "<line class=\"grid\" x1=\"{left}\" x2=\"{right}\" y1=\"{py:.1}\" y2=\"{py:.1}\"/>");

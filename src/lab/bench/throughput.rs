@@ -238,7 +238,8 @@ impl Bench {
         args: &ThroughputArgs,
         bar: &ProgressBar,
     ) -> Result<(Vec<Flooded>, Vec<Hot>), CliError> {
-        let (mut floods, mut hot) = (Vec::new(), Vec::new());
+        let mut floods = Vec::new();
+        let mut hot = Vec::new();
         // The hot key first: checkpoints of many keys are work of another kind.
         let times = if args.hot_ms > 0 { args.repetitions } else { 0 };
         for i in 1..=times {
@@ -259,7 +260,8 @@ impl Bench {
     }
 
     async fn flood(&mut self, args: &ThroughputArgs) -> Result<Flooded, CliError> {
-        let (batch, payload) = (args.batch as usize, args.payload as usize);
+        let batch = args.batch as usize;
+        let payload = args.payload as usize;
         let flood = Flood { writer: 0, keys: args.keys, before: self.before, batch, payload };
         self.before += 1;
         self.crew.order_all(&Order::Flood { flood }).await?;

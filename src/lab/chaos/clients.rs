@@ -78,7 +78,8 @@ impl Clients {
     /// again and again. `readers` more ask random gateways for the latest checkpoint. `first` must be above every value
     /// that the clients' keys hold.
     pub fn start(nodes: &[LocalNode], readers: usize, first: u64, recorder: &Recorder, rng: &mut Rng) -> Self {
-        let (mut tasks, enough) = (JoinSet::new(), CancellationToken::new());
+        let mut tasks = JoinSet::new();
+        let enough = CancellationToken::new();
         let begin = |rng: Rng| Worker { rng, recorder: recorder.clone(), http: Client::new(no_target()), first };
         for node in nodes {
             for level in Level::ALL {
@@ -105,7 +106,8 @@ impl Clients {
     /// # Errors
     /// If a gateway does not answer.
     pub async fn look_at_all(&self) -> Result<(), CliError> {
-        let (recorder, http) = (self.recorder.clone(), Client::new(no_target()));
+        let recorder = self.recorder.clone();
+        let http = Client::new(no_target());
         let worker = Worker { rng: Rng::new(0), recorder, http, first: self.first };
         for node in &self.nodes {
             worker.held(node).await?;
@@ -122,7 +124,8 @@ impl Clients {
     /// # Errors
     /// If a gateway does not answer.
     pub async fn look_at_past(&self, database: Option<&Database>, timeout: Duration) -> Result<(), CliError> {
-        let (http, began) = (Client::new(no_target()), tokio::time::Instant::now());
+        let http = Client::new(no_target());
+        let began = tokio::time::Instant::now();
         loop {
             let op = |node: &str, what| {
                 let at = machine_micros();
@@ -146,7 +149,8 @@ impl Clients {
 
 /// All values of the clients that a gateway finds in the history.
 async fn past(client: &Client) -> Result<Vec<(String, String, u64)>, CliError> {
-    let (mut values, mut next) = (Vec::new(), Some("2020-01-01T00:00:00Z".to_owned()));
+    let mut values = Vec::new();
+    let mut next = Some("2020-01-01T00:00:00Z".to_owned());
     while let Some(since) = next {
         let path = format!("/v1/history?pattern={}&since={since}&limit=100000", encode(&format!("*:{CHANNELS}*")));
         let page: HistoryPage = client.get(&path, 12 * TIMEOUT).await?;

@@ -105,7 +105,9 @@ pub struct Injector {
 
 impl Injector {
     pub fn new(cluster: &LocalCluster, database: Option<Database>, recorder: Recorder, rng: Rng) -> Self {
-        let (done, cuts, odd) = (BTreeMap::new(), BTreeSet::new(), BTreeSet::new());
+        let done = BTreeMap::new();
+        let cuts = BTreeSet::new();
+        let odd = BTreeSet::new();
         Self { nodes: cluster.nodes.clone(), database, recorder, rng, done, cuts, odd, children: Vec::new() }
     }
 
@@ -249,7 +251,8 @@ impl Injector {
     }
 
     async fn linger(&mut self, least_ms: u64, most_ms: u64) {
-        let (least, most) = (Duration::from_millis(least_ms), Duration::from_millis(most_ms));
+        let least = Duration::from_millis(least_ms);
+        let most = Duration::from_millis(most_ms);
         tokio::time::sleep(self.rng.between(least, most)).await;
     }
 

@@ -291,7 +291,8 @@ fn acknowledged(history: &History) -> Vec<String> {
 
 /// In the end, the history of every gateway and the database have every acknowledged value.
 pub fn kept(history: &History) -> Vec<String> {
-    let (lasting, mut broken) = (lasting(history), Vec::new());
+    let lasting = lasting(history);
+    let mut broken = Vec::new();
     for (op, _) in answered(history) {
         let (whose, values) = match &op.what {
             Action::Past { values } => ("the history of", values),

@@ -137,7 +137,8 @@ fn async_queue() -> (mpsc::UnboundedSender<Op>, Ops) {
 
 /// Hands out every operation when it is due, on its own thread.
 fn pace_out(job: &Job, queues: Vec<mpsc::UnboundedSender<Op>>, begun_us: u64, stop: Arc<AtomicBool>) -> JoinHandle<()> {
-    let (plan, leader) = (job.plan.clone(), job.leader);
+    let plan = job.plan.clone();
+    let leader = job.leader;
     task::spawn_blocking(move || {
         pace::be_punctual();
         for op in plan.ops() {
@@ -181,7 +182,8 @@ fn body(job: &Job, op: &Op) -> Vec<u8> {
     // Equal names on several gateways would make groups whose sensors disagree.
     let folder = if job.is_diagnosed { format!("target-{}/", op.target) } else { String::new() };
     let reading = |number: u64| {
-        let (channel, value) = (job.channel(number), job.base + number);
+        let channel = job.channel(number);
+        let value = job.base + number;
         format!("{{\"channel\":\"{CHANNELS}/{folder}{channel}\",\"value\":{value}{note}}}")
     };
     let readings: Vec<String> = (op.first..op.first + op.batch as u64).map(reading).collect();
@@ -249,7 +251,8 @@ async fn collect(watchers: Vec<Watcher>, last: &HashSet<u64>, begun_us: u64) -> 
     let caught_up = async {
         let mut looks = tokio::time::interval(Duration::from_millis(5));
         for watcher in &watchers {
-            let (mut missing, mut looked_at) = (last.clone(), 0);
+            let mut missing = last.clone();
+            let mut looked_at = 0;
             while !missing.is_empty() {
                 {
                     let watched = watcher.seen.lock().expect("no holder panics");

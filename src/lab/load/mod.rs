@@ -403,7 +403,8 @@ async fn animate(bar: ProgressBar, live: Arc<Live>) {
         let now_us = machine_micros();
         let seconds = (now_us - std::mem::replace(&mut last_us, now_us)).max(1) as f64 / 1e6;
         let mut times = histogram();
-        let (mut done, mut failed) = (0u64, 0u64);
+        let mut done = 0u64;
+        let mut failed = 0u64;
         for outcome in &recent {
             match outcome.result {
                 Ok(()) => {

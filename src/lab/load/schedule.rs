@@ -27,7 +27,8 @@ impl FromStr for Ramp {
 
 impl fmt::Display for Ramp {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (from, to) = (rounded(self.from), rounded(self.to));
+        let from = rounded(self.from);
+        let to = rounded(self.to);
         if self.from == self.to { write!(f, "{from}/s") } else { write!(f, "{from}..{to}/s") }
     }
 }
@@ -153,8 +154,10 @@ impl Plan {
     pub fn ops(&self) -> impl Iterator<Item = Op> {
         let plan = self.clone();
         let mut rng = Rng::new(self.seed);
-        let (total_s, all) = (self.takes.as_secs_f64(), self.ramp.readings(self.takes));
-        let (mut shares, mut first) = (0u64, 0u64);
+        let total_s = self.takes.as_secs_f64();
+        let all = self.ramp.readings(self.takes);
+        let mut shares = 0u64;
+        let mut first = 0u64;
         std::iter::from_fn(move || {
             if shares >= all {
                 return None;

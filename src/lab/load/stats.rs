@@ -149,7 +149,8 @@ pub fn convergence(
     gaps: u64,
     key: impl Fn(&Op, u64) -> u64,
 ) -> (Convergence, Histogram<u64>) {
-    let (mut to_all, mut to_first) = (histogram(), histogram());
+    let mut to_all = histogram();
+    let mut to_first = histogram();
     let mut result = Convergence { watched: seen.len(), gaps, ..Convergence::default() };
     let keys: HashMap<u64, u64> = acked.iter().flat_map(|op| readings(op).map(|n| (n, key(op, n)))).collect();
     let by_key: Vec<HashMap<u64, Arrivals>> = seen.iter().map(|seen| in_order(seen, &keys)).collect();

@@ -50,7 +50,8 @@ fn message(addr: SocketAddr) -> String {
 }
 
 fn read(dir: &Path) -> Option<hmac::Key> {
-    let (path, mut secret) = (dir.join(FILE), [0; SECRET_BYTES]);
+    let path = dir.join(FILE);
+    let mut secret = [0; SECRET_BYTES];
     // A server names the directory, and a pipe there would block the client.
     fs::symlink_metadata(&path).ok().filter(fs::Metadata::is_file)?;
     File::open(path).ok()?.read_exact(&mut secret).ok()?;

@@ -21,7 +21,8 @@ pub(crate) struct KeySigner {
 
 impl KeySigner {
     pub fn new(identity: &Identity) -> Option<Self> {
-        let (random, public) = (SystemRandom::new(), identity.public());
+        let random = SystemRandom::new();
+        let public = identity.public();
         let pkcs8 = identity.pkcs8().secret_pkcs8_der();
         let pair = EcdsaKeyPair::from_pkcs8(&ECDSA_P256_SHA256_FIXED_SIGNING, pkcs8, &random).ok()?;
         Some(Self { prefix: public.strip_suffix(pair.public_key().as_ref())?.to_vec(), pair, random })

@@ -132,7 +132,9 @@ impl Token {
             [3] => (Kind::Gateway, true),
             _ => return None,
         };
-        let (secret, key, [count]) = (take(&mut bytes)?, take(&mut bytes)?, take(&mut bytes)?);
+        let secret = take(&mut bytes)?;
+        let key = take(&mut bytes)?;
+        let [count] = take(&mut bytes)?;
         let addrs = (0..count).map(|_| read_addr(&mut bytes)).collect::<Option<_>>()?;
         bytes.is_empty().then_some(Self { kind, metered, secret: Secret(secret), key, addrs })
     }

@@ -42,7 +42,8 @@ impl Folder {
                 Ok(bytes)
             }
             Self::Memory(files) => {
-                let (files, at) = (files.lock().expect("no holder panics"), at as usize);
+                let files = files.lock().expect("no holder panics");
+                let at = at as usize;
                 files.get(name).and_then(|file| file.get(at..at + length)).map(<[u8]>::to_vec).ok_or_else(missing)
             }
         }
@@ -70,7 +71,8 @@ impl Folder {
                 if is_new { self.sync() } else { Ok(()) }
             }
             Self::Memory(files) => {
-                let (mut files, at) = (files.lock().expect("no holder panics"), at as usize);
+                let mut files = files.lock().expect("no holder panics");
+                let at = at as usize;
                 let file = files.entry(name.to_owned()).or_default();
                 file.resize(file.len().max(at + bytes.len()), 0);
                 file[at..at + bytes.len()].copy_from_slice(bytes);

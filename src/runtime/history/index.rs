@@ -37,7 +37,9 @@ impl Entry {
 
     pub fn new(line: &Line, spot: Spot) -> Self {
         let header @ &Header { number, kind, from, to, count, .. } = &line.block.header;
-        let (is_current, payload, line) = (kind == Kind::Raw || line.has_tallies, line.spot(), spot);
+        let is_current = kind == Kind::Raw || line.has_tallies;
+        let payload = line.spot();
+        let line = spot;
         Self { key: (0, number), id: header.id(), line, payload, sum: None, from, to, kind, is_current, count }
     }
 }
@@ -94,7 +96,8 @@ impl Index {
 
     /// Adds a block. Its payload counts only if the file is there that it should stand in.
     pub fn insert(&mut self, line: &Line, spot: Spot) {
-        let (header, mut entry) = (&line.block.header, Entry::new(line, spot));
+        let header = &line.block.header;
+        let mut entry = Entry::new(line, spot);
         entry.payload = entry.payload.filter(|(number, spot)| {
             let segment = self.segments.get_mut(number);
             segment.filter(|segment| spot.at + u64::from(spot.length) <= segment.bytes).is_some_and(|segment| {

@@ -111,7 +111,9 @@ impl History {
     }
 
     fn write_down(&self, tails: &mut Tails, items: &[Keep]) -> io::Result<()> {
-        let (mut own, mut copies, mut has_released) = (Vec::new(), Vec::new(), false);
+        let mut own = Vec::new();
+        let mut copies = Vec::new();
+        let mut has_released = false;
         let blocks = items.iter().filter_map(|item| if let Keep::Block(block) = item { Some(&**block) } else { None });
         self.write_blocks(&blocks.collect::<Vec<&Block>>())?;
         // The blocks are durable whatever comes of this, and the next write tries again.

@@ -26,7 +26,8 @@ impl History {
     /// It takes `size_max` bytes at most, and writes as far as the store beside it.
     pub fn open(dir: Option<&Path>, me: &Voter, size_max: u64, depth: Depth) -> (Self, RecoveredHistory) {
         let Some(dir) = dir.map(|dir| dir.join(FOLDER)) else {
-            let (folder, size_max) = (Folder::Memory(Mutex::default()), size_max.min(MEMORY_BYTES_MAX));
+            let folder = Folder::Memory(Mutex::default());
+            let size_max = size_max.min(MEMORY_BYTES_MAX);
             return Self::new(me, folder, size_max, Contents::default());
         };
         let folder = Folder::Disk { dir: dir.clone(), depth };
@@ -61,7 +62,8 @@ impl History {
             found.copies.entry(chain.clone()).or_default().push(Arc::clone(piece));
         }
         let after_holes = index.after_holes();
-        let (index, tails) = (Mutex::new(index), Mutex::new(tails));
+        let index = Mutex::new(index);
+        let tails = Mutex::new(tails);
         let history = Self(Arc::new(Inner {
             me: me.clone(),
             folder,
@@ -102,7 +104,8 @@ impl Contents {
         let Self { index, newest, .. } = &mut contents;
         let mut missing = Vec::new();
         let state = headers::read(&file, |spot, line| {
-            let (payload, chain) = (line.spot(), line.block.chain());
+            let payload = line.spot();
+            let chain = line.block.chain();
             index.insert(&line, spot);
             let without = index.get(&chain, line.block.header.number).filter(|entry| entry.payload.is_none());
             missing.extend(without.zip(payload));

@@ -170,8 +170,11 @@ impl History {
         question: &SummaryQuery<'_>,
         counts: &dyn Fn(&Entry) -> bool,
     ) -> Table {
-        let (mut table, mut minutes) = (Table::new(), Table::new());
-        let (mut from, end, nothing) = (time.from, time.to, Unsealed::default());
+        let mut table = Table::new();
+        let mut minutes = Table::new();
+        let mut from = time.from;
+        let end = time.to;
+        let nothing = Unsealed::default();
         while from < end {
             let read = |to: Wall, count| {
                 let mut blocks = self.index().between(from, to, chain);
@@ -270,7 +273,8 @@ struct Known {
 /// Cuts a time into stretches. Rows sum up hours or days as a whole, or nothing of them.
 fn stretches(index: &Index, time: Due, chain: Option<&Voter>, question: &SummaryQuery<'_>) -> Vec<Stretch> {
     let length = if time.kind == Kind::Hour { DAY } else { HOUR };
-    let (first, last) = (time.from.as_millis() / length, time.to.as_millis().saturating_sub(1) / length);
+    let first = time.from.as_millis() / length;
+    let last = time.to.as_millis().saturating_sub(1) / length;
     let mut slots: BTreeMap<u64, BTreeMap<u32, Known>> = (first..=last).map(|slot| (slot, BTreeMap::new())).collect();
     let mut blocks: Vec<_> = index.overlapping(time.from, time.to, chain).collect();
     blocks.sort_unstable_by_key(|(key, _)| *key);

@@ -154,13 +154,15 @@ impl<O: Owner> Tail<O> {
         let mut bytes = [&[0; 8][..], &round.to_le_bytes(), &(packed.len() as u32).to_le_bytes(), &packed].concat();
         let sum = xxh3_64(&bytes[8..]);
         bytes[..8].copy_from_slice(&sum.to_le_bytes());
-        let (file, end) = ((round % 2) as usize, at + bytes.len().next_multiple_of(PAGE_BYTES));
+        let file = (round % 2) as usize;
+        let end = at + bytes.len().next_multiple_of(PAGE_BYTES);
         if end > self.lengths[file] {
             bytes.resize(end.next_multiple_of(GROWTH_BYTES) - at, 0);
         }
         folder.write_at(O::FILES[file], at as u64, &bytes)?;
         self.lengths[file] = self.lengths[file].max(at + bytes.len());
-        (self.round, self.end) = (round, Some(end));
+        self.round = round;
+        self.end = Some(end);
         Ok(bytes.len())
     }
 }

@@ -28,7 +28,9 @@ struct Part {
 
 impl Unsealed {
     pub fn new(tails: Vec<HistoryReturn>, wanted: SeriesFilter<'_>) -> Self {
-        let (mut picker, mut count, mut parts) = (Picker::new(wanted), 0, Vec::new());
+        let mut picker = Picker::new(wanted);
+        let mut count = 0;
+        let mut parts = Vec::new();
         for HistoryReturn { chain, pieces } in tails {
             for piece in pieces {
                 let samples = picker.unpack(&piece.samples).unwrap_or_default();

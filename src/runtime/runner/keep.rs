@@ -102,7 +102,8 @@ impl Keeper {
 
 /// Reads all blocks again and again, slowly, and reports the damaged ones to the node, which fetches them anew.
 async fn check(history: &History, inputs: &mpsc::Sender<Input>) -> Option<()> {
-    let (mut after, mut due) = (None, Instant::now() + REPORT_INTERVAL);
+    let mut after = None;
+    let mut due = Instant::now() + REPORT_INTERVAL;
     loop {
         for event in damaged(history) {
             inputs.send(Input::Event(event)).await.ok()?;
@@ -112,7 +113,8 @@ async fn check(history: &History, inputs: &mpsc::Sender<Input>) -> Option<()> {
             let history = history.clone();
             let checked = task::spawn_blocking(move || history.check_next(after)).await.ok()?;
             let pause = |(_, bytes)| CHECK_PAUSE + CHECK_PAUSE_PER_MIB.mul_f64(bytes as f64 / f64::from(1 << 20));
-            (after, due) = (checked.map(|(key, _)| key), Instant::now() + checked.map_or(CHECK_INTERVAL, pause));
+            after = checked.map(|(key, _)| key);
+            due = Instant::now() + checked.map_or(CHECK_INTERVAL, pause);
         }
     }
 }
@@ -123,7 +125,9 @@ fn damaged(history: &History) -> impl Iterator<Item = Event> + use<> {
 
 /// Does all this, and returns what the node is to hear of it.
 fn work(history: &History, jobs: Vec<Job>) -> Vec<Event> {
-    let (mut kept, mut all, mut asked) = (Vec::new(), Vec::new(), Vec::new());
+    let mut kept = Vec::new();
+    let mut all = Vec::new();
+    let mut asked = Vec::new();
     for job in jobs {
         match job {
             Job::Keep { seq, items } => {

@@ -254,7 +254,8 @@ impl Performer {
             let done = Box::new(self.shared.common.run(work));
             return self.at_once.push(Event::Computed { done });
         }
-        let (inputs, shared) = (self.shared.inputs.clone(), self.shared.clone());
+        let inputs = self.shared.inputs.clone();
+        let shared = self.shared.clone();
         task::spawn(async move {
             // Many nodes may share this process: no more of them compute at a time than there are processors.
             let turn = TURNS.acquire().await.expect("it is never closed");
@@ -291,7 +292,8 @@ impl Performer {
 
     #[inline(never)]
     fn load(&self, content: Content, hash: Hash) {
-        let (storage, inputs) = (self.storage.clone(), self.shared.inputs.clone());
+        let storage = self.storage.clone();
+        let inputs = self.shared.inputs.clone();
         task::spawn_blocking(move || {
             let bytes = match content {
                 Content::Document => storage.document(&hash).map(|held| held.map(|d| d.bytes().as_bytes().to_vec())),

@@ -170,7 +170,8 @@ pub(super) fn decode(mut bytes: &[u8]) -> Option<Vec<Change<'_>>> {
     while let Some((table, rest)) = bytes.split_first() {
         bytes = rest;
         let table = *In::ALL.get(usize::from(*table))?;
-        let (key, value) = (take_part(&mut bytes)?, take_part(&mut bytes)?);
+        let key = take_part(&mut bytes)?;
+        let value = take_part(&mut bytes)?;
         changes.push(Change { table, key, value });
     }
     Some(changes)

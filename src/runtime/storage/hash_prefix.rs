@@ -35,7 +35,8 @@ pub fn find(storage: &Storage, group: &GroupId, text: &str) -> Result<Result<Pos
                 return Ok(Ok(position));
             }
             if let Some(other) = found.replace(position) {
-                let (a, b) = (other.index.get(), position.index.get());
+                let a = other.index.get();
+                let b = position.index.get();
                 return Ok(Err(format!("the hashes of checkpoints {a} and {b} begin with {text}: give more digits")));
             }
         }

@@ -85,7 +85,8 @@ impl Journal {
 
     fn next_in(&mut self, bytes: &[u8]) -> Option<Vec<u8>> {
         let (batch, sum) = sound(bytes, self.end, self.round, self.chain)?;
-        (self.end, self.chain) = (self.end + HEAD_BYTES + batch.len(), sum);
+        self.end = self.end + HEAD_BYTES + batch.len();
+        self.chain = sum;
         Some(batch.to_vec())
     }
 
@@ -112,14 +113,17 @@ impl Journal {
             let length = (batch.len() as u32).to_le_bytes();
             let bytes = [&self.round.to_le_bytes()[..], &length, &length, &sum.to_le_bytes(), batch].concat();
             self.file.write_all_at(&bytes, self.end as u64)?;
-            (self.end, self.chain) = (self.end + bytes.len(), sum);
+            self.end = self.end + bytes.len();
+            self.chain = sum;
         }
         if self.syncs { self.file.sync_data() } else { Ok(()) }
     }
 
     /// Begins anew, once the store's own file has all batches and names this number.
     pub fn restart(&mut self, chain: u64) {
-        (self.end, self.round, self.chain) = (0, chain as u32, chain);
+        self.end = 0;
+        self.round = chain as u32;
+        self.chain = chain;
     }
 }
 

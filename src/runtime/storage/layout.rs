@@ -120,6 +120,7 @@ fn newest_layout() -> Change<'static> {
 }
 
 fn write_layout(dir: &Path, layout: u32) -> io::Result<()> {
-    let (path, said) = (dir.join(LAYOUT_FILE), format!("{layout}\n"));
+    let path = dir.join(LAYOUT_FILE);
+    let said = format!("{layout}\n");
     if fs::read_to_string(&path).ok().as_ref() == Some(&said) { Ok(()) } else { fs::write(path, said) }
 }

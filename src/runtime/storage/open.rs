@@ -125,7 +125,8 @@ impl Storage {
                     let format = meta.get(tables::FORMAT).map_err(|error| trouble(dir, error))?;
                     let format: Option<u32> = format.map(|v| unseal("layout", v.value())).transpose()?;
                     if let Some(found) = format.filter(|found| *found > tables::FORMAT_VERSION) {
-                        let (dir, known) = (dir.to_owned(), tables::FORMAT_VERSION);
+                        let dir = dir.to_owned();
+                        let known = tables::FORMAT_VERSION;
                         return Err(OpenFailure::Fatal(OpenError::Newer { dir, found, known }));
                     }
                     let id = meta.get(tables::STORE_ID).map_err(|error| trouble(dir, error))?;

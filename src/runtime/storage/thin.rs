@@ -27,7 +27,9 @@ impl Storage {
     /// What removes the documents that are too old, as far as one look goes.
     pub(super) fn thinning(&self, kept: Duration) -> Result<Vec<Change<'static>>, ReadError> {
         let mut thinned = self.thinned()?;
-        let (firsts, mut changes, mut is_new) = (self.firsts()?, Vec::new(), false);
+        let firsts = self.firsts()?;
+        let mut changes = Vec::new();
+        let mut is_new = false;
         let accepted = self.accepted()?;
         for group in firsts.keys() {
             let Some(newest) = self.newest(group)? else { continue };
@@ -71,7 +73,8 @@ impl Storage {
 
     /// Where in a ledger the documents begin that name an anchor: those before it, of older versions, all stay.
     fn first_with_anchor(&self, group: &GroupId, newest: Index) -> Result<u64, ReadError> {
-        let (mut without, mut with) = (0, newest.get());
+        let mut without = 0;
+        let mut with = newest.get();
         while without < with {
             let middle = without.midpoint(with);
             let at = self.position(group, Index(middle))?;

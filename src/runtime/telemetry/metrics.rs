@@ -100,7 +100,8 @@ impl Metrics {
             self.told_estimates.clone(),
         );
         r.register("told_readings", "Readings sent to databases, by what became of them", self.told_readings.clone());
-        let (lag, fsync) = (self.lags.histogram.clone(), self.fsync.clone());
+        let lag = self.lags.histogram.clone();
+        let fsync = self.fsync.clone();
         r.register_with_unit("propagation_lag", "From an entry's stamp to its arrival here", Unit::Seconds, lag);
         r.register_with_unit("fsync", "Time to make a batch of writes durable", Unit::Seconds, fsync);
         r.register("entries", "Entries held", self.entries.clone());
@@ -178,7 +179,8 @@ impl Metrics {
     /// The OpenMetrics text, with gauges as of `view`.
     pub fn text(&self, view: &View) -> String {
         for (kind, direction) in Message::TYPES.iter().flat_map(|kind| [(*kind, "in"), (*kind, "out")]) {
-            let ((frames, bytes), labels) = (self.frames(direction, kind), [("type", kind), ("direction", direction)]);
+            let (frames, bytes) = self.frames(direction, kind);
+            let labels = [("type", kind), ("direction", direction)];
             self.frames.get_or_create(&labels).inner().fetch_max(frames, Ordering::Relaxed);
             self.bytes.get_or_create(&labels).inner().fetch_max(bytes, Ordering::Relaxed);
         }

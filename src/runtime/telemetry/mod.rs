@@ -80,7 +80,9 @@ pub fn log_notice(notice: &Notice, metrics: &Metrics) {
             info!(%group, ballot = ballot.get(), index = position.index.get(), "raised the accepted pair");
         }
         Notice::Forked { group, ours, theirs } => {
-            let (index, hash, other) = (ours.index.get(), ours.hash.short(), theirs.hash.short());
+            let index = ours.index.get();
+            let hash = ours.hash.short();
+            let other = theirs.hash.short();
             error!(%group, index, %hash, %other, "the group has lost a committed checkpoint: takes no part in it any more");
         }
         Notice::VotersChanging { group, added, removed } => {

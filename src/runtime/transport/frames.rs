@@ -63,11 +63,13 @@ impl<R: AsyncRead + Unpin> Frames<R> {
 
     /// Drops what was handed out, and makes room for a frame that has `needed` bytes.
     fn make_room(&mut self, needed: usize) {
-        let (held, capacity) = (self.buffer.len(), self.buffer.capacity());
+        let held = self.buffer.len();
+        let capacity = self.buffer.capacity();
         self.buffer.drain(..std::mem::take(&mut self.taken));
         if self.buffer.is_empty() {
             if capacity != ROOM_MIN {
-                (self.buffer, self.permit) = (Vec::with_capacity(ROOM_MIN), None);
+                self.buffer = Vec::with_capacity(ROOM_MIN);
+                self.permit = None;
             }
             return;
         }

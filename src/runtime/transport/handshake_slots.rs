@@ -73,7 +73,8 @@ impl HandshakeSlots {
         if let Some((_, lost)) = oldest.and_then(|oldest| taken.held.remove(&oldest)) {
             lost.notify_one();
         }
-        let (number, lost) = (taken.next, Arc::new(Notify::new()));
+        let number = taken.next;
+        let lost = Arc::new(Notify::new());
         taken.next += 1;
         taken.held.insert(number, (origin, lost.clone()));
         HandshakeSlot { places: self.clone(), number, lost }

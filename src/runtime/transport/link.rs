@@ -162,8 +162,10 @@ async fn read_frames<S: Sink>(
 ) {
     let link = handle.id;
     // Room is made for a frame as soon as it is announced: a stranger is not given much.
-    let (mut frame_timeout, mut bytes_max) = (HELLO_TIMEOUT, HELLO_BYTES_MAX);
-    let (mut frames, mut silence) = (Frames::new(read), IdleTimer::new(frame_timeout));
+    let mut frame_timeout = HELLO_TIMEOUT;
+    let mut bytes_max = HELLO_BYTES_MAX;
+    let mut frames = Frames::new(read);
+    let mut silence = IdleTimer::new(frame_timeout);
     loop {
         silence.begin(frame_timeout);
         let next = tokio::select! {
@@ -223,7 +225,8 @@ async fn read_frames<S: Sink>(
             if let Some(addr) = dialed.take() {
                 sink.dialed(&addr, Ok(()));
             }
-            (frame_timeout, bytes_max) = (FRAME_TIMEOUT, sink.frame_bytes_max());
+            frame_timeout = FRAME_TIMEOUT;
+            bytes_max = sink.frame_bytes_max();
         }
         sink.count_in(message.type_name(), bytes.len());
         sink.event(Event::Received { link, message: Box::new(message) }).await;

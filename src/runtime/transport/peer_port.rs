@@ -182,7 +182,8 @@ async fn speaks_tls(stream: &TcpStream) -> io::Result<bool> {
 /// Lets the other end read why it is refused: a socket that is closed with something unread takes back what it has said.
 async fn linger(mut stream: TcpStream) {
     let _ = stream.shutdown().await;
-    let (end, mut unread) = (Instant::now() + HANGUP_TIMEOUT, [0; 1024]);
+    let end = Instant::now() + HANGUP_TIMEOUT;
+    let mut unread = [0; 1024];
     while let Ok(Ok(1..)) = timeout_at(end, stream.read(&mut unread)).await {}
 }
 

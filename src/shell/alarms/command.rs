@@ -19,7 +19,8 @@ pub(super) async fn run(program: &str, args: &[String], body: &str, limit: Durat
     let mut command = Command::new(program);
     command.args(args).stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped()).kill_on_drop(true);
     let mut child = command.spawn().map_err(|error| format!("{program} cannot be started: {error}"))?;
-    let (stdin, stderr) = (child.stdin.take(), child.stderr.take());
+    let stdin = child.stdin.take();
+    let stderr = child.stderr.take();
     let ended = async {
         if let Some(mut stdin) = stdin {
             // Whoever does not read it all may have seen enough.

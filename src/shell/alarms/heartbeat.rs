@@ -15,7 +15,8 @@ pub(super) const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Runs until the node stops. `report` gets the outcome of each request.
 pub(super) async fn run(node: NodeHandle, send: SendConfig, every: Duration, report: impl Fn(Result<(), String>)) {
-    let (client, mut due) = (WebClient::default(), Instant::now());
+    let client = WebClient::default();
+    let mut due = Instant::now();
     while let Ok(is_working) = node.inspect(|node, now| node.keeps_guarantees(now.wall)).await {
         if is_working && due <= Instant::now() {
             due = Instant::now() + every;

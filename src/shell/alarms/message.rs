@@ -111,7 +111,8 @@ impl Message {
     /// `acknowledge` is the link that does so.
     pub fn of(notification: &Notification, context: &Context<'_>, acknowledge: Option<&str>) -> Self {
         let names = &context.names;
-        let (alarm, sight) = (&notification.alarm, &notification.alarm.sight);
+        let alarm = &notification.alarm;
+        let sight = &notification.alarm.sight;
         let id = (!notification.id.is_empty()).then_some(notification.id.as_str());
         let region = notification.region.as_ref().map_or(names.own_region(), |region| region.as_str());
         let text = sentence(&notification.id, region, alarm, names);

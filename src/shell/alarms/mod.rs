@@ -207,7 +207,8 @@ impl Notifier {
     /// # Errors
     /// Why the receiver did not get it.
     pub async fn send(&self, notification: &Notification) -> Result<(), String> {
-        let (alarm, to) = (notification.id.as_str(), notification.to.as_str());
+        let alarm = notification.id.as_str();
+        let to = notification.to.as_str();
         let receiver = self.receiver(to).ok_or_else(|| format!("this gateway has no [[send]] called {to:?}"))?;
         let link = self.acknowledgement_link(notification);
         let message = Message::of(notification, &self.context(&receiver.send), link.as_deref());

@@ -19,7 +19,8 @@ pub struct Names {
 impl Names {
     /// The labels that a gateway's configuration says.
     pub fn of(params: &Params) -> Self {
-        let (own_region, region_label) = (params.region.to_string(), params.region_label.clone());
+        let own_region = params.region.to_string();
+        let region_label = params.region_label.clone();
         Self { cluster: params.cluster.clone(), own_region, region_label, rules: Arc::new(params.fusion.clone()) }
     }
 

@@ -99,7 +99,8 @@ impl Receiver {
         }
         let outcome = self.attempt(&batch.iter().map(|(message, _)| message).collect::<Vec<_>>()).await;
         let Err(Refusal { why, retry_after }) = outcome else {
-            (pace.limited, pace.is_slowed) = (0, pace.is_slowed && !self.waiting().messages.is_empty());
+            pace.limited = 0;
+            pace.is_slowed = pace.is_slowed && !self.waiting().messages.is_empty();
             pace.not_before = (pace.is_slowed || self.send.kind.is_some()).then(|| Instant::now() + PACE);
             for (message, done) in batch {
                 pace.failures.remove(&message.identity());
@@ -110,7 +111,9 @@ impl Receiver {
         warn!(to = self.send.name, err = %why, "an alarm could not be sent and is tried again");
         pace.not_before = retry_after.map(|wait| Instant::now() + wait.clamp(PACE, RETRY_AFTER_MAX));
         if retry_after.is_some() {
-            (pace.limited, pace.is_slowed, pace.why) = (pace.limited.saturating_add(1), true, why.clone());
+            pace.limited = pace.limited.saturating_add(1);
+            pace.is_slowed = true;
+            pace.why = why.clone();
             if pace.limited <= WAITS_MAX {
                 return self.enqueue(batch);
             }

@@ -71,7 +71,8 @@ impl WebClient {
     }
 
     async fn client(&self, send: &SendConfig, url: &Url) -> Result<Client, String> {
-        let (mut held, is_secure) = (self.0.lock().await, url.scheme() == "https");
+        let mut held = self.0.lock().await;
+        let is_secure = url.scheme() == "https";
         if let Some((_, client)) = held.as_ref().filter(|(was_secure, _)| *was_secure == is_secure) {
             return Ok(client.clone());
         }
@@ -119,7 +120,8 @@ fn headers(send: &SendConfig) -> Result<HeaderMap, String> {
 }
 
 async fn refusal(mut answer: Response, mut secrets: Vec<String>) -> Refusal {
-    let (status, in_header) = (answer.status(), retry_after(answer.headers()));
+    let status = answer.status();
+    let in_header = retry_after(answer.headers());
     let mut body = Vec::new();
     while let (true, Ok(Some(part))) = (body.len() < READ_MAX, answer.chunk().await) {
         body.extend(part);

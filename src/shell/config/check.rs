@@ -163,7 +163,8 @@ pub(super) fn node(mut raw: RawNode, at: &Locator<'_>, folders: Folders<'_>) -> 
     }
     ConfigError::from_findings(f.found)?;
 
-    let (id, region) = (id.expect("checked above"), region.expect("checked above"));
+    let id = id.expect("checked above");
+    let region = region.expect("checked above");
     let advertise = if raw.node.advertise.is_empty() { &raw.node.listen } else { &raw.node.advertise };
     let params = Params {
         region_label,
@@ -357,12 +358,15 @@ fn access(raw: &RawNode, folder: Option<&Path>, f: &mut Findings<'_, '_>) -> Acc
             format!("has {wrong:?}, which is no origin; write it as \"https://HOST:PORT\", without a path"),
         );
     }
-    let (local, anyone, embed_in) = (a.local.clone(), a.anyone.clone(), a.embed_in.clone());
+    let local = a.local.clone();
+    let anyone = a.anyone.clone();
+    let embed_in = a.embed_in.clone();
     AccessConfig { token, local, anyone, certificate, embed_in, file_with_secrets: None }
 }
 
 fn gossip(raw: &RawNode, f: &mut Findings<'_, '_>) -> GossipParams {
-    let (s, g) = ("gossip", &raw.gossip);
+    let s = "gossip";
+    let g = &raw.gossip;
     let params = GossipParams {
         overlay_degree: f.count(s, "overlay_degree", g.overlay_degree, 2, 64),
         cross_links: f.count(s, "cross_links", g.cross_links, 1, 32),
@@ -382,7 +386,8 @@ fn gossip(raw: &RawNode, f: &mut Findings<'_, '_>) -> GossipParams {
 }
 
 fn liveness(raw: &RawNode, f: &mut Findings<'_, '_>) -> LivenessParams {
-    let (s, l) = ("liveness", &raw.liveness);
+    let s = "liveness";
+    let l = &raw.liveness;
     let params = LivenessParams {
         keepalive_interval: f.duration(s, "keepalive_interval", l.keepalive_interval, 10 * MS, HOUR),
         silence_max: f.duration(s, "silence_max", l.silence_max, 50 * MS, HOUR),
@@ -396,7 +401,8 @@ fn liveness(raw: &RawNode, f: &mut Findings<'_, '_>) -> LivenessParams {
 }
 
 fn consensus(raw: &RawNode, f: &mut Findings<'_, '_>) -> ConsensusParams {
-    let (s, c) = ("consensus", &raw.consensus);
+    let s = "consensus";
+    let c = &raw.consensus;
     let params = ConsensusParams {
         election_spread: ConsensusParams::default().election_spread,
         heartbeat_interval: f.duration(s, "heartbeat_interval", c.heartbeat_interval, 5 * MS, 60 * SECOND),
@@ -409,7 +415,8 @@ fn consensus(raw: &RawNode, f: &mut Findings<'_, '_>) -> ConsensusParams {
         documents_kept: f.duration(s, "documents_kept", c.documents_kept, THINNED_AFTER, 36_500 * DAY),
     };
     if params.election_timeout < 5 * params.heartbeat_interval {
-        let (timeout, beat) = (c.election_timeout, c.heartbeat_interval);
+        let timeout = c.election_timeout;
+        let beat = c.heartbeat_interval;
         f.add(
             s,
             "election_timeout",
@@ -420,8 +427,10 @@ fn consensus(raw: &RawNode, f: &mut Findings<'_, '_>) -> ConsensusParams {
 }
 
 fn top(raw: &RawNode, f: &mut Findings<'_, '_>) -> ConsensusParams {
-    let (s, h) = ("hierarchy", &raw.hierarchy);
-    let (least, most) = (h.election_timeout, h.election_timeout_max);
+    let s = "hierarchy";
+    let h = &raw.hierarchy;
+    let least = h.election_timeout;
+    let most = h.election_timeout_max;
     let params = ConsensusParams {
         heartbeat_interval: f.duration(s, "heartbeat_interval", h.heartbeat_interval, 10 * MS, 60 * SECOND),
         election_timeout: f.duration(s, "election_timeout", least, 50 * MS, 600 * SECOND),
@@ -443,7 +452,8 @@ fn top(raw: &RawNode, f: &mut Findings<'_, '_>) -> ConsensusParams {
 }
 
 fn uplink(raw: &RawNode, f: &mut Findings<'_, '_>) -> UplinkParams {
-    let (s, h) = ("hierarchy", &raw.hierarchy);
+    let s = "hierarchy";
+    let h = &raw.hierarchy;
     let params = UplinkParams {
         // The transport ends a link that is silent for 30 s.
         keepalive_interval: f.duration(s, "keepalive_interval", h.keepalive_interval, 10 * MS, 25 * SECOND),

@@ -181,7 +181,8 @@ impl ClusterConfig {
             ];
             let span = |(name, time): (&str, Duration)| (name.to_owned(), Value::from(Span(time).to_string()));
             defaults.insert("liveness".to_owned(), Table::from_iter(timing.map(span)).into());
-            let (own, top) = (ConsensusParams::default(), ConsensusParams::top());
+            let own = ConsensusParams::default();
+            let top = ConsensusParams::top();
             let slower = |name, interval| span((name, interval * crowd_factor(total)));
             let own = [("checkpoint_interval", own.checkpoint_wait), ("checkpoint_wait", own.checkpoint_wait)];
             let own = own.map(|(name, interval)| slower(name, interval));
@@ -303,7 +304,8 @@ impl ClusterConfig {
         let taken: BTreeSet<String> = (0..self.nodes.len()).flat_map(|i| [self.listen(i), self.api(i)]).collect();
         let apis = (API_OFFSET as usize).max(self.nodes.len().next_multiple_of(100));
         for i in 0..self.nodes.len() {
-            let (listen, api) = (self.listen(i), self.api(i));
+            let listen = self.listen(i);
+            let api = self.api(i);
             self.nodes[i].listen = Some(listen);
             self.nodes[i].api = Some(api);
         }
@@ -311,7 +313,8 @@ impl ClusterConfig {
             let mut ports = (from + 1..65_536).map(|port| format!("127.0.0.1:{port}"));
             ports.find(|addr| !taken.contains(addr)).unwrap_or_else(|| "127.0.0.1:0".into())
         };
-        let (listen, api) = (free(self.base_port as usize), free(self.base_port as usize + apis));
+        let listen = free(self.base_port as usize);
+        let api = free(self.base_port as usize + apis);
         self.nodes.push(ClusterNode {
             id: format!("gw-{number}"),
             region,

@@ -49,7 +49,8 @@ impl Destination {
 pub(super) fn check(output: &mut OutputConfig, has_history: bool, mut add: impl FnMut(&str, String)) {
     let place = (output.kind == OutputKind::Parquet).then(|| Destination::parse(&output.url));
     let is_s3 = !matches!(place, None | Some(Ok(Destination::Folder(_))));
-    let (has_endpoint, has_region) = (!output.s3_endpoint.is_empty(), !output.s3_region.is_empty());
+    let has_endpoint = !output.s3_endpoint.is_empty();
+    let has_region = !output.s3_region.is_empty();
     for (key, is_set) in [("s3_endpoint", has_endpoint), ("s3_region", has_region), ("s3_role", output.s3_role)] {
         if is_set && !is_s3 {
             add(key, "belongs to kind = \"parquet\" with a url that begins with s3://".to_owned());

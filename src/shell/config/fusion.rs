@@ -12,7 +12,8 @@ use sensorctl_core::id::{Channel, NodeId};
 pub(super) fn check(raw: &RawNode, mut add: impl FnMut(&[&str], String)) -> (Rules, FusionConfig) {
     let r = &raw.fusion;
     for (key, span, min) in [("ttl", r.ttl, 10), ("drift_after", r.drift_after, 1000)] {
-        let (least, most) = (Duration::from_millis(min), Duration::from_secs(365 * 24 * 3600));
+        let least = Duration::from_millis(min);
+        let most = Duration::from_secs(365 * 24 * 3600);
         if span.0 < least || span.0 > most {
             add(&[key], format!("is {span}; it must lie between {} and {}", Span(least), Span(most)));
         }
@@ -134,7 +135,8 @@ fn incompatible(raw: &RawNode, rules: &Rules) -> Vec<String> {
             for (_, group) in rules.groups_of(&node, &channel) {
                 let Some(wanted) = &group.unit else { continue };
                 if let Err(error) = Conversion::between(Some(&unit), wanted) {
-                    let (source, name) = (source.name(), &group.name);
+                    let source = source.name();
+                    let name = &group.name;
                     found.push(format!("{name} takes {channel} of source {source}, but {error}"));
                 }
             }

@@ -75,7 +75,8 @@ pub(super) fn first_gap(all: &[Hours], from: Timestamp) -> Option<String> {
 /// `08:30` in minutes since midnight.
 fn minutes(text: &str) -> Option<u32> {
     let (hour, minute) = text.trim().split_once(':')?;
-    let (hour, minute) = (u32::from(hour.parse::<u8>().ok()?), u32::from(minute.parse::<u8>().ok()?));
+    let hour = u32::from(hour.parse::<u8>().ok()?);
+    let minute = u32::from(minute.parse::<u8>().ok()?);
     Some(hour * 60 + minute).filter(|all| minute < 60 && *all <= DAY_MINUTES)
 }
 

@@ -51,7 +51,8 @@ pub(super) fn fill(raw: &mut RawNode, said: &ExplicitSettings, dir: &Path) -> Re
         let path = path.display();
         ConfigError::new(format!("{path} is damaged: {why}. Delete it, and write {} yourself", SETTINGS.join(", ")))
     })?;
-    let (node, cluster) = (&mut raw.node, &mut raw.cluster);
+    let node = &mut raw.node;
+    let cluster = &mut raw.cluster;
     let RawCluster { name, bootstrap, voters } = told.cluster;
     let RawIdentity { id, region, uplink, .. } = told.node;
     if !said.has("node.uplink") {

@@ -101,7 +101,8 @@ impl<'a> Locator<'a> {
                 _ => None,
             };
             let Some((span, inner)) = next else { return (start, false) };
-            (start, value) = (Some(span.start), inner.get_ref());
+            start = Some(span.start);
+            value = inner.get_ref();
         }
         (start, true)
     }

@@ -136,7 +136,8 @@ impl BrokerSettings<'_> {
                 None
             }
         };
-        let (password_file, ca_file) = (file("password_file", password_file), file("ca_file", ca_file));
+        let password_file = file("password_file", password_file);
+        let ca_file = file("ca_file", ca_file);
         let (host, port, tls) = self::server(server).map_err(|why| add("server", why)).ok()?;
         match &ca_file {
             Some(_) if !tls => add("ca_file", "needs TLS; write server = \"mqtts://…\"".to_owned()),

@@ -24,7 +24,8 @@ use sensorctl_runtime::history;
 
 /// The core's defaults, for a gateway of any name.
 fn default_params() -> Params {
-    let (node, region) = (NodeId::new("gw-1").expect("a good name"), RegionId::new("main").expect("a good name"));
+    let node = NodeId::new("gw-1").expect("a good name");
+    let region = RegionId::new("main").expect("a good name");
     Params::new("sensors", node, region, "127.0.0.1:7401".into())
 }
 
@@ -263,7 +264,8 @@ pub struct RawFusion {
 
 impl Default for RawFusion {
     fn default() -> Self {
-        let (p, c) = (FusionParams::default(), FusionConfig::default());
+        let p = FusionParams::default();
+        let c = FusionConfig::default();
         Self {
             ttl: Span::millis(p.ttl_ms),
             walk: p.walk,
@@ -296,7 +298,8 @@ pub struct RawHierarchy {
 
 impl Default for RawHierarchy {
     fn default() -> Self {
-        let (p, uplink) = (ConsensusParams::top(), UplinkParams::default());
+        let p = ConsensusParams::top();
+        let uplink = UplinkParams::default();
         Self {
             keepalive_interval: Span(uplink.keepalive_interval),
             silence_max: Span(uplink.silence_max),

@@ -102,7 +102,8 @@ pub(super) fn is_token(text: &str) -> bool {
 /// The text without the tokens in it, up to the next quote or blank. What follows a slash or a letter is part of a name.
 pub(super) fn masked(text: &str) -> String {
     let lower = text.to_ascii_lowercase();
-    let (mut shown, mut done) = (String::new(), 0);
+    let mut shown = String::new();
+    let mut done = 0;
     for (start, _) in lower.match_indices(START) {
         let is_name = text[..start].ends_with(|c: char| c.is_alphanumeric() || "/._-".contains(c));
         if start < done || is_name {

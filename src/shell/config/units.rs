@@ -36,7 +36,8 @@ impl UnitRules {
     /// # Errors
     /// [`ConfigError`] names file, line and what is wrong.
     pub fn load(path: &Path) -> Result<Self, ConfigError> {
-        let (toml, file) = (text::read(path)?, path.display().to_string());
+        let toml = text::read(path)?;
+        let file = path.display().to_string();
         let at = Locator::new(&toml, &file);
         let mut found = Vec::new();
         let rules = check(&error::parse(&toml, &at)?, |path, why| {

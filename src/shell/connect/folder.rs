@@ -33,7 +33,8 @@ impl Folder {
     /// # Errors
     /// The cause and the way out.
     pub async fn put(&self, below: &str, name: &str, bytes: Vec<u8>) -> Result<(), String> {
-        let (below, fresh) = (self.dir.join(below), self.fresh.clone());
+        let below = self.dir.join(below);
+        let fresh = self.fresh.clone();
         let path = below.join(name);
         self.run(move || {
             // The folder itself is not made: it may be on a disk that is not there now.

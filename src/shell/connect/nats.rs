@@ -197,7 +197,8 @@ impl Link {
     pub(crate) async fn publish_each(&mut self, messages: &[Message]) -> Result<Vec<String>, PublishError> {
         let mut refused = Vec::new();
         for (part, place) in messages.chunks(IN_FLIGHT).zip((0..).step_by(IN_FLIGHT)) {
-            let (mut round, first) = (Round::default(), self.number + 1);
+            let mut round = Round::default();
+            let first = self.number + 1;
             let published = timeout(ANSWER_TIMEOUT, self.publish_part(part, &mut round)).await;
             let silence =
                 || format!("no answer in {} s; if its stream has no_ack, set stream = false", ANSWER_TIMEOUT.as_secs());
@@ -245,7 +246,8 @@ impl Link {
         let unanswered = || round.silent.values().chain(&round.unheard).copied();
         let unknown = unanswered().filter(|subject| !self.plain.contains(*subject));
         for subject in unknown.chain(unanswered().take(1)).collect::<BTreeSet<&str>>() {
-            let (to, question) = (self.answer_to(), json!({"subject": subject}).to_string());
+            let to = self.answer_to();
+            let question = json!({"subject": subject}).to_string();
             self.client.publish_with_reply(STREAMS, to, question.into()).await.map_err(|error| error.to_string())?;
             round.asked.insert(self.number, subject);
         }

@@ -133,7 +133,8 @@ fn column<T: DataType, R>(
     rows: &[R],
     value: impl Fn(&R) -> Option<T::T>,
 ) -> Result<()> {
-    let (mut values, mut is_there) = (Vec::with_capacity(rows.len()), Vec::with_capacity(rows.len()));
+    let mut values = Vec::with_capacity(rows.len());
+    let mut is_there = Vec::with_capacity(rows.len());
     for value in rows.iter().map(value) {
         is_there.push(i16::from(value.is_some()));
         values.extend(value);

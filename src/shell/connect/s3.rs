@@ -129,7 +129,8 @@ impl Connector {
             body.extend(part);
         }
         let mut response = HttpResponse::new(body.into());
-        (*response.status_mut(), *response.headers_mut()) = (answer.status(), answer.headers().clone());
+        *response.status_mut() = answer.status();
+        *response.headers_mut() = answer.headers().clone();
         Ok(response)
     }
 }

@@ -75,7 +75,8 @@ impl Audit {
                 continue;
             }
             // A token's name must not look like the end of what happened.
-            let (time, what) = (rfc3339(at), what.replace(BY, " by "));
+            let time = rfc3339(at);
+            let what = what.replace(BY, " by ");
             if time < state.since || !state.noted.insert((time, what.clone())) {
                 continue;
             }
@@ -90,10 +91,11 @@ impl Audit {
     pub fn note_rules(&self, rules: &RuleSet) {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         for change in &rules.history {
-            let (time, what) =
-                (rfc3339(change.at), format!("rules {}: {}", change.number, change.what).replace(BY, " by "));
+            let time = rfc3339(change.at);
+            let what = format!("rules {}: {}", change.number, change.what).replace(BY, " by ");
             if time >= state.since && state.noted.insert((time, what.clone())) {
-                let (kind, text) = ("rules_changed", format!("{what}{BY}{}", change.by));
+                let kind = "rules_changed";
+                let text = format!("{what}{BY}{}", change.by);
                 info!(kind, "{text}");
                 self.events
                     .note(Event { level: "info".into(), kind: kind.into(), text, ..Event::default() }, change.at);
@@ -133,7 +135,8 @@ fn changes(roster: &Roster) -> Vec<Change<'_>> {
                 Some(("token_removed", format!("token {name} was removed"))),
             ),
             (_, Some(node), _) => {
-                let (how, key) = (if token.is_some() { "joined" } else { "was put on the roster" }, id.short());
+                let how = if token.is_some() { "joined" } else { "was put on the roster" };
+                let key = id.short();
                 (
                     ("gateway_joined", format!("{node} {how} with key {key}")),
                     Some(("gateway_removed", format!("{node} with key {key} was removed"))),
@@ -154,8 +157,8 @@ fn changes(roster: &Roster) -> Vec<Change<'_>> {
     for (before, line) in roster.closings().into_iter().enumerate() {
         let Grant::Closed(Closed { links, api }) = line.grant else { continue };
         let word = |is_closed| if is_closed { "closed" } else { "open" };
-        let (what, actor) =
-            (format!("links were set to {} and the API to {}", word(links), word(api)), actor(Action::Closing(before)));
+        let what = format!("links were set to {} and the API to {}", word(links), word(api));
+        let actor = actor(Action::Closing(before));
         changes.push(Change { kind: "access", what, at: line.at, on: &line.by, actor, gateway: None });
     }
     changes

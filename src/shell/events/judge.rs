@@ -61,7 +61,8 @@ impl Judge {
             over.retain(|other| *other != key);
             let fresh = || State { said: false, due: now + delay, stands: true, ends: None, delay };
             let state = self.0.entry(key).or_insert_with(fresh);
-            (state.stands, state.delay) = (true, delay);
+            state.stands = true;
+            state.delay = delay;
             state.ends = Some(Event { level: "good".into(), kind: kind.into(), text, ..begins.clone() });
             if covered {
                 state.due = now + delay.max(GRACE);

@@ -70,7 +70,8 @@ fn number(id: &str) -> Option<u64> {
 }
 
 fn begun(id: &str, region: &str, alarm: &Alarm, names: &Names) -> Event {
-    let (about, sight) = (&alarm.about, alarm.last_wrong.as_ref().unwrap_or(&alarm.sight).clone());
+    let about = &alarm.about;
+    let sight = alarm.last_wrong.as_ref().unwrap_or(&alarm.sight).clone();
     let sensor = about.sensor.as_ref().and_then(|sensor| sensor.split_once(':'));
     Event {
         level: "bad".into(),

@@ -40,7 +40,8 @@ pub async fn watch(node: NodeHandle, fuser: Fuser, events: Events) {
     let before = events.list(|_| true);
     let mut judge = Judge::after(before.iter());
     let mut rings = Rings::after(before.iter());
-    let (names, audit) = (Names::of(node.params()), Arc::new(Audit::new(events.clone())));
+    let names = Names::of(node.params());
+    let audit = Arc::new(Audit::new(events.clone()));
     let led = before.into_iter().filter(|event| event.kind == "leader");
     let mut leaders: BTreeMap<String, String> = led.filter_map(|event| Some((event.region?, event.gateway?))).collect();
     let mut turns = tokio::time::interval(INTERVAL);
@@ -50,7 +51,8 @@ pub async fn watch(node: NodeHandle, fuser: Fuser, events: Events) {
         let agreed = |node: &Node| Some(node.group()?.committed()?.header().alarms.as_deref().cloned());
         let known = move |node: &Node, now| (node.view(now), now, agreed(node), node.newest_rules().clone());
         let Ok((view, now, alarms, rule_set)) = node.inspect(known).await else { return };
-        let (rules, audit) = (node.rules().get(), audit.clone());
+        let rules = node.rules().get();
+        let audit = audit.clone();
         offload(async move { audit.note_rules(&rule_set) }).await;
         let fusing = fuser.clone();
         let Ok(rooms) = offload(async move { all(&fusing).await }).await else { return };
@@ -159,7 +161,8 @@ fn of_sensors(view: &View, rules: &Rules, rooms: &[EstimateView]) -> Vec<Standin
     let there: BTreeSet<&NodeId> =
         view.members.iter().filter(|member| member.liveness == Liveness::Alive).map(|member| &member.node).collect();
     let mut standing = Vec::new();
-    let (mut seen, mut silent) = (BTreeSet::new(), BTreeMap::<&NodeId, Vec<Standing>>::new());
+    let mut seen = BTreeSet::new();
+    let mut silent = BTreeMap::<&NodeId, Vec<Standing>>::new();
     for room in rooms {
         let subject = &room.estimate.subject;
         let is_automatic = subject.region.as_ref().is_some_and(|region| region.as_str() == subject.group);
@@ -189,7 +192,8 @@ fn of_sensors(view: &View, rules: &Rules, rooms: &[EstimateView]) -> Vec<Standin
             if !seen.insert(&part.sensor) {
                 continue;
             }
-            let (node, channel) = (&part.sensor.node, part.sensor.channel.written().into_owned());
+            let node = &part.sensor.node;
+            let channel = part.sensor.channel.written().into_owned();
             let sensor = format!("{node} {channel}");
             let of =
                 |begins: Event| Event { gateway: Some(node.to_string()), channel: Some(channel.clone()), ..begins };

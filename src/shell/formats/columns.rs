@@ -378,7 +378,8 @@ fn marked_unit(text: &str) -> Option<String> {
 
 /// Whether a letter in brackets names a phase, and not amperes, bytes or degrees.
 fn is_phase(before: &str, inner: &str) -> bool {
-    let (last, words) = (before.rsplit(' ').next().unwrap_or_default(), words(before));
+    let last = before.rsplit(' ').next().unwrap_or_default();
+    let words = words(before);
     let quantity = words.rsplit(' ').next().unwrap_or_default();
     let has_unit = ELECTRIC_UNITS.contains(&last) || words.ends_with("current a");
     matches!(inner, "A" | "B" | "C")

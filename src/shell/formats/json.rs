@@ -152,7 +152,8 @@ impl PushReading {
         }
         let (time, wrong) = self.time.as_deref().map_or(Ok((now, None)), |text| time(text, now, self.recorded))?;
         let Self { unit, sigma, device, .. } = self;
-        let (note, device) = (with(self.note.or(missing), wrong), device.map(Into::into));
+        let note = with(self.note.or(missing), wrong);
+        let device = device.map(Into::into);
         let reading = Reading { value, unit, sigma, quality, note, device, ..Reading::new(0.0, time) };
         reading.check().map_err(|error| error.to_string())?;
         Ok((channel, reading))

@@ -170,7 +170,10 @@ fn line_end(text: &str) -> usize {
     if !text[..first].contains('"') {
         return first;
     }
-    let (mut is_escaped, mut in_fields, mut in_text, mut before) = (false, false, false, ' ');
+    let mut is_escaped = false;
+    let mut in_fields = false;
+    let mut in_text = false;
+    let mut before = ' ';
     for (at, c) in text.char_indices() {
         match c {
             _ if is_escaped => is_escaped = false,
@@ -201,7 +204,9 @@ fn cut(text: &str, at: char) -> (&str, &str) {
 
 /// Cuts the fields of a line from its time.
 fn cut_fields(text: &str) -> (&str, &str) {
-    let (mut is_escaped, mut in_text, mut before) = (false, false, ' ');
+    let mut is_escaped = false;
+    let mut in_text = false;
+    let mut before = ' ';
     for (at, c) in text.char_indices() {
         match c {
             _ if is_escaped => is_escaped = false,

@@ -52,7 +52,8 @@ pub(crate) fn channel_of<'a>(parts: impl IntoIterator<Item = &'a str>) -> Channe
 
 /// A channel for `owner`, who cannot have `taken`. It does not depend on the order in which owners come.
 pub(crate) fn beside(taken: &Channel, owner: &str) -> Channel {
-    let (written, mark) = (taken.written(), digest(owner));
+    let written = taken.written();
+    let mark = digest(owner);
     let name = match written.rsplit_once('/') {
         Some((front, last)) => format!("{front}-{mark}/{last}"),
         None => format!("{written}-{mark}"),

@@ -107,8 +107,10 @@ pub(crate) fn parse(text: &str) -> Result<Value, String> {
 
 /// Puts quotes around words that JSON does not have and `null` where a value is missing, and drops a comma at the end.
 fn quote_bare_words(text: &str) -> String {
-    let (mut json, mut word) = (String::with_capacity(text.len()), String::new());
-    let (mut in_text, mut is_escaped) = (false, false);
+    let mut json = String::with_capacity(text.len());
+    let mut word = String::new();
+    let mut in_text = false;
+    let mut is_escaped = false;
     for c in text.chars() {
         if in_text {
             in_text = is_escaped || c != '"';

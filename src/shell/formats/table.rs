@@ -108,7 +108,8 @@ impl Cells<'_> {
         }
         let next = self.record.get(column + 1).unwrap_or_default().trim_ascii();
         if !next.is_empty() && next.iter().all(u8::is_ascii_digit) {
-            let (said, next) = (self.text(column), text(next));
+            let said = self.text(column);
+            let next = text(next);
             return Err(format!("value {said} may be {said}.{next}: write decimals with a point, or quote the value"));
         }
         Ok(())
@@ -267,7 +268,8 @@ impl Table {
 
     /// Reads the rows below the header, each with the number of its line, until `take` says enough.
     pub fn rows(&self, mut take: impl FnMut(u64, Cells<'_>) -> bool) -> Result<(), String> {
-        let (layout, mut rows) = (&self.layout, 0);
+        let layout = &self.layout;
+        let mut rows = 0;
         if let Some(sheet) = &self.sheet {
             return Workbook::open(&self.path)?.rows(sheet, |line, record| {
                 rows += 1;

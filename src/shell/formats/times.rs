@@ -228,7 +228,8 @@ fn date_first(text: String) -> String {
     let Some((time, rest)) = text.split_once(char::is_whitespace).filter(|_| is_time_of_day(&text)) else {
         return text;
     };
-    let (time, rest) = (time.trim_end_matches(','), rest.trim_start());
+    let time = time.trim_end_matches(',');
+    let rest = rest.trim_start();
     match rest.split_once([' ', ',']).filter(|(half, _)| HALVES.iter().any(|(word, _)| word == half)) {
         Some((half, date)) => format!("{date} {time} {half}"),
         None => format!("{rest} {time}"),
@@ -243,7 +244,8 @@ fn civil(text: &str, order: Option<Order>) -> Option<DateTime> {
     let Some(colon) = text.find(':') else { return Some(date(text, order)?.at(0, 0, 0, 0)) };
     let (day, time) = text.split_at(text[..colon].trim_end_matches(|c: char| c.is_ascii_digit()).len());
     let mut parts = time.split(':').map(str::trim);
-    let (hour, minute) = (parts.next()?.parse::<i8>().ok()?, parts.next()?.parse::<i8>().ok()?);
+    let hour = parts.next()?.parse::<i8>().ok()?;
+    let minute = parts.next()?.parse::<i8>().ok()?;
     let (second, fraction) = parts.next().map_or(("0", ""), |text| text.split_once(['.', ',']).unwrap_or((text, "")));
     if parts.next().is_some() || !fraction.bytes().all(|byte| byte.is_ascii_digit()) {
         return None;
@@ -431,7 +433,8 @@ impl Passes {
                 ));
             }
             AmbiguousOffset::Fold { before, after } => {
-                let (mut next, mut other) = (at(before)?, at(after)?);
+                let mut next = at(before)?;
+                let mut other = at(after)?;
                 if newest_first {
                     (next, other) = (other, next);
                 }

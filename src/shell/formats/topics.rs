@@ -22,7 +22,8 @@ pub enum Message {
 
 /// The parts of a topic that a filter leaves open, if the filter is about it.
 pub fn matched<'a>(filter: &str, topic: &'a str) -> Option<Vec<&'a str>> {
-    let (mut open, mut rest) = (Vec::new(), topic.split('/'));
+    let mut open = Vec::new();
+    let mut rest = topic.split('/');
     let mut place = 0;
     for level in filter.split('/') {
         if level == "#" {

@@ -52,7 +52,8 @@ pub fn read(text: &str) -> Result<ParsedValue, String> {
         _ => text,
     };
     let end = number_end(text);
-    let (number, unit) = (&text[..end], text[end..].trim());
+    let number = &text[..end];
+    let unit = text[end..].trim();
     let value = number_of(number)?.ok_or_else(|| "it is not a number".to_owned())?;
     if !(unit.is_empty() || is_unit(unit)) || (number == "0" && unit.starts_with(['x', 'X'])) {
         return Err("it is more than a number and its unit".to_owned());

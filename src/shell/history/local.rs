@@ -153,7 +153,8 @@ fn later(time: Wall, millis: u64) -> Wall {
 
 /// More readings than a page has, or all that there are.
 fn readings(asked: &HistoryRequest, region: &dyn Fn(&NodeId) -> String, reader: Reader<'_>) -> (Rows, Option<Wall>) {
-    let (mut rows, mut at) = (Rows::new(), asked.since);
+    let mut rows = Rows::new();
+    let mut at = asked.since;
     while let Some(from) = reader.next(at, asked.until, Kind::Raw) {
         let Some(lacking) = asked.limit.checked_sub(rows.len()) else { return (rows, Some(from)) };
         let part;
@@ -163,7 +164,8 @@ fn readings(asked: &HistoryRequest, region: &dyn Fn(&NodeId) -> String, reader: 
         let mut times: Vec<Wall> = samples.values().flatten().map(|sample| sample.time).collect();
         at = if times.len() > lacking + 1 { later(*times.select_nth_unstable(lacking).1, 1) } else { at };
         for (source, samples) in samples {
-            let (region, shown) = (region(&source.0), samples.iter().filter(|it| it.time < at && !it.is_struck()));
+            let region = region(&source.0);
+            let shown = samples.iter().filter(|it| it.time < at && !it.is_struck());
             rows.extend(shown.map(|sample| (sample.time, reading_row(&source, &region, sample))));
         }
         for (table, kind) in part.rows {
@@ -206,12 +208,14 @@ impl<'a> Summaries<'a> {
         region: &'a dyn Fn(&NodeId) -> String,
         reader: Reader<'a>,
     ) -> (Rows, Option<Wall>) {
-        let (since, until) = (spans.around(asked.since).0, asked.until);
+        let since = spans.around(asked.since).0;
+        let until = asked.until;
         let mut page = Self { spans, since, until, region, reader, rows: Rows::new(), open: BTreeMap::new() };
         let mut lengths = [(Kind::Hour, HOUR), (Kind::Minute, MINUTE)].into_iter();
         let (kind, row) =
             lengths.find(|(_, row)| spans.begin_at_multiples_of(*row, since, until)).unwrap_or((Kind::Raw, 1));
-        let (mut at, mut channels) = (since, CHANNELS_ASSUMED);
+        let mut at = since;
+        let mut channels = CHANNELS_ASSUMED;
         while let Some(from) = reader.next(at, until, kind) {
             page.close(from);
             let Some(lacking) = asked.limit.checked_sub(page.rows.len()) else {
@@ -315,7 +319,8 @@ impl Open {
         if self.summarizer.is_empty() {
             return None;
         }
-        let (row, valid_until) = (self.summarizer.row(Some(self.end.min(until))), self.summarizer.valid_until());
+        let row = self.summarizer.row(Some(self.end.min(until)));
+        let valid_until = self.summarizer.valid_until();
         self.summarizer.restart(self.end);
         let length = self.end.min(until).millis_after(row.from).unsigned_abs();
         Some((row.from, summary_row(source, &region(&source.0), &row, self.profile, valid_until, Some(length))))

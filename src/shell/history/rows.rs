@@ -13,7 +13,8 @@ const RESULTANT_MIN: f64 = 0.001;
 const FALLS_ONE_IN: u64 = 8;
 
 fn blank((node, channel): &Source, region: &str, time: Wall) -> HistoryRow {
-    let (node, channel) = (node.to_string(), channel.to_string());
+    let node = node.to_string();
+    let channel = channel.to_string();
     HistoryRow { time: rfc3339(time), node, region: region.to_owned(), channel, ..HistoryRow::default() }
 }
 
@@ -31,7 +32,8 @@ pub(super) fn reading_row(source: &Source, region: &str, sample: &Sample) -> His
 /// A stored minute or hour, in place of readings that are no longer kept.
 pub(super) fn stored_row(source: &Source, region: &str, row: &Row, length: Kind) -> HistoryRow {
     let mut shown = summary_row(source, region, row, Profile::default(), None, None);
-    let (length, count) = (if length == Kind::Hour { "hour" } else { "minute" }, shown.count.unwrap_or(0));
+    let length = if length == Kind::Hour { "hour" } else { "minute" };
+    let count = shown.count.unwrap_or(0);
     let note = format!("no reading: the mean of {count} in this {length}, which are no longer kept");
     shown.note = Some(shown.note.map_or_else(|| note.clone(), |more| format!("{note}; {more}")));
     shown

@@ -32,7 +32,8 @@ pub(super) async fn bytes_of(
 ) -> Result<Bytes, Failure> {
     // Whoever may not write takes nothing of the budget.
     let bytes_max = if role >= Some(Role::Write) { BYTES_MAX } else { SHORT_BYTES_MAX };
-    let (announced, mut parts) = (body.size_hint().lower(), body.into_data_stream());
+    let announced = body.size_hint().lower();
+    let mut parts = body.into_data_stream();
     let outcome = {
         let mut reading = pin!(read(budget, bytes_max, announced, &mut parts));
         // A short body has come with its head, and needs no timer.

@@ -107,7 +107,8 @@ fn summaries(text: &str) -> BTreeMap<(String, String), String> {
     let mut found = BTreeMap::new();
     let rows = text.lines().filter_map(|line| line.strip_prefix("| `")?.strip_suffix(" |")?.split_once(" | "));
     for (first, does) in rows {
-        let (mut method, mut path) = ("", "");
+        let mut method = "";
+        let mut path = "";
         for call in first.split('`').filter(|call| !call.trim_matches([',', ' ']).is_empty()) {
             (method, path) = match call.split_once(' ') {
                 Some(both) => both,

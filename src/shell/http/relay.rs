@@ -39,7 +39,8 @@ pub(super) fn take_prefixes<B>(me: &NodeId, request: &mut Request<B>) -> Result<
         return Ok(());
     };
     let wrong = || Failure::bad_request(format!("write {PREFIX}GATEWAY/v1/…, with at most {NAMES_MAX} gateways"));
-    let (mut via, mut names) = (None, 0);
+    let mut via = None;
+    let mut names = 0;
     while let Some(rest) = path.strip_prefix(PREFIX) {
         names += 1;
         let (name, rest) = rest.split_at(rest.find('/').filter(|_| names <= NAMES_MAX).ok_or_else(wrong)?);

@@ -80,7 +80,8 @@ async fn respond(node: NodeHandle, service: Arc<ApiService>, mut query: Query, m
             Ok(bytes) => bytes,
             Err(error) => return node.answer_query(&query, Outcome::Failed(error.to_string())).await,
         };
-        let (data, more) = (offload(async move { compress(&bytes) }).await, parts.has_more());
+        let data = offload(async move { compress(&bytes) }).await;
+        let more = parts.has_more();
         let part = Part { number, status: head.status.as_u16(), headers: std::mem::take(&mut headers), data, more };
         node.answer_query(&query, Outcome::Part(part)).await;
         if !more {

@@ -172,7 +172,8 @@ async fn guard(
             if let Some(via) = via {
                 return relay::via(&api, via, &request.into_parts().0, body, role).await;
             }
-            let (method, path) = (request.method().clone(), request.uri().path_and_query().map(ToString::to_string));
+            let method = request.method().clone();
+            let path = request.uri().path_and_query().map(ToString::to_string);
             let response = next.run(request).await;
             // The gateway that the client has asked follows the leaders, and no other.
             match path.filter(|_| connection.forwarded.is_none()) {

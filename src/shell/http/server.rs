@@ -49,7 +49,9 @@ pub async fn serve(listener: TcpListener, api: Api, stop: CancellationToken) {
     let room = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     let shutdown = api.door.clone();
     task::spawn(stop.clone().run_until_cancelled_owned(api.clone().keep_records()).map(drop));
-    let (tls, node, api_service) = (api.tls.clone(), api.node.clone(), Arc::new(ApiService::new(api)));
+    let tls = api.tls.clone();
+    let node = api.node.clone();
+    let api_service = Arc::new(ApiService::new(api));
     // It outlasts this function: the answer to a restart that another gateway has passed on goes out after the shutdown.
     task::spawn(stop.clone().run_until_cancelled_owned(responder::run(node, api_service.clone())).map(drop));
     loop {
@@ -72,8 +74,11 @@ pub async fn serve(listener: TcpListener, api: Api, stop: CancellationToken) {
             }
         };
         let _ = stream.set_nodelay(true);
-        let (tls, api_service, room, stop, shutdown) =
-            (tls.clone(), api_service.clone(), room.clone(), stop.clone(), shutdown.clone());
+        let tls = tls.clone();
+        let api_service = api_service.clone();
+        let room = room.clone();
+        let stop = stop.clone();
+        let shutdown = shutdown.clone();
         task::spawn(async move {
             tokio::select! {
                 biased;
@@ -111,7 +116,8 @@ async fn serve_connection(
     let first = Once::new();
     let service = service_fn(move |request: Request<Incoming>| {
         first.call_once(|| is_asked.cancel());
-        let (answer, places) = (api_service.clone().answer(connection, request.map(Body::new)), places.clone());
+        let answer = api_service.clone().answer(connection, request.map(Body::new));
+        let places = places.clone();
         async move {
             let mut answer = answer.await?;
             if places.available_permits() < FREE_PLACES_MIN {

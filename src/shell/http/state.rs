@@ -95,7 +95,8 @@ impl Api {
         let name = node.params().node.clone();
         let certificate = access.certificate.clone().map(CertificateFile::new);
         let tls = Arc::new(Tls::new(keyring.clone(), name.as_str(), gate.own(), certificate));
-        let (embed_in, file_with_secrets) = (access.embed_in.clone(), access.file_with_secrets.clone());
+        let embed_in = access.embed_in.clone();
+        let file_with_secrets = access.file_with_secrets.clone();
         let access =
             Arc::new(Access::new(name, &node.params().cluster, keyring.clone(), &access, node.storage().dir()));
         Self(Arc::new(Parts {

@@ -107,7 +107,8 @@ impl Diagnoser {
         let (store, saved) = dir.filter(|_| config.diagnose).map(|dir| Store::open(dir, now)).unzip();
         let Saved { sensors: stored, levels } = saved.unwrap_or_default();
         let awaited = stored.keys().map(|channel| (channel.clone(), now + RETURNS_WITHIN)).collect();
-        let (sensors, levels) = (Mutex::new(Sensors { stored, awaited, ..Sensors::default() }), Mutex::new(levels));
+        let sensors = Mutex::new(Sensors { stored, awaited, ..Sensors::default() });
+        let levels = Mutex::new(levels);
         Self(Arc::new(Shared { node, fuser, config, sensors, levels, store: store.map(AsyncMutex::new) }))
     }
 
@@ -296,7 +297,8 @@ impl Sensor {
     /// Takes a comparison, once for each reading. Whether its lasting fault is another one than the last time.
     fn compare(&mut self, comparison: Option<Comparison>) -> bool {
         if let Some(comparison) = comparison.filter(|comparison| self.compared != Some(comparison.time)) {
-            (self.compared, self.group) = (Some(comparison.time), Some(comparison.group));
+            self.compared = Some(comparison.time);
+            self.group = Some(comparison.group);
             self.diagnosis.compare(&comparison, &self.limits);
         }
         std::mem::replace(&mut self.fault, self.diagnosis.lasting_fault()) != self.fault
@@ -336,7 +338,8 @@ impl Shared {
 
     /// The sensors that have not fallen silent, with their units. Without any, the task that compares ends.
     fn heard(&self) -> Option<Vec<(partial::Sensor, Option<String>)>> {
-        let (now, node) = (self.node.clock().now().mono, &self.node.params().node);
+        let now = self.node.clock().now().mono;
+        let node = &self.node.params().node;
         let mut sensors = self.sensors();
         let heard = sensors.by_channel.iter().filter(|(_, sensor)| sensor.is_heard(now)).map(|(channel, sensor)| {
             let unit = sensor.diagnosis.unit().map(str::to_owned);
@@ -417,7 +420,8 @@ impl Shared {
 
     #[inline(never)]
     fn setup(&self, channel: &Channel, unit: Option<&str>, interval_s: Option<u32>) -> Setup {
-        let (params, rules) = (self.node.params(), self.node.rules().get());
+        let params = self.node.params();
+        let rules = self.node.rules().get();
         let known = rules.sensor(&params.region, &params.node, channel);
         let limits = Limits {
             sigma: known.and_then(|rule| rule.sigma),
@@ -455,7 +459,8 @@ fn mark_faulty(reading: &mut Reading, verdict: &Verdict) {
     while note.len() > NOTE_BYTES_MAX {
         note.pop();
     }
-    (reading.quality, reading.note) = (Quality::Uncertain, Some(note));
+    reading.quality = Quality::Uncertain;
+    reading.note = Some(note);
 }
 
 #[cfg(test)]

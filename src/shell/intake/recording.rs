@@ -76,7 +76,8 @@ pub fn read_rows(
 
 /// Whether a table has the columns of a recording, and times as [`read_rows`] knows them.
 pub fn is_recording(path: &Path) -> bool {
-    let (mut rows, mut is_known) = (0, false);
+    let mut rows = 0;
+    let mut is_known = false;
     let read = table::read(path, COLUMNS, |_, row| {
         rows += 1;
         is_known |= millis(&row.cells()[0]).is_some();

@@ -56,8 +56,8 @@ impl Device<'_> {
 
     /// Where and how an entity is announced. Somebody sends while one of `gateways` is online.
     pub fn announce<'b>(&self, entity: &Entity, gateways: impl Iterator<Item = &'b str>) -> (String, String) {
-        let (id, component) =
-            (entity.id(), if entity.is_doubt || entity.is_alarm { "binary_sensor" } else { "sensor" });
+        let id = entity.id();
+        let component = if entity.is_doubt || entity.is_alarm { "binary_sensor" } else { "sensor" };
         let topic = format!("{}/{component}/{}/{id}/config", self.discovery, self.id());
         let status = |gateway| json!({"topic": format!("{}/status/{gateway}", self.prefix)});
         let mut config = json!({

@@ -98,7 +98,8 @@ impl<'a> Session<'a> {
         fuser: &'a Fuser,
         monitor: &'a Monitor,
     ) -> Result<Self, String> {
-        let (me, prefix) = (node.params().node.as_str(), &config.prefix);
+        let me = node.params().node.as_str();
+        let prefix = &config.prefix;
         let status = format!("{prefix}/status/{me}");
         // The broker ends the last connection of the same name, and publishes its will before it takes this one.
         let id = format!("{prefix}/{me}");
@@ -308,7 +309,8 @@ impl<'a> Session<'a> {
         let prefix = self.config.prefix.clone();
         let own = self.node.params().region.clone();
         let read = move |node: &Node, now: Now| {
-            let (regions, rules) = (Regions::known_to(node), node.fusion_rules());
+            let regions = Regions::known_to(node);
+            let rules = node.fusion_rules();
             let region = |of| regions.get(of).unwrap_or(&own);
             let held = node.replica().iter().filter(|(key, _)| !key.channel.is_system());
             let wanted = held.filter(|(key, _)| {
@@ -349,8 +351,8 @@ impl<'a> Session<'a> {
             let ringing = ringing.get(name).copied().or(is_complete.then_some(0));
             // Other characters are encoded, so that no two names share a topic.
             let topic = format!("{}/alarm/{}", self.config.prefix, encode(name).replace('/', "%2F"));
-            let (is_unavailable, payload) =
-                (ringing.is_none(), json!({ "name": name, "ringing": ringing }).to_string());
+            let is_unavailable = ringing.is_none();
+            let payload = json!({ "name": name, "ringing": ringing }).to_string();
             let entity = Entity {
                 topic: topic.clone(),
                 name: name.to_owned(),
@@ -373,7 +375,8 @@ fn single(
     kind: Kind,
     is_stale: bool,
 ) -> Topic {
-    let (gateway, channel) = (key.origin.as_str(), key.channel.written());
+    let gateway = key.origin.as_str();
+    let channel = key.channel.written();
     let topic = format!("{prefix}/sensor/{gateway}/{}", topic_part(&channel));
     let quality = if is_stale { Quality::Bad } else { reading.quality };
     let value = if is_stale { None } else { reading.usable_value() };
@@ -385,7 +388,8 @@ fn single(
         "quality": quality,
         "note": if is_stale { Some(format!("silent since {}", rfc3339(reading.time))) } else { reading.note },
     });
-    let (name, is_unavailable) = (format!("{gateway} {channel}"), quality == Quality::Bad);
+    let name = format!("{gateway} {channel}");
+    let is_unavailable = quality == Quality::Bad;
     let entity = Entity { topic: topic.clone(), name, unit: reading.unit, kind, is_unavailable, ..Entity::default() };
     (vec![entity], Publication { topic, payload: payload.to_string(), state: quality.as_str().to_owned() })
 }

@@ -39,7 +39,8 @@ impl Nats {
     /// What is wrong with the settings.
     pub fn new(config: OutputConfig, gateway: &str) -> Result<Self, String> {
         let servers = config.urls().map(|url| server(url, &config.ca_file)).collect::<Option<_>>();
-        let (name, servers) = (format!("sensorctl {gateway}"), servers.ok_or("the address is none")?);
+        let name = format!("sensorctl {gateway}");
+        let servers = servers.ok_or("the address is none")?;
         Ok(Self { config, servers, name, link: Mutex::default(), has_stream: AtomicBool::new(false) })
     }
 

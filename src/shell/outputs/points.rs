@@ -190,7 +190,8 @@ fn numbers_of(estimate: &Estimate) -> Numbers {
 /// The samples of a sensor.
 pub fn of_samples(origin: &Origin, source: &Source, samples: Vec<Sample>) -> Vec<Point> {
     let named = |unit: &str| {
-        let (node, channel) = (source.0.to_string(), source.1.to_string());
+        let node = source.0.to_string();
+        let channel = source.1.to_string();
         let all = [
             ("channel", &*channel),
             ("cluster", &*origin.cluster),

@@ -104,7 +104,8 @@ impl Reader {
             task.progress.block = self.history.first(&chain).map_or(0, |first| first - 1);
         }
         let mut pending = std::mem::take(&mut queue.pending);
-        let (reader, current) = (self.clone(), task.clone());
+        let reader = self.clone();
+        let current = task.clone();
         queue.pending = offload(async move {
             pending.refresh(&current, &reader);
             pending

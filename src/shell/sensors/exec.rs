@@ -49,9 +49,11 @@ async fn output(command: &[String], limit: Duration) -> Result<Vec<u8>, String> 
         .process_group(0)
         .spawn();
     let mut group = Group(child.map_err(|error| format!("{program} cannot be started: {error}"))?);
-    let (mut text, mut words) = (Vec::new(), Vec::new());
+    let mut text = Vec::new();
+    let mut words = Vec::new();
     let child = &mut group.0;
-    let (stdout, stderr) = (child.stdout.take(), child.stderr.take());
+    let stdout = child.stdout.take();
+    let stderr = child.stderr.take();
     let run = async {
         let mut reading = Box::pin(async { tokio::join!(keep(stdout, &mut text), keep(stderr, &mut words)) });
         tokio::select! {
@@ -108,7 +110,8 @@ fn read(output: &[u8], config: &ExecSource, now: Wall) -> Result<(Readings, Vec<
     if !text.trim_start().starts_with(['{', '[']) {
         return Ok((vec![plain(text, config, now)?], Vec::new()));
     }
-    let (mut readings, mut refused) = (Readings::new(), Vec::new());
+    let mut readings = Readings::new();
+    let mut refused = Vec::new();
     for one in split(text)? {
         match read_line(one.as_bytes(), now) {
             Ok(reading) => readings.push(reading),

@@ -203,7 +203,8 @@ impl Feed {
 
     /// The readings of lines, and what is wrong with the others.
     pub fn read_lines(&self, lines: impl IntoIterator<Item = Line>) -> (Readings, Vec<String>) {
-        let (mut readings, mut refused) = (Readings::new(), Vec::new());
+        let mut readings = Readings::new();
+        let mut refused = Vec::new();
         for line in lines {
             match line.text.and_then(|text| read_line(&text, self.now())) {
                 Ok(reading) => readings.push(reading),
@@ -275,7 +276,8 @@ impl Feed {
         let what = clip(what);
         let has_room = skipped.len() < SKIPPED_MAX || skipped.contains_key(&what);
         let (reason, count) = skipped.entry(if has_room { what } else { OTHERS.to_owned() }).or_default();
-        (*reason, *count) = (clip(why), *count + 1);
+        *reason = clip(why);
+        *count = *count + 1;
     }
 
     /// Says what keeps a part of the input away, or that nothing does. Readings of the rest do not end that.

@@ -22,7 +22,8 @@ pub async fn run(config: HttpSource, feed: &Feed) {
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
-        let (page, now) = (page.fetch().await, feed.now());
+        let page = page.fetch().await;
+        let now = feed.now();
         match page.and_then(|page| read(&config, &identity, &page, now)) {
             Ok(decoded) => {
                 feed.find();

@@ -128,7 +128,8 @@ pub async fn run<F: Future<Output = ()> + Send + 'static>(
             continue;
         }
         let _ = stream.set_nodelay(true);
-        let (admission, serve) = (admission.clone(), serve.clone());
+        let admission = admission.clone();
+        let serve = serve.clone();
         let connection = async move {
             let opened = timeout(OPENING_TIMEOUT, admission.open(stream)).await;
             if let Ok(Ok((stream, has_tls))) = opened {

@@ -88,7 +88,8 @@ impl Messages {
     }
 
     pub async fn take(&mut self, message: &IncomingMessage, delivery: Delivery<'_>, feed: &Feed) {
-        let (topic, now) = (message.topic.as_str(), feed.now());
+        let topic = message.topic.as_str();
+        let now = feed.now();
         let base = topic.strip_suffix("/bridge/devices").or_else(|| topic.strip_suffix("/bridge/info"));
         self.bases.extend(base.filter(|_| self.bases.len() < BASES_MAX).map(str::to_owned));
         if self.reads_units() && self.hear_announcement(message, feed).await {
@@ -283,7 +284,8 @@ impl Messages {
 
 fn doubt(decoded: &mut Decoded, why: &str) {
     for value in decoded.values.iter_mut().filter(|value| value.reading.quality.is_good()) {
-        (value.reading.quality, value.reading.note) = (Quality::Uncertain, Some(why.to_owned()));
+        value.reading.quality = Quality::Uncertain;
+        value.reading.note = Some(why.to_owned());
     }
 }
 

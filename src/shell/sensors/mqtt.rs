@@ -106,7 +106,8 @@ impl Source<'_> {
             announced::TOPICS.into_iter().chain(announced::MORE_TOPICS).filter(is_extra).collect();
         unanswered.iter().for_each(|filter| link.subscribe(filter, false));
         self.topics.iter().for_each(|filter| link.subscribe(filter, true));
-        let (opened, mut refused) = (Instant::now(), BTreeSet::<String>::new());
+        let opened = Instant::now();
+        let mut refused = BTreeSet::<String>::new();
         let mut retries = interval_at(opened + RETRY_MAX, RETRY_MAX);
         let mut followed = BTreeSet::new();
         loop {

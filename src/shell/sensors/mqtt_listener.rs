@@ -123,7 +123,8 @@ async fn serve(shared: Arc<Shared>, connection: Connection) {
         Err(End::Refused(why)) => return shared.feed.skip(&format!("the client at {}", peer.addr.ip()), &why),
         Err(End::Left | End::Lost) => return,
     };
-    let (number, replaced) = (shared.count.fetch_add(1, Ordering::Relaxed), CancellationToken::new());
+    let number = shared.count.fetch_add(1, Ordering::Relaxed);
+    let replaced = CancellationToken::new();
     let key = if connect.client_id.is_empty() { peer.addr.to_string() } else { connect.client_id.clone() };
     if let Some((_, earlier)) = shared.clients.lock().await.insert(key.clone(), (number, replaced.clone())) {
         earlier.cancel();

@@ -35,7 +35,9 @@ pub async fn run(mut config: ReplaySource, feed: Arc<Feed>) {
             }
         }
         let (rows, mut waiting) = mpsc::channel(AHEAD);
-        let (reading, refusing, span) = (config.clone(), feed.clone(), Span::current());
+        let reading = config.clone();
+        let refusing = feed.clone();
+        let span = Span::current();
         // Files and decompression block; the reader ends when nobody takes its rows any more.
         let reader = task::spawn_blocking(move || {
             let _entered = span.enter();

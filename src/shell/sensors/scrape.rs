@@ -60,13 +60,16 @@ impl Selection {
     fn new(config: &ScrapeSource) -> Self {
         // The configuration was checked: each one can be read.
         let metrics = config.metrics.iter().filter_map(|text| Pattern::new(text).ok()).collect();
-        let (prefix, address) = (config.prefix.clone(), Identity::of_url(&config.url));
+        let prefix = config.prefix.clone();
+        let address = Identity::of_url(&config.url);
         Self { metrics, prefix, address, series: BTreeMap::new(), channels: BTreeSet::new() }
     }
 
     /// The readings in a text, and what is wrong with it. Bad lines of metrics that nobody has named are given to `skip`.
     fn read(&mut self, text: &str, now: Wall, skip: impl Fn(&str, &str)) -> (Readings, Vec<String>) {
-        let (mut samples, mut refused, mut first_bad) = (BTreeMap::new(), Vec::new(), None);
+        let mut samples = BTreeMap::new();
+        let mut refused = Vec::new();
+        let mut first_bad = None;
         for line in text.trim_start_matches('\u{FEFF}').lines() {
             let metric = exposition::metric_of(line);
             let is_named = !metric.is_empty() && self.metrics.iter().any(|named| named.matches(metric));
@@ -108,14 +111,16 @@ impl Selection {
             samples.values().for_each(|sample| *uses.entry(self.channel(sample, with_unit)).or_default() += 1);
             uses
         };
-        let (short_uses, long_uses) = (uses(false), uses(true));
+        let short_uses = uses(false);
+        let long_uses = uses(true);
         for (series, sample) in samples {
             if self.series.len() >= CHANNELS_MAX || self.series.contains_key(series) {
                 continue;
             }
             let is_free =
                 |channel: &Channel, uses: &BTreeMap<_, usize>| uses[channel] == 1 && !self.channels.contains(channel);
-            let (short, long) = (self.channel(sample, false), self.channel(sample, true));
+            let short = self.channel(sample, false);
+            let long = self.channel(sample, true);
             // A label `unit` that tells series apart is a name, unless it is a known unit.
             let label = sample.unit_label().filter(|label| columns::unit(label).is_some()).map(str::to_owned);
             let own = match (is_free(&short, &short_uses), is_free(&long, &long_uses)) {

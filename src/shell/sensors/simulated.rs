@@ -79,7 +79,8 @@ impl Simulated {
 /// A standard normal deviate, by the polar method (Marsaglia and Bray, 1964).
 fn gauss(rng: &mut Rng) -> f64 {
     loop {
-        let (x, y) = (2.0 * rng.unit() - 1.0, 2.0 * rng.unit() - 1.0);
+        let x = 2.0 * rng.unit() - 1.0;
+        let y = 2.0 * rng.unit() - 1.0;
         let s = x * x + y * y;
         if s > 0.0 && s < 1.0 {
             return x * (-2.0 * s.ln() / s).sqrt();

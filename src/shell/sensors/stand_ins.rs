@@ -53,7 +53,8 @@ impl Running {
     pub fn guarded(dir: &tempfile::TempDir, toml: &str, admission: &PendingAdmission) -> Self {
         let file = dir.path().join("sources.toml");
         std::fs::write(&file, toml).unwrap();
-        let ((out, mut sensed), (tell, last)) = (mpsc::channel(16), watch::channel(BTreeMap::new()));
+        let (out, mut sensed) = mpsc::channel(16);
+        let (tell, last) = watch::channel(BTreeMap::new());
         task::spawn(async move {
             while let Some(Sensed { readings, question, .. }) = sensed.recv().await {
                 tell.send_modify(|last| {
@@ -64,7 +65,8 @@ impl Running {
                 }
             }
         });
-        let (configs, positions) = (sources::load(&file).unwrap().0, Positions::open(dir.path(), TIMEOUT));
+        let configs = sources::load(&file).unwrap().0;
+        let positions = Positions::open(dir.path(), TIMEOUT);
         let sources =
             start_guarded(admission, &positions, &configs, &NodeId::new("gw-1").unwrap(), Clock::default(), &out);
         Self { sources, last }
@@ -136,7 +138,8 @@ impl ModbusServer {
         let (listener, _) = port().await;
         let server =
             Self { port: listener.local_addr().unwrap().port(), connections: Arc::default(), requests: Arc::default() };
-        let (connections, requests) = (server.connections.clone(), server.requests.clone());
+        let connections = server.connections.clone();
+        let requests = server.requests.clone();
         task::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
                 connections.fetch_add(1, Ordering::Relaxed);

@@ -27,7 +27,8 @@ impl<T: Send + 'static> Reader<T> {
     /// Reads all devices at once: what they say `within` this time, and a complaint about each that does not answer.
     pub async fn read(&mut self, devices: Vec<PathBuf>, within: Duration) -> (Vec<T>, Vec<String>) {
         let known: BTreeSet<PathBuf> = self.late.keys().cloned().collect();
-        let (deadline, read) = (Instant::now() + within, self.read);
+        let deadline = Instant::now() + within;
+        let read = self.read;
         let ask = |device: PathBuf| (device.clone(), task::spawn_blocking(move || read(&device)));
         let asked: Vec<_> = devices.into_iter().filter(|device| !known.contains(device)).map(ask).collect();
         let mut all = Vec::new();

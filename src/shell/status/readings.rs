@@ -13,7 +13,8 @@ use sensorctl_core::view::Liveness;
 
 /// Rows of what the node holds, by node and channel.
 pub fn matching(node: &Node, pattern: &Pattern, now: Wall) -> Vec<ReadingRow> {
-    let (regions, own) = (Regions::known_to(node), &node.params().region);
+    let regions = Regions::known_to(node);
+    let own = &node.params().region;
     let entries = node.replica().iter().filter(|(key, _)| !key.channel.is_system());
     entries
         .filter_map(|(key, entry)| {

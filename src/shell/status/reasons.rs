@@ -123,7 +123,8 @@ fn of_cluster(node: &NodeHandle, view: &View, now: Now) -> Vec<String> {
     let own = |member: &MemberView| member.node == params.node;
     for member in view.members.iter().filter(|member| !own(member) && !is_region(member)) {
         if member.liveness == Liveness::Alive && view.in_region {
-            let (node, region) = (&member.node, &member.region);
+            let node = &member.node;
+            let region = &member.region;
             reasons.push(format!(
                 "{node} is in region {region}, which is no region of this cluster: correct `region` in the configuration of \
                  {node}, or add the region with `sensorctl cluster add-region {region}`"

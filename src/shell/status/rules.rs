@@ -71,7 +71,8 @@ impl Reports {
         let mut found = Findings::default();
         let behind = self.behind();
         if !behind.is_empty() {
-            let (all, newest) = (self.gateways.len(), self.newest);
+            let all = self.gateways.len();
+            let newest = self.newest;
             found.reasons.push(format!(
                 "rules {newest} are in use on {} of {all} gateways; behind: {}",
                 all - behind.len(),
@@ -139,7 +140,8 @@ impl Reports {
     /// settings may be meant for one gateway.
     fn add_differences(&self, found: &mut Findings) {
         let names: BTreeSet<&String> = self.reporting().flat_map(|(_, report)| report.file.keys()).collect();
-        let (mut reasons, mut notes) = (Vec::new(), Vec::new());
+        let mut reasons = Vec::new();
+        let mut notes = Vec::new();
         for name in names {
             let is_alarm = name.starts_with(ALARM);
             let mut scopes: BTreeMap<Option<&RegionId>, BTreeMap<Option<&String>, Vec<&NodeId>>> = BTreeMap::new();

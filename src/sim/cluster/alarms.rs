@@ -125,7 +125,8 @@ impl Cluster {
 
     /// The operator asks some gateway for rules that no other change has, after the newest that it knows.
     fn change_rules(&mut self) {
-        let (m, id) = (self.rng.below(self.members.len()), self.request());
+        let m = self.rng.below(self.members.len());
+        let id = self.request();
         let Some(node) = &self.members[m].node else { return };
         let keys =
             [("sensors".to_owned(), "**".into()), ("sigma".to_owned(), (id as f64).into())].into_iter().collect();

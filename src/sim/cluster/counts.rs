@@ -157,7 +157,8 @@ impl Cluster {
 
     /// Gateway `by` says that another one is dead.
     fn on_death_told(&mut self, by: usize, node: &NodeId) {
-        let (now, counting) = (self.queue.now(), self.phase == Phase::Faults);
+        let now = self.queue.now();
+        let counting = self.phase == Phase::Faults;
         let Some(m) = self.member_named(node).filter(|_| counting) else { return };
         let victim = &self.members[m];
         if victim.node.is_none() {

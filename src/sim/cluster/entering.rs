@@ -78,7 +78,8 @@ impl Cluster {
         let at = self.queue.now();
         let until = self.members[issuer].clock.now(at).wall + std::time::Duration::from_secs(86_400);
         let node = Some(self.members[m].id.clone());
-        let (issuing, outpost) = (self.members[issuer].key, self.is_outpost(m));
+        let issuing = self.members[issuer].key;
+        let outpost = self.is_outpost(m);
         let grant = Grant::Newcomers { issuer: issuing, uses: 1, until, node, region: None, outpost };
         let entry = Entry { member: m, issuer, token, key: self.members[m].key };
         self.ask_at_door(entry, Command::Grant { token, grant });
@@ -86,7 +87,8 @@ impl Cluster {
     }
 
     fn ask_at_door(&mut self, entry: Entry, command: Command) {
-        let (id, issuer) = (self.request(), entry.issuer);
+        let id = self.request();
+        let issuer = entry.issuer;
         // What was asked before is not waited for any more.
         self.entries.retain(|_, other| other.member != entry.member);
         self.entries.insert(id, entry);
@@ -100,7 +102,8 @@ impl Cluster {
             newcomer: Newcomer { key, token: entry.token, node: None, region: None },
             me: self.members[entry.issuer].key,
         };
-        let (member, own) = (entry.member, entry.key);
+        let member = entry.member;
+        let own = entry.key;
         let is_own = self.members[member].key == own;
         match reply {
             Reply::Done => {
@@ -180,7 +183,8 @@ impl Cluster {
             committed.map(|at| at.index)
         };
         let Some(first) = inside.iter().copied().max_by_key(newest) else { return };
-        let (mut met, mut next) = (BTreeSet::from([first]), vec![first]);
+        let mut met = BTreeSet::from([first]);
+        let mut next = vec![first];
         while let Some(a) = next.pop() {
             next.extend(inside.iter().filter(|b| knows(a, **b) && knows(**b, a) && met.insert(**b)));
         }
@@ -203,7 +207,8 @@ impl Cluster {
         let outposts = self.members.iter().enumerate().filter(|(m, _)| self.is_outpost(*m));
         let outposts: Vec<_> = outposts.filter_map(|(m, member)| Some((m, member.node.as_ref()?))).collect();
         let Some((m, node)) = rng.pick(&outposts).copied() else { return false };
-        let (by, now) = (&self.members[m].id, self.members[m].clock.now(self.queue.now()).wall);
+        let by = &self.members[m].id;
+        let now = self.members[m].clock.now(self.queue.now()).wall;
         let victim = self.members[rng.below(self.members.len())].key;
         let mut lines = node.roster().removing([victim], by, now);
         lines.push((thief(), Line::new(Grant::Gateway(Assignment { node: by.clone(), region: None }), by, now)));

@@ -49,7 +49,8 @@ impl Cluster {
             return Some(why);
         }
         if let Some((m, other)) = self.net.half_open() {
-            let (kept_by, gone) = (&self.members[m].id, &self.members[other].id);
+            let kept_by = &self.members[m].id;
+            let gone = &self.members[other].id;
             return Some(format!("{kept_by} keeps a link to {gone}, and {gone} has lost its end"));
         }
         for (key, stamp, level) in self.oracles.acks.lasting() {
@@ -101,9 +102,11 @@ impl Cluster {
     fn ill_metered(&self, nodes: &[(usize, &Node)]) -> Option<String> {
         let (sites, others): (Vec<_>, Vec<_>) = nodes.iter().partition(|(m, _)| self.members[*m].params.uplink.metered);
         let (_, hub): &(usize, &Node) = others.first()?;
-        let (global, mut uplinks) = (hub.top()?.committed()?.header(), BTreeMap::new());
+        let global = hub.top()?.committed()?.header();
+        let mut uplinks = BTreeMap::new();
         for (m, node) in sites {
-            let (id, region) = (&self.members[m].id, &self.members[m].params.region);
+            let id = &self.members[m].id;
+            let region = &self.members[m].params.region;
             if !global.metered.contains_key(region) || global.regions.get(region).is_none_or(|at| at.stale_ms.is_some())
             {
                 return Some(format!("the region of {id} is not metered, or its checkpoints are not named"));
@@ -142,7 +145,8 @@ impl Cluster {
             let of_region = *firsts.entry(self.group_of(*m)).or_insert(i);
             for (other, share) in [(of_region, Share::All), (if is_metered(*m) { i } else { unmetered }, Share::Global)]
             {
-                let (first, this) = (nodes[other].1.replica(), node.replica());
+                let first = nodes[other].1.replica();
+                let this = node.replica();
                 if first.summary_of(share) == this.summary_of(share) {
                     continue;
                 }
@@ -151,7 +155,8 @@ impl Cluster {
                 if differ.is_none() && lacks.is_none() {
                     continue;
                 }
-                let (id, other) = (&self.members[*m].id, &self.members[nodes[other].0].id);
+                let id = &self.members[*m].id;
+                let other = &self.members[nodes[other].0].id;
                 return Some(format!("{id} differs from {other}: it has {differ:?}, the other {lacks:?}"));
             }
         }
@@ -162,7 +167,8 @@ impl Cluster {
     fn differs(&self, replica: &Replica, key: &Key, entry: &Entry) -> bool {
         let held = replica.held(key);
         held != Some(entry) && {
-            let (now, held) = (self.queue.now(), held.map(|held| held.stamp));
+            let now = self.queue.now();
+            let held = held.map(|held| held.stamp);
             // If the stamps differ, the older entry is the one that may still be replaced.
             !self.goal.written.may_lag(now, key, held.min(Some(entry.stamp)))
         }
@@ -236,7 +242,8 @@ impl Cluster {
             let view = node.view(member.clock.now(self.queue.now()));
             let at = view.group.checkpoint.map(|checkpoint| checkpoint.position.index.get());
             let top = node.top().map(|top| {
-                let (role, hard) = (top.role().as_str(), top.hard());
+                let role = top.role().as_str();
+                let hard = top.hard();
                 format!(", top {role} term {} checkpoint {:?}", hard.term, hard.committed.map(|at| at.index.get()))
             });
             let top = top.unwrap_or_default();

@@ -18,11 +18,13 @@ impl Cluster {
     /// The outpost `m` sends all its neighbours a reading of another gateway, by push or as a repair. It has no signature, one
     /// by the outpost's own key, or a true signature of something else.
     pub(super) fn forge(&mut self, m: usize, rng: &mut Rng) {
-        let (forger, victim) = (&self.members[m], &self.members[rng.below(self.members.len())]);
+        let forger = &self.members[m];
+        let victim = &self.members[rng.below(self.members.len())];
         if victim.id == forger.id {
             return;
         }
-        let (now, scope) = (forger.clock.now(self.queue.now()).wall, Scope::Global);
+        let now = forger.clock.now(self.queue.now()).wall;
+        let scope = Scope::Global;
         let key = |channel: &str| Key::new(victim.id.clone(), Channel::new(channel).expect("a valid name"));
         let reading = Entry { value: Value::of(&Reading::new(99.0, now)), stamp: Hlc::new(now, 0), scope };
         let digests = [digest(key(READING).borrowed(), reading.stamp, scope, &reading.value)];

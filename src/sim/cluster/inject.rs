@@ -210,7 +210,8 @@ impl Cluster {
             }
             Fault::RegionSplit => {
                 let region = self.group_of(m);
-                let (side, outside) = ((0..n).map(|_| rng.chance(0.5)).collect::<Vec<_>>(), rng.chance(0.5));
+                let side = (0..n).map(|_| rng.chance(0.5)).collect::<Vec<_>>();
+                let outside = rng.chance(0.5);
                 let place: Vec<u8> =
                     (0..n).map(|i| if self.group_of(i) != region { 2 } else { u8::from(side[i]) }).collect();
                 // The halves (0 and 1) never reach each other. In some runs half 0 does not reach the other regions (2)
@@ -318,7 +319,8 @@ impl Cluster {
 
     /// Draws until when the port of a process that dies now still accepts connections.
     pub(super) fn draw_linger(&mut self) -> u64 {
-        let (p, now) = (self.plan.rates[Fault::Linger], self.queue.now());
+        let p = self.plan.rates[Fault::Linger];
+        let now = self.queue.now();
         let rng = &mut self.fault_rng[Fault::Linger as usize];
         if p == 0.0 || !rng.chance(p) {
             return now;
@@ -422,7 +424,8 @@ impl Cluster {
         if self.members.len() >= begun + JOINERS_MAX {
             return false;
         }
-        let (region, initial) = (self.members[rng.below(begun)].params.region.clone(), self.initial_voters());
+        let region = self.members[rng.below(begun)].params.region.clone();
+        let initial = self.initial_voters();
         let name = format!("new-{}", self.members.len() - begun + 1);
         let member = self.add_member(&name, region.as_str(), &initial);
         self.start(member);

@@ -11,7 +11,8 @@ use sensorctl_core::system::Addr;
 
 impl Cluster {
     pub(super) fn dial(&mut self, m: usize, addr: Addr) {
-        let (life, now) = (self.members[m].life, self.queue.now());
+        let life = self.members[m].life;
+        let now = self.queue.now();
         let Some(to) = self.by_addr.get(&addr).copied() else {
             return self.queue.after(300, SimEvent::DialFailed { member: m, life, addr, refused: true });
         };
@@ -52,7 +53,8 @@ impl Cluster {
     }
 
     pub(super) fn on_accept(&mut self, conn: usize) {
-        let (member, life) = (self.net.end(conn, 1).member, self.net.end(conn, 1).life);
+        let member = self.net.end(conn, 1).member;
+        let life = self.net.end(conn, 1).life;
         if self.members[member].node.is_none() || self.members[member].life != life {
             return self.queue.after(100, SimEvent::Down { conn, side: 0 });
         }

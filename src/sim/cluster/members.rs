@@ -99,7 +99,8 @@ impl Cluster {
 
     /// Adds a gateway that does not run yet. Returns its number.
     pub(super) fn add_member(&mut self, name: &str, region: &str, initial: &BTreeMap<RegionId, Vec<NodeId>>) -> usize {
-        let (id, region) = (node_id(name), region_id(region));
+        let id = node_id(name);
+        let region = region_id(region);
         let addr: Addr = format!("{name}:7400").into();
         let number = self.members.len();
         let mut params = self.params(&id, &region, &addr, initial);
@@ -225,7 +226,8 @@ impl Cluster {
         if self.must_enter(m) {
             return;
         }
-        let (origin, seed) = (self.rng.below(1 << 40) as u64, self.rng.bits());
+        let origin = self.rng.below(1 << 40) as u64;
+        let seed = self.rng.bits();
         let at = self.queue.now();
         self.excuse_short_death(m);
         self.oracles.spread.began(&self.members[m].id);
@@ -294,7 +296,8 @@ impl Cluster {
         self.trace.remark(at, self.members[m].id.as_str(), format_args!("dies"));
         let keep = self.rng.below(self.members[m].disk.unsynced() + 1);
         let Gateway { disk, voter, .. } = &mut self.members[m];
-        let (oracles, mut answer) = (&mut self.oracles, Ok(()));
+        let oracles = &mut self.oracles;
+        let mut answer = Ok(());
         disk.crash(keep, |store, record| {
             if answer.is_ok() {
                 answer = oracles.durable(Actor { voter, store }, record);

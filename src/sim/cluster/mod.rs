@@ -278,7 +278,8 @@ impl Cluster {
 
     /// Gives one event to a gateway and does what the gateway asks for.
     fn step(&mut self, m: usize, event: Event) {
-        let (at, counting) = (self.queue.now(), self.is_counting());
+        let at = self.queue.now();
+        let counting = self.is_counting();
         let member = &mut self.members[m];
         let Some(node) = member.node.as_mut() else { return };
         self.trace.event(at, member.id.as_str(), &event);
@@ -355,7 +356,8 @@ impl Cluster {
             }
             Effect::Compute { work } => {
                 let takes = self.computing_us(&work);
-                let (life, done) = (self.members[m].life, Box::new(work.run()));
+                let life = self.members[m].life;
+                let done = Box::new(work.run());
                 self.queue.after(takes, SimEvent::Computed { member: m, life, done });
             }
             Effect::Query { message } => self.on_query(m, *message),
@@ -422,7 +424,8 @@ impl Cluster {
             return;
         }
         let Gateway { disk, voter, .. } = &mut self.members[m];
-        let (oracles, mut answer) = (&mut self.oracles, Ok(()));
+        let oracles = &mut self.oracles;
+        let mut answer = Ok(());
         let synced = disk.sync(at, |store, record| {
             if answer.is_ok() {
                 answer = oracles.durable(Actor { voter, store }, record);

@@ -39,7 +39,8 @@ impl Cluster {
 
     fn keep_next(&mut self, m: usize, up_to: u64) -> Option<u64> {
         let member = &mut self.members[m];
-        let (oracle, mut answer) = (&mut self.oracles.history, Ok(()));
+        let oracle = &mut self.oracles.history;
+        let mut answer = Ok(());
         let seq = member.disk.keep_next(&member.voter, up_to, |past, items| {
             oracle.copied(&member.voter, items);
             answer = oracle.kept(past, items);

@@ -78,7 +78,8 @@ impl Cluster {
 
     /// The faults are over: checks what was measured against the expectations of the scenario.
     fn end_counting(&mut self) {
-        let (expect, now) = (self.plan.scenario.expect.clone(), self.queue.now());
+        let expect = self.plan.scenario.expect.clone();
+        let now = self.queue.now();
         self.settle_arrivals();
         let warm_at = (expect.warm_up_s * 1e6) as u64;
         // A run that was cut short ends before anything is measured.
@@ -87,7 +88,8 @@ impl Cluster {
             self.oracles.spread.committed(now, warm_at, &group);
         }
         let spread = &mut self.oracles.spread;
-        (spread.near, spread.far) = (self.oracles.arrivals.near.clone(), self.oracles.arrivals.far.clone());
+        spread.near = self.oracles.arrivals.near.clone();
+        spread.far = self.oracles.arrivals.far.clone();
         spread.counted_us = counted_us;
         spread.nodes = self.members.len() as u64;
         spread.traffic.observers = self.members.iter().filter(|member| member.party().is_observer).count() as u64;

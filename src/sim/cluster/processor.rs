@@ -10,7 +10,8 @@ use sensorctl_core::event::Event;
 impl Cluster {
     /// Returns the event if it may happen now. Otherwise it comes again when the processor has got to it.
     pub(super) fn wait_for_processor(&mut self, event: SimEvent) -> Option<SimEvent> {
-        let (now, message_us) = (self.queue.now(), self.plan.scenario.load.message_us);
+        let now = self.queue.now();
+        let message_us = self.plan.scenario.load.message_us;
         let cost = match event {
             SimEvent::Served(event) => return Some(*event),
             SimEvent::Deliver { .. } if message_us > 0 => message_us,

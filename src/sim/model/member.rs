@@ -134,8 +134,10 @@ impl ModelNode {
         let params = ConsensusParams { election_timeout: TIMEOUT, voters_max: 7, ..ConsensusParams::default() };
         let accepted = registry.document(&durable.accepted.hash).clone();
         let committed = durable.committed.map(|at| registry.document(&at.hash).clone());
-        let (mut rng, mut fx) = (Rng::new(1), Vec::new());
-        let (now, mut writes) = (at(Mono::ZERO), Writes::default());
+        let mut rng = Rng::new(1);
+        let mut fx = Vec::new();
+        let now = at(Mono::ZERO);
+        let mut writes = Writes::default();
         let mut cx = Cx { now, raw_wall: now.wall, rng: &mut rng, writes: &mut writes, fx: &mut fx };
         let me = registry.voters[place as usize].clone();
         let group = Group::recover(&mut cx, registry.group.clone(), me, params, durable.clone(), accepted, committed);
@@ -193,7 +195,8 @@ impl ModelNode {
     /// messages, so that fewer states differ. Answers to outdated messages count as lost. A voter that is behind learns
     /// of newer terms from the messages of their leaders.
     pub fn minds(&self, payload: &Payload) -> bool {
-        let (hard, durable) = (self.group().hard(), &self.durable);
+        let hard = self.group().hard();
+        let durable = &self.durable;
         let message = match payload {
             Payload::Message(message) | Payload::Relayed { message, .. } | Payload::Answer { message, .. } => message,
             Payload::Content { hash, .. } => return self.group().awaits(hash),
@@ -229,7 +232,8 @@ impl ModelNode {
                 self.act(registry, None, |machine, cx, known| machine.group_mut(cx).on_message(cx, known, &message))
             }
             Payload::Relayed { asker, message } => {
-                let (asker, message) = (*asker, message.clone());
+                let asker = *asker;
+                let message = message.clone();
                 self.hear_relayed(registry, asker, message)
             }
             Payload::Answer { via, message } => {
@@ -245,7 +249,8 @@ impl ModelNode {
                 })
             }
             Payload::Content { from, hash } => {
-                let (from, hash) = (registry.voters[*from as usize].node.clone(), *hash);
+                let from = registry.voters[*from as usize].node.clone();
+                let hash = *hash;
                 self.act(registry, Some(hash), |machine, cx, known| {
                     machine.group_mut(cx).on_content(cx, known, &from);
                 })
@@ -297,10 +302,13 @@ impl ModelNode {
                 cx.now = at(cx.now.mono + STEP);
             }
             group.on_deadline(cx);
-            let (term, me) = (group.hard().term.next(), group.me().clone());
+            let term = group.hard().term.next();
+            let me = group.me().clone();
             for voter in group.voters().iter().filter(|voter| **voter != me) {
-                let (voter, accepted) = (voter.clone(), group.hard().accepted);
-                let (group_id, reason) = (id.clone(), None);
+                let voter = voter.clone();
+                let accepted = group.hard().accepted;
+                let group_id = id.clone();
+                let reason = None;
                 let vote = ElectionVote { group: group_id, term, voter, pre: true, granted: true, reason, accepted };
                 group.on_election_vote(cx, known, &vote);
             }
@@ -358,7 +366,8 @@ impl ModelNode {
 
     /// The answer of a voter to a heartbeat of this leader.
     fn answer(&self, registry: &Registry, voter: &Voter, holds: Option<Position>) -> HeartbeatAck {
-        let (group, term) = (registry.group.clone(), self.group().hard().term);
+        let group = registry.group.clone();
+        let term = self.group().hard().term;
         HeartbeatAck { group, term, round: Round(0), voter: voter.clone(), holds }
     }
 
@@ -418,7 +427,8 @@ impl ModelNode {
         act: impl FnOnce(&mut Machine, &mut Cx<'_>, &mut KnownDocuments<'_>),
     ) -> StepResult {
         let mut next = self.clone();
-        let (mut rng, mut fx) = (Rng::new(1), Vec::new());
+        let mut rng = Rng::new(1);
+        let mut fx = Vec::new();
         let group = next.group();
         let own = [Some(group.accepted().hash()), group.committed().map(Document::hash), come];
         let now = at(next.at + STEP);
@@ -544,7 +554,9 @@ fn relay_at(registry: &Registry, place: u8) -> Hierarchy {
 
 /// What a relay sends. It leads nothing.
 fn facts_of(relay: &mut Hierarchy) -> Vec<hierarchy::Fact> {
-    let (now, mut rng, mut fx) = (at(Mono::ZERO), Rng::new(1), Vec::new());
+    let now = at(Mono::ZERO);
+    let mut rng = Rng::new(1);
+    let mut fx = Vec::new();
     let mut cx = Cx { now, raw_wall: now.wall, rng: &mut rng, writes: &mut Writes::default(), fx: &mut fx };
     relay.take_facts(&mut cx, Lead { leads: false, term: Term(1) }, &|_| true)
 }
@@ -552,7 +564,8 @@ fn facts_of(relay: &mut Hierarchy) -> Vec<hierarchy::Fact> {
 /// What a relay sends back when a voter has answered. The relay passes the question on, collects the answers, and sends
 /// back those that it has.
 fn brought_back(registry: &Registry, voter: u8, relay: &NodeId, asker: u8, answer: RelayAnswer) -> Vec<Carried> {
-    let (voter, asker) = (&registry.voters[voter as usize], &registry.voters[asker as usize]);
+    let voter = &registry.voters[voter as usize];
+    let asker = &registry.voters[asker as usize];
     let via = registry.place(relay).expect("the relay takes part");
     let mut relay = relay_at(registry, via);
     let beat = Heartbeat {

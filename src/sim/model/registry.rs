@@ -231,7 +231,8 @@ fn region(n: usize) -> RegionId {
 }
 
 fn renamed(mask: u64, names: &[u8]) -> u64 {
-    let (mut left, mut all) = (mask, 0);
+    let mut left = mask;
+    let mut all = 0;
     while left != 0 {
         all |= 1 << names[left.trailing_zeros() as usize];
         left &= left - 1;

@@ -174,7 +174,9 @@ impl<'a> Walk<'a> {
     fn steps(&self, state: &State, place: u8) -> Vec<Step> {
         let member = self.member(state, place);
         let mut steps = Vec::new();
-        let (hard, leads, spent) = (member.group().hard(), member.group().is_leader(), state.spent);
+        let hard = member.group().hard();
+        let leads = member.group().is_leader();
+        let spent = state.spent;
         // Terms and checkpoints are limited in each epoch.
         let in_epoch = |number: u64| number - Index(number).epoch_start().get();
         if self.bounds.recovery && hard.accepted.index.epoch() == 0 {
@@ -332,7 +334,8 @@ impl<'a> Walk<'a> {
         if let Some(known) = self.outcomes[number as usize].get(&code) {
             return known.clone();
         }
-        let (member, registry) = (&self.members[number as usize].0, &mut self.registry);
+        let member = &self.members[number as usize].0;
+        let registry = &mut self.registry;
         let result = match step {
             Step::Hear(parcel) => member.hear(registry, parcel),
             Step::TimeOut => member.time_out(registry),
@@ -371,7 +374,8 @@ impl<'a> Walk<'a> {
         let mut outcomes = Vec::with_capacity(2);
         let writes = !result.member.unsynced.is_empty();
         if writes && self.members[before as usize].0.unsynced.is_empty() {
-            let (mut sent, mut claims) = (result.sent.clone(), result.claims.clone());
+            let mut sent = result.sent.clone();
+            let mut claims = result.claims.clone();
             let member = result.member.clone().sync_all(&mut self.registry, &mut sent, &mut claims);
             outcomes.push(self.outcome(StepResult { member, sent, claims }, false));
         }
@@ -430,7 +434,8 @@ impl<'a> Walk<'a> {
     /// a voter votes once per term. H1 and H3: only a region leader asks at the top, and a relay does not change what a
     /// voter says.
     fn check_sent(&self, state: &State, place: u8, sent: u32) -> Result<(), Broken> {
-        let (parcel, durable) = (&self.registry.parcels[sent as usize], self.durable(state, place));
+        let parcel = &self.registry.parcels[sent as usize];
+        let durable = self.durable(state, place);
         let Some(message) = message_in(&parcel.payload) else { return Ok(()) };
         if !message.is_said_by(&self.registry.voters[place as usize]) {
             return Err(format!("a relay changes an answer of n{place} to {message:?}"));

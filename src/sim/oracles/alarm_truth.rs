@@ -100,7 +100,8 @@ impl AlarmTruth {
         {
             let end = of_process.last()?;
             for run in of_process.chunk_by(|a, b| a.is_beyond_limit == b.is_beyond_limit) {
-                let (from, to) = (run.first()?.time, run.last()?.time);
+                let from = run.first()?.time;
+                let to = run.last()?.time;
                 let is_due = run[0].is_beyond_limit
                     && from + length < to
                     && (end.process == Some(running) || to + SURVIVED < end.time);

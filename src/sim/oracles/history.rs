@@ -220,7 +220,8 @@ impl History {
 
     /// `previous` is the block before it in the same write.
     fn fits(&mut self, past: &MemoryHistory, header: &Header, previous: Option<Hash>) -> OracleResult {
-        let (chain, number) = (Voter { node: header.node.clone(), store: header.store }, header.number);
+        let chain = Voter { node: header.node.clone(), store: header.store };
+        let number = header.number;
         let id = header.id();
         if *self.sealed.entry((chain.clone(), number)).or_insert(id) != id {
             return Err(format!("{chain:?} has two blocks with number {number}"));

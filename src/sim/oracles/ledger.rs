@@ -28,7 +28,8 @@ impl Ledger {
     /// # Errors
     /// If it was not taken later than its parent.
     pub fn document(&mut self, document: &Document) -> OracleResult {
-        let (parent, taken_at) = (document.header().parent, document.header().taken_at.time);
+        let parent = document.header().parent;
+        let taken_at = document.header().taken_at.time;
         self.documents.insert(document.hash(), (parent, taken_at));
         let is_set_back = |before: &Hlc| self.skew_max.is_some_and(|skew| taken_at.wall() + skew < before.wall());
         match parent.and_then(|parent| self.documents.get(&parent)) {

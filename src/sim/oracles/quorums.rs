@@ -61,7 +61,8 @@ impl Quorums {
         let key = (group.clone(), at.hash);
         let voters = self.documents.get(&at.hash).and_then(|document| document.voters_in(group));
         let voters = voters.ok_or_else(|| format!("{at:?} of {group} is committed, and durable nowhere"))?;
-        let (none, nobody) = (BTreeMap::new(), BTreeSet::new());
+        let none = BTreeMap::new();
+        let nobody = BTreeSet::new();
         let acks = self.acks.get(&key).unwrap_or(&none);
         let accepted = self.accepted.get(&key).unwrap_or(&nobody);
         let ballots: BTreeSet<Term> = acks.keys().copied().chain(accepted.iter().map(|(ballot, _)| *ballot)).collect();

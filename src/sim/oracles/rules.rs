@@ -27,8 +27,8 @@ impl AgreedRules {
     /// If its number means another set elsewhere or has fallen, or its estimates were made with other rules.
     pub fn committed(&mut self, document: &Document) -> OracleResult {
         let header = document.header();
-        let (set, at) =
-            (header.rules.clone().unwrap_or_default(), format!("document {} of {}", header.index, header.group));
+        let set = header.rules.clone().unwrap_or_default();
+        let at = format!("document {} of {}", header.index, header.group);
         if *self.sets.entry(set.number).or_insert_with(|| set.clone()) != set {
             return Err(format!("{at} has other rules {} than an earlier one", set.number));
         }

@@ -218,7 +218,8 @@ impl Spread {
         over("messages for each update and gateway", self.messages(), expect.messages_max)?;
         over("late entries", Some(self.late as f64), expect.late_max.map(|most| most as f64))?;
         over("bytes per gateway and second", self.bytes_per_s(), expect.bytes_per_s_max)?;
-        let (traffic, counted) = (&self.traffic, Duration::from_micros(self.counted_us));
+        let traffic = &self.traffic;
+        let counted = Duration::from_micros(self.counted_us);
         over("bytes per observer and second", traffic.observer_bytes_per_s(counted), expect.observer_bytes_per_s_max)?;
         over("MB a day on the median uplink", traffic.uplink_mb_per_day(counted), expect.uplink_mb_per_day_max)?;
         over(

@@ -42,7 +42,8 @@ pub async fn run(cx: &Context) -> Result<(), CliError> {
         let SilenceRow { id, alarm, comment, by, .. } = silence;
         let about = silence.about.iter().map(|about| format!(" about {about:?}"));
         let scope: String = about.chain(silence.region.iter().map(|region| format!(" in {region}"))).collect();
-        let (from, until) = (time::date_time(&silence.from), time::date_time(&silence.until));
+        let from = time::date_time(&silence.from);
+        let until = time::date_time(&silence.until);
         let comment = if comment.is_empty() { String::new() } else { format!(": {comment}") };
         say(&format!("silence {id}: {alarm:?}{scope} from {from} until {until}, by {by}{comment}"));
     }

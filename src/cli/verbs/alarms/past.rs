@@ -149,8 +149,11 @@ struct Past<'a> {
 impl<'a> Past<'a> {
     /// Judges it by minutes, and by single readings where those matter.
     async fn replay(&mut self, since: Wall) -> Result<BTreeMap<RegionId, Trial<'a>>, CliError> {
-        let (rules, fused, end) = (self.rules, self.fused, self.end);
-        let (mut periods, mut from) = (Vec::new(), since);
+        let rules = self.rules;
+        let fused = self.fused;
+        let end = self.end;
+        let mut periods = Vec::new();
+        let mut from = since;
         for fine in self.fine_periods(since).await? {
             let fine = fine.start.max(since)..fine.end.min(end);
             periods.extend([(from..fine.start, MINUTE), (fine.clone(), FINE)]);
@@ -172,7 +175,9 @@ impl<'a> Past<'a> {
     }
 
     async fn fine_periods(&mut self, since: Wall) -> Result<Vec<Range<Wall>>, CliError> {
-        let (rules, fused, all) = (self.rules, self.fused, since..self.end);
+        let rules = self.rules;
+        let fused = self.fused;
+        let all = since..self.end;
         // The sums of a minute do not show a gap within it.
         let is_short = |time: Duration| time < 2 * MINUTE;
         let has_short_silence =

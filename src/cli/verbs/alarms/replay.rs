@@ -91,7 +91,8 @@ impl<'a> Trial<'a> {
         let mut changes = Vec::new();
         self.replay.step(at + Duration::from_millis(1), |record| changes.push(record.to_entry()));
         let readings = self.replay.readings();
-        let (gateways, regions) = (BTreeMap::new(), BTreeMap::new());
+        let gateways = BTreeMap::new();
+        let regions = BTreeMap::new();
         let region = &self.region;
         let scene =
             Scene { at, region, rules: self.fused, readings: &readings, gateways: &gateways, regions: &regions };

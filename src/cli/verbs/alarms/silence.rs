@@ -59,7 +59,8 @@ fn start(text: &str) -> Result<Timestamp, String> {
 
 pub async fn begin(cx: &Context, args: SilenceArgs) -> Result<(), CliError> {
     let SilenceArgs { alarm, duration, from, about, region, comment } = args;
-    let (from, for_ms) = (from.map(|from| from.to_string()), u64::try_from(duration.0.as_millis()).unwrap_or(u64::MAX));
+    let from = from.map(|from| from.to_string());
+    let for_ms = u64::try_from(duration.0.as_millis()).unwrap_or(u64::MAX);
     let wanted = NewSilence { alarm, about, region, from, for_ms, comment: comment.unwrap_or_default() };
     let client = cx.client()?;
     if let Some(about) = &wanted.about

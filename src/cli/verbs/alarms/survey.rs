@@ -80,8 +80,9 @@ impl<'a> Survey<'a> {
 
     /// What is not right.
     fn verdicts(&self, readings: Readings) -> Vec<((usize, About), Verdict, Option<Cause>)> {
-        let (readings, gateways, regions) =
-            (&readings.into_iter().collect::<Vec<_>>(), &BTreeMap::new(), &BTreeMap::new());
+        let readings = &readings.into_iter().collect::<Vec<_>>();
+        let gateways = &BTreeMap::new();
+        let regions = &BTreeMap::new();
         let scene = Scene { at: self.end, region: &self.region, rules: self.fused, readings, gateways, regions };
         let found = look(self.rules, &scene).into_iter().filter(|(_, finding)| finding.verdict != Verdict::Right);
         found.map(|(of, finding)| (of, finding.verdict, finding.sight.cause)).collect()

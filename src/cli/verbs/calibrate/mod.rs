@@ -90,7 +90,8 @@ pub async fn run(cx: &Context, args: CalibrateArgs) -> Result<(), CliError> {
     if args.moved || args.replaced {
         return changes::declare(cx, &args).await;
     }
-    let (client, period) = (cx.client()?, period(&args)?);
+    let client = cx.client()?;
+    let period = period(&args)?;
     let current = groups(&client, &args).await?;
     let mut groups = current.estimates.clone();
     let mut reference = None;
@@ -210,7 +211,8 @@ fn note(fitted: &Fitted) -> Option<String> {
 }
 
 fn period(args: &CalibrateArgs) -> Result<Period, CliError> {
-    let (since, until) = (args.since, args.until.unwrap_or_else(Timestamp::now));
+    let since = args.since;
+    let until = args.until.unwrap_or_else(Timestamp::now);
     let length_s = until.as_second() - since.as_second();
     let usual_s = SPANS_S.into_iter().find(|span| span * SPANS_MIN <= length_s).unwrap_or(1);
     let every_ms = args.every.map_or(usual_s * 1000, |every| i64::try_from(every.0.as_millis()).unwrap_or(i64::MAX));
@@ -373,7 +375,8 @@ fn fit_group(
 /// Without the digits that mean nothing. The offset makes up for what the gain loses.
 fn rounded(record: Record) -> Record {
     let digits = |value: f64, digits: usize| format!("{value:.*e}", digits - 1).parse().unwrap_or(value);
-    let (gain, middle) = (digits(record.gain, 5), record.range.map_or(0.0, |[low, high]| (low + high) / 2.0));
+    let gain = digits(record.gain, 5);
+    let middle = record.range.map_or(0.0, |[low, high]| (low + high) / 2.0);
     Record {
         offset: digits(record.offset + (record.gain - gain) * middle, 5),
         gain,

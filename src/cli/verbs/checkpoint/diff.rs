@@ -64,7 +64,8 @@ fn compare(before: &Named, after: &Named) -> Vec<Difference> {
     keys.dedup();
     keys.into_iter()
         .filter_map(|key| {
-            let (old, new) = (before.get(key), after.get(key));
+            let old = before.get(key);
+            let new = after.get(key);
             let change = match (old, new) {
                 (None, Some(_)) => "added",
                 (Some(_), None) => "gone",

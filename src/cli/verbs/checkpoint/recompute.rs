@@ -124,7 +124,8 @@ impl Regions {
         }
         let there = asking_region(&self.client, status, region.as_str())
             .map_err(|error| RecomputeError::Missing(error.message))?;
-        let (mut why, mut silent) = (String::new(), true);
+        let mut why = String::new();
+        let mut silent = true;
         for addr in there.target.addrs.iter().take(TRIES) {
             let node = there.at(addr);
             // The readings first: most documents are long kept when these are gone.

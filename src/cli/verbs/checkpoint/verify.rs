@@ -121,7 +121,8 @@ impl Chain {
         if document.is_anchor() {
             self.anchor = self.last;
         }
-        let (hash, taken_at) = (document.hash().to_string(), rfc3339(header.taken_at.time.wall()));
+        let hash = document.hash().to_string();
+        let taken_at = rfc3339(header.taken_at.time.wall());
         let naming = Naming { index: index.get(), hash, taken_at };
         self.named.extend(header.history.iter().map(|chain| (chain.clone(), naming.clone())));
         self.newest = Some(naming);

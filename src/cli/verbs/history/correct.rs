@@ -146,7 +146,8 @@ impl Selection<'_> {
                     first: time.clone(),
                     last: String::new(),
                 });
-                (it.readings, it.last) = (it.readings + 1, time);
+                it.readings = it.readings + 1;
+                it.last = time;
             }
             Ok(())
         };
@@ -186,7 +187,8 @@ impl Corrector<'_> {
             let is_near = find(&status.answered_by).is_some_and(|own| own.region == *region);
             let is_offline = find(node).is_none_or(|node| matches!(node.liveness.as_str(), "dead" | "left"));
             let gone = (is_near && is_offline).then(|| node.clone());
-            let (mut strike, mut bytes) = (Vec::<(String, Vec<u64>)>::new(), 0);
+            let mut strike = Vec::<(String, Vec<u64>)>::new();
+            let mut bytes = 0;
             for (left, row) in (0..of_node.len()).rev().zip(of_node) {
                 if strike.last().is_none_or(|(channel, _)| *channel != row.channel) {
                     bytes += row.channel.len() + 8;
@@ -208,11 +210,14 @@ impl Corrector<'_> {
     }
 
     async fn write(&mut self, node: &str, channel: &str, rows: &[HistoryRow]) -> Result<(), CliError> {
-        let (mut write, mut bytes) = (Vec::new(), 0);
+        let mut write = Vec::new();
+        let mut bytes = 0;
         for (left, row) in (0..rows.len()).rev().zip(rows) {
             let HistoryRow { time, value, unit, sigma, quality, note, .. } = row.clone();
-            let (channel, value, time, quality) =
-                (channel.to_owned(), value.map(Into::into), Some(time), Some(quality));
+            let channel = channel.to_owned();
+            let value = value.map(Into::into);
+            let time = Some(time);
+            let quality = Some(quality);
             let reading =
                 PushReading { channel, value, unit, sigma, quality, note, time, device: None, recorded: false };
             bytes += serde_json::to_vec(&reading).map_or(0, |json| json.len() + 1);
@@ -257,7 +262,8 @@ pub async fn strike_out(
     what: &str,
     args: &CorrectionArgs,
 ) -> Result<(), CliError> {
-    let (client, what) = (cx.client()?, args.what(what));
+    let client = cx.client()?;
+    let what = args.what(what);
     let affected = selection.count(&client).await?;
     if !args.dry_run {
         let mut corrector = Corrector { client: &client, what: &what, ids: BTreeMap::new() };
@@ -267,7 +273,8 @@ pub async fn strike_out(
 }
 
 pub async fn rename(cx: &Context, args: RenameArgs) -> Result<(), CliError> {
-    let (client, since) = (cx.client()?, args.since.unwrap_or_default());
+    let client = cx.client()?;
+    let since = args.since.unwrap_or_default();
     // What is measured from now on is not renamed.
     let until = Some(Timestamp::now() + Duration::from_secs(1));
     let selection = Selection { pattern: &args.old, since, until, is_meant: &|_| true };

@@ -30,13 +30,15 @@ pub struct BrokenBlock {
 impl BrokenBlock {
     /// A block of which at least a header is there.
     pub fn altered(chain: &Voter, header: &Header, why: String) -> Self {
-        let (from, to) = (Some(rfc3339(header.from)), Some(rfc3339(header.to)));
+        let from = Some(rfc3339(header.from));
+        let to = Some(rfc3339(header.to));
         Self { from, to, ..Self::missing(chain, header.number, why) }
     }
 
     /// A block of which nothing is there.
     pub fn missing(chain: &Voter, block: u64, why: String) -> Self {
-        let (node, store) = (chain.node.to_string(), chain.store.to_string());
+        let node = chain.node.to_string();
+        let store = chain.store.to_string();
         Self { node, store, block, from: None, to: None, why }
     }
 }
@@ -56,18 +58,21 @@ pub fn prove(chain: &Voter, headers: Vec<Header>, named: &BTreeMap<u64, Vec<(Has
     let own = headers.into_iter().filter(|header| (&header.node, header.store) == (&chain.node, chain.store));
     let mut headers: BTreeMap<u64, Header> = own.map(|header| (header.number, header)).collect();
     let numbers: BTreeSet<u64> = headers.keys().chain(named.keys()).copied().collect();
-    let (mut proof, mut above) = (Proof::default(), None::<(u64, Option<Hash>)>);
+    let mut proof = Proof::default();
+    let mut above = None::<(u64, Option<Hash>)>;
     let mut since: Option<Naming> = None;
     for number in numbers.into_iter().rev() {
         if let Some((gap, _)) = above.filter(|(above, _)| *above - 1 > number) {
             proof.broken.push(BrokenBlock::missing(chain, gap - 1, "it is missing".to_owned()));
-            (above, since) = (None, None);
+            above = None;
+            since = None;
         }
         let named = named.get(&number).map(Vec::as_slice).unwrap_or_default();
         let Some(header) = headers.remove(&number) else {
             let by = named.first().map(|(_, by)| format!(", and checkpoint {} names it", by.index)).unwrap_or_default();
             proof.broken.push(BrokenBlock::missing(chain, number, format!("it is missing{by}")));
-            (above, since) = (Some((number, None)), None);
+            above = Some((number, None));
+            since = None;
             continue;
         };
         let id = header.id();
@@ -82,7 +87,8 @@ pub fn prove(chain: &Voter, headers: Vec<Header>, named: &BTreeMap<u64, Vec<(Has
                 format!("its header is not the one that {who} names"),
             ));
             // What it says of the blocks before proves nothing.
-            (above, since) = (Some((number, None)), None);
+            above = Some((number, None));
+            since = None;
             continue;
         }
         if let Some((_, by)) = named.first().filter(|(_, by)| since.as_ref().is_none_or(|since| by.index < since.index))

@@ -16,7 +16,8 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 pub async fn tails(client: &Client) -> Result<(Vec<HistoryReturn>, Vec<String>), CliError> {
     let status: Status = client.get("/v1/status", TIMEOUT).await?;
     let home = status.nodes.iter().find(|node| node.id == status.answered_by).map(|node| &node.region);
-    let (mut all, mut silent) = (BTreeMap::<Voter, BTreeMap<_, _>>::new(), Vec::new());
+    let mut all = BTreeMap::<Voter, BTreeMap<_, _>>::new();
+    let mut silent = Vec::new();
     for node in status.nodes.iter().filter(|node| Some(&node.region) == home) {
         let via = if node.id == status.answered_by { String::new() } else { format!("/via/{}", node.id) };
         match client.get::<Tails>(&format!("{via}/v1/history/tails"), TIMEOUT).await {

@@ -130,8 +130,8 @@ impl Selection {
         let regions: HashMap<String, String> =
             status.nodes.iter().map(|node| (node.id.clone(), node.region.clone())).collect();
         let home = regions.get(&status.answered_by).cloned().unwrap_or_default();
-        let (since, until) =
-            (args.since.map_or(Wall::default(), wall), args.until.map_or(Wall::from_millis(u64::MAX), wall));
+        let since = args.since.map_or(Wall::default(), wall);
+        let until = args.until.map_or(Wall::from_millis(u64::MAX), wall);
         Ok(Self { pattern, since, until, regions, home })
     }
 
@@ -282,7 +282,8 @@ pub(crate) fn path(chain: &Voter) -> String {
 }
 
 pub(crate) async fn headers(client: &Client, chain: &Voter) -> Result<Vec<Header>, CliError> {
-    let (mut headers, mut after) = (Vec::new(), Some(0));
+    let mut headers = Vec::new();
+    let mut after = Some(0);
     while let Some(last) = after {
         let page: BlockHeaders = client.get(&format!("{}?after={last}", path(chain)), TIMEOUT).await?;
         headers.extend(page.blocks);
@@ -310,7 +311,8 @@ async fn check(
     // An old loss does not matter to what came later. The block just before may have been moved out of the time.
     let first = blocks.last().map_or(newest.saturating_add(1), |(header, _)| header.number.saturating_sub(1));
     broken.extend(proof.broken.into_iter().filter(|broken| broken.block >= first));
-    let (progress, all) = (Progress::new(), blocks.len() as u64);
+    let progress = Progress::new();
+    let all = blocks.len() as u64;
     for (done, (header, by)) in (1..).zip(blocks) {
         progress.show(&format!("verifying {} {} {done} of {all}", chain.node, bar(done, all)));
         let Some(payload) = client.get_if_kept(&format!("{}/{}", path(chain), header.number), TIMEOUT).await? else {
@@ -375,7 +377,8 @@ fn print_verdict(verified: &Verified, pattern: &str, is_for_people: bool) {
         say(&format!("corrected {} on {node} by {}: {}", time::date_time(time), record.by, record.what));
     }
     let sum = |of: fn(&Row) -> u64| verified.chains.iter().map(of).sum::<u64>();
-    let (blocks, unnamed) = (sum(|row| row.blocks), sum(|row| row.unnamed_blocks));
+    let blocks = sum(|row| row.blocks);
+    let unnamed = sum(|row| row.unnamed_blocks);
     let headers_only = sum(|row| row.headers_only);
     let newest = verified.chains.iter().filter_map(|row| row.unaltered_since.as_ref()).max_by_key(|by| by.index);
     match newest {

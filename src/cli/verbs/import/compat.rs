@@ -23,7 +23,9 @@ const BATCH: usize = 1000;
 ///
 /// Needed for every 0.1.0.
 pub(super) fn read_lines(source: &mut Source, batches: &mpsc::Sender<Vec<u8>>) -> Result<u64, String> {
-    let (mut batch, mut rows, mut skipped) = (Vec::new(), 0, 0);
+    let mut batch = Vec::new();
+    let mut rows = 0;
+    let mut skipped = 0;
     // The readings of one row have the same time.
     let mut time = (i64::MIN, String::new());
     let outcome = source.read(|row| {

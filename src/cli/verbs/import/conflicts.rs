@@ -127,7 +127,8 @@ fn describe(source: &mut Source, channel: &Channel, time_ms: i64) -> Result<Stri
             format!("If the column {first} tells their sensors apart, say --sensor-column {first:?}{also}")
         }
     };
-    let (time, values) = (rfc3339(wall(time_ms)), format!("{} and {}", value(a), value(b)));
+    let time = rfc3339(wall(time_ms));
+    let values = format!("{} and {}", value(a), value(b));
     Ok(format!(
         "lines {} and {} have two readings for {channel} at {time}, {values}; nothing was written. {way_out}",
         a.line, b.line

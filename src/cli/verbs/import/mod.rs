@@ -88,7 +88,9 @@ pub struct ImportArgs {
 impl ImportArgs {
     /// How the table is to be read.
     fn options(&self) -> Options {
-        let (times, zone, prefix) = (self.time.clone(), self.timezone.clone(), self.prefix.clone());
+        let times = self.time.clone();
+        let zone = self.timezone.clone();
+        let prefix = self.prefix.clone();
         let settings = Settings { times, zone, order: self.date_order, prefix };
         Options { settings, sensor_columns: self.sensor_column.clone(), sheet: self.sheet.clone() }
     }
@@ -98,10 +100,12 @@ pub async fn run(cx: &Context, args: ImportArgs) -> Result<(), CliError> {
     if args.time.len() > 2 {
         return Err(CliError::usage("--time names one column, or two for date and time of day"));
     }
-    let (path, options) = (args.file.clone(), args.options());
+    let path = args.file.clone();
+    let options = args.options();
     let named = |why: String| CliError::usage(format!("{}: {why}", args.file.display()));
     let checked = task::spawn_blocking(move || {
-        let (mut source, mut refused) = (Source::open(&path, options)?, Refused::default());
+        let mut source = Source::open(&path, options)?;
+        let mut refused = Refused::default();
         if args.skip_unreadable || args.undo {
             source.skips_conflicts = true;
             Plan::of(&mut source, drop)?;

@@ -69,7 +69,8 @@ async fn ask(config: &NodeConfig, dir: &Path, token: &Token) -> Result<Welcome, 
     let identity = Identity::open(dir).map_err(|error| CliError::failed(chain(&error)))?;
     let mut backoff = Backoff::new(WAIT_MIN, WAIT_MAX);
     loop {
-        let (node, region) = (config.chosen_node().cloned(), config.chosen_region().cloned());
+        let node = config.chosen_node().cloned();
+        let region = config.chosen_region().cloned();
         match transport::join(token, node, region, &identity).await {
             Ok((welcome, ..)) => return Ok(welcome),
             Err(JoinError::NotAdmitted(why)) => return Err(refused(&why)),

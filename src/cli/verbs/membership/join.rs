@@ -73,8 +73,10 @@ pub async fn run(cx: &Context, args: JoinArgs) -> Result<(), CliError> {
         let (welcome, _, from) = joined.map_err(|error| refused(&error))?;
         (welcome, from.ip())
     };
-    let (name, node) = (welcome.cluster.clone(), welcome.node.clone());
-    let (host, region) = (args.address.unwrap_or(Host::Ip(ip)), welcome.region.clone());
+    let name = welcome.cluster.clone();
+    let node = welcome.node.clone();
+    let host = args.address.unwrap_or(Host::Ip(ip));
+    let region = welcome.region.clone();
     let own = Gateway { welcome, host, port: args.port, data, metered: token.metered }.start(cx).await?;
     let target = Target { addrs: vec![own.api.clone()], cluster: Some(name.clone()) };
     let others = |status: &Status| status.nodes.iter().filter(|other| other.id != *node.as_str()).count();

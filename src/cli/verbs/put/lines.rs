@@ -101,12 +101,18 @@ pub async fn send(
 ) -> Result<(), CliError> {
     // All lines go to one gateway: their channels are its own.
     let (client, answer) = cx.client()?.settled().await?;
-    let (path, patience) = (format!("/v1/readings/stream?{query}"), Patience::default());
+    let path = format!("/v1/readings/stream?{query}");
+    let patience = Patience::default();
     let way = BatchSender { client, path, timeout, patience, ahead_ms: Cell::new(0), last: Cell::default() };
     way.compare_clocks(&answer);
-    let (mut lines, mut batch, mut total) = (Lines::default(), Batch::default(), Total::default());
-    let (mut input, mut waiting, mut late) = (pin!(input), FuturesUnordered::new(), pin!(sleep(BESIDE_AFTER)));
-    let (mut has_ended, mut is_late) = (false, false);
+    let mut lines = Lines::default();
+    let mut batch = Batch::default();
+    let mut total = Total::default();
+    let mut input = pin!(input);
+    let mut waiting = FuturesUnordered::new();
+    let mut late = pin!(sleep(BESIDE_AFTER));
+    let mut has_ended = false;
+    let mut is_late = false;
     loop {
         // Also without any line the gateway is asked once, for its name.
         let has_more = !batch.numbers.is_empty() || has_ended && waiting.is_empty() && total.reply.is_none();
@@ -183,7 +189,8 @@ impl BatchSender {
     /// The times of so many lines that have just come together, by the gateway's clock.
     fn times(&self, count: usize) -> impl Iterator<Item = Wall> + use<> {
         let now = Timestamp::now().as_millisecond() - self.ahead_ms.get();
-        let (now, count) = (Wall::from_millis(u64::try_from(now).unwrap_or(0)), count as u64);
+        let now = Wall::from_millis(u64::try_from(now).unwrap_or(0));
+        let count = count as u64;
         let first = first_of(count, self.last.get(), now);
         let times = (0..count).map(move |number| (first + Duration::from_millis(number)).min(now));
         self.last.set(times.clone().next_back().unwrap_or(self.last.get()));
@@ -220,7 +227,8 @@ impl BatchSender {
             match answer {
                 Answer::Refused(lines) if is_passing(&lines.error) => return Err(CliError::unreachable(lines.error)),
                 Answer::Refused(RefusedLines { line, to, error }) => {
-                    let (line, to) = (batch.number(line), to.map(|to| batch.number(to)));
+                    let line = batch.number(line);
+                    let to = to.map(|to| batch.number(to));
                     refused.push(RefusedLines { line, to, error });
                 }
                 Answer::Ended(reply) if reply.ended == ALL_READ => return Ok(BatchOutcome { refused, reply }),
@@ -270,7 +278,8 @@ impl Total {
 
     fn conclude(self, cx: &Context) -> Result<(), CliError> {
         let Some(last) = self.reply else { return Err(CliError::unreachable("the gateway has not answered")) };
-        let (taken, refused) = (self.taken, self.refused);
+        let taken = self.taken;
+        let refused = self.refused;
         let reply = StreamReply { taken, refused, ended: self.ended.unwrap_or(last.ended), ..last };
         report(cx, &reply)
     }

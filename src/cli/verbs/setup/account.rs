@@ -82,7 +82,8 @@ fn find(users: &Path) -> Result<Option<(u32, u32)>, CliError> {
 fn ids(line: &str) -> Option<(u32, u32)> {
     let mut fields = line.split(':');
     let is_meant = fields.next() == Some(USER);
-    let (user, group) = (fields.nth(1)?.parse().ok()?, fields.next()?.parse().ok()?);
+    let user = fields.nth(1)?.parse().ok()?;
+    let group = fields.next()?.parse().ok()?;
     is_meant.then_some((user, group))
 }
 

@@ -74,7 +74,8 @@ impl DataDir {
         if self.is_founded() {
             return Ok(());
         }
-        let (node, region) = (machine.gateway_name(), RegionId::new("main").expect("it is a name"));
+        let node = machine.gateway_name();
+        let region = RegionId::new("main").expect("it is a name");
         self.write(|| {
             let identity = Identity::open(&self.path).map_err(|error| CliError::failed(chain(&error)))?;
             let grant = Grant::Gateway(Assignment { node: node.clone(), region: None });

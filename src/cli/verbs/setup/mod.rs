@@ -128,7 +128,8 @@ fn check(file: &ConfigFile, data: &DataDir) -> Result<NodeConfig, CliError> {
 /// Prints the state of the gateway and the next steps.
 fn print_next_steps(config: &NodeConfig, runs: bool) -> std::io::Result<()> {
     let name = &config.params.node;
-    let (is, listens) = (if runs { "is running" } else { "is set up" }, &config.listen);
+    let is = if runs { "is running" } else { "is set up" };
+    let listens = &config.listen;
     let alone = file::is_loopback(listens);
     let node = match config.api_listen.as_deref() {
         None | Some(DEFAULT_API) => String::new(),

@@ -112,7 +112,8 @@ impl Top {
 
     fn draw_estimates(&self, frame: &mut Frame<'_>, area: Rect) {
         let texts = |row: &EstimateRow| {
-            let (value, used) = (or_dash(fuse::estimate_text(row)), format!("{} of {}", row.used, row.n));
+            let value = or_dash(fuse::estimate_text(row));
+            let used = format!("{} of {}", row.used, row.n);
             [
                 row.group.clone(),
                 row.quantity.clone(),

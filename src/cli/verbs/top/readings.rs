@@ -87,7 +87,8 @@ impl Readings {
         if shown.values.len() > MEMORY {
             shown.values.pop_front();
         }
-        (shown.row, shown.came_us) = (row, machine_micros());
+        shown.row = row;
+        shown.came_us = machine_micros();
     }
 
     /// The number of readings.

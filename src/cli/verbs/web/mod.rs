@@ -152,7 +152,8 @@ impl Web {
 
 /// The gateway's answer, as it comes: some go on for ever.
 fn pass_on(answer: reqwest::Response) -> Response {
-    let (status, kind) = (answer.status(), answer.headers().get(CONTENT_TYPE).cloned());
+    let status = answer.status();
+    let kind = answer.headers().get(CONTENT_TYPE).cloned();
     let mut passed = (status, Body::from_stream(answer.bytes_stream())).into_response();
     passed.headers_mut().extend(kind.map(|kind| (CONTENT_TYPE, kind)));
     passed

@@ -115,7 +115,9 @@ pub fn fit(table: &Table<'_>) -> Fit {
     let rounding = ROUNDING * rms(&target).unwrap_or(0.0);
     let sound: Vec<_> = fitted().filter(|(_, line)| line.errors.corrected <= ERRATIC * usual + rounding).collect();
     let mean = |of: fn(&Line) -> &Column| mean_of(&sound.iter().map(|(_, line)| of(line)).collect::<Vec<_>>());
-    let (raw, validated, residual) = (mean(|l| &l.raw), mean(|l| &l.validated), mean(|l| &l.residual));
+    let raw = mean(|l| &l.raw);
+    let validated = mean(|l| &l.validated);
+    let residual = mean(|l| &l.residual);
     let mean = rms(&raw).zip(rms(&validated)).map(|(raw, corrected)| Errors { raw, corrected });
     let mean = mean.filter(|_| table.reference.is_some());
     // A distance from a mean of n that includes the sensor itself is too small by the root of (n - 1) / n.

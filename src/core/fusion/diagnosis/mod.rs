@@ -219,7 +219,8 @@ impl Diagnosis {
     #[doc(hidden)]
     pub fn learned(&self) -> Option<Learned> {
         let Self { last, least, greatest, steps, scatter, runs, baseline, basis, scores, .. } = *self;
-        let (unit, ends) = (self.unit.clone(), [least, greatest]);
+        let unit = self.unit.clone();
+        let ends = [least, greatest];
         (basis != 0 || self.lasting_fault().is_some()).then_some(Learned {
             unit,
             last,
@@ -364,7 +365,8 @@ impl Diagnosis {
             return Some(leapt).filter(|_| self.leaps.doubts(heard.value));
         };
         self.seen = self.seen.saturating_add(1);
-        let (at, value) = (heard.arrived, heard.value);
+        let at = heard.arrived;
+        let value = heard.value;
         let last = std::mem::replace(&mut self.last, value);
         let from = self.leaps.level();
         let doubted = self.nature.is_smooth() && self.learn_leap(at, value, self.claimed(limits), &passed);
@@ -372,7 +374,8 @@ impl Diagnosis {
         if doubted {
             return Some(Reason::Leapt { from, to: value });
         }
-        (self.least, self.greatest) = (self.least.min(value as f32), self.greatest.max(value as f32));
+        self.least = self.least.min(value as f32);
+        self.greatest = self.greatest.max(value as f32);
         // What was kept back does not compare with what the peers say now.
         if let Some(peers) = peers.filter(|_| passed.live) {
             let baseline = self.track(value, peers, limits);
@@ -384,13 +387,16 @@ impl Diagnosis {
     /// Takes the first reading that is a value.
     fn begin(&mut self, heard: &Observation<'_>) {
         let Observation { value, time, arrived, .. } = *heard;
-        (self.seen, self.pace, self.leaps) = (1, Pace::new(time, arrived), Leaps::new(value));
+        self.seen = 1;
+        self.pace = Pace::new(time, arrived);
+        self.leaps = Leaps::new(value);
         self.scatter.leap(value);
         if std::mem::replace(&mut self.last, value) != value {
             self.runs.end(arrived);
         }
         if self.basis == 0 {
-            (self.least, self.greatest) = (value as f32, value as f32);
+            self.least = value as f32;
+            self.greatest = value as f32;
         }
     }
 

@@ -31,10 +31,12 @@ impl Steps {
         }
         self.changes = self.changes.saturating_add(1);
         if self.seen == 0 || difference < 0.8 * self.smallest {
-            (self.smallest, self.seen) = (difference, 1);
+            self.smallest = difference;
+            self.seen = 1;
         } else if difference < 1.25 * self.smallest {
             // Steps of 1/16 are written as 0.06 and 0.07.
-            (self.smallest, self.seen) = (self.smallest.min(difference), self.seen.saturating_add(1));
+            self.smallest = self.smallest.min(difference);
+            self.seen = self.seen.saturating_add(1);
         }
     }
 
@@ -127,7 +129,8 @@ pub fn three_digits(step: f64) -> Option<f64> {
     while step * scale < 100.0 && scale < 1e22 {
         scale *= 10.0;
     }
-    let (scaled, rounded) = (step * scale, f64::from((step * scale + 0.5) as u32));
+    let scaled = step * scale;
+    let rounded = f64::from((step * scale + 0.5) as u32);
     if (100.0..1000.0).contains(&scaled) && (scaled - rounded).abs() < 0.499 {
         return Some(rounded / scale);
     }

@@ -67,7 +67,8 @@ pub(in crate::fusion) fn of_sketch(subject: Subject, sketch: &Sketch, terms: &Te
     let voters = sketch.grid.n();
     let mut estimate = blank(subject, sketch.faulty, voters, sketch.stale, terms);
     estimate.rejected = sketch.named.clone();
-    (estimate.oldest, estimate.newest) = (sketch.oldest, sketch.newest);
+    estimate.oldest = sketch.oldest;
+    estimate.newest = sketch.newest;
     let data = data_of(&sketch.grid);
     let budget = budget(voters, terms);
     let Some((location, parts)) = location(&data, budget) else { return estimate };
@@ -192,7 +193,8 @@ pub fn location(data: &[Datum], budget: u64) -> Option<(Location, Vec<bool>)> {
     }
     let (value, weights) = robust::huber(&rest, center, scale, HUBER_C);
     let inflation = robust::birge_ratio(&rest, value);
-    let (n, used) = (robust::number(data), robust::number(&rest));
+    let n = robust::number(data);
+    let used = robust::number(&rest);
     let bias = hidden_bias(used, budget.saturating_sub(n - used), inflation) * used as f64 / weights;
     let sigma = (inflation * inflation / weights + bias).sqrt();
     Some((Location { value, sigma, inflation, gate: GATE * scale }, part))

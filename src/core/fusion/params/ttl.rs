@@ -43,7 +43,8 @@ impl From<Ttl> for String {
 }
 
 fn millis(text: &str) -> Option<f64> {
-    let (mut rest, mut sum) = (text.trim(), None);
+    let mut rest = text.trim();
+    let mut sum = None;
     while !rest.is_empty() {
         let (number, after) = rest.split_at(rest.find(|c: char| c.is_ascii_alphabetic())?);
         let (unit, after) = after.split_at(after.find(|c: char| !c.is_ascii_alphabetic()).unwrap_or(after.len()));

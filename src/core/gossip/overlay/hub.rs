@@ -20,7 +20,8 @@ impl Overlay {
     /// Says whether our region is metered. A change closes all links to other regions, since they are of the other kind.
     pub fn set_metered(&mut self, cx: &mut Cx<'_>, metered: bool) {
         if self.hubs.is_some() != metered {
-            (self.hubs, self.due) = (metered.then(Hubs::default), Mono::ZERO);
+            self.hubs = metered.then(Hubs::default);
+            self.due = Mono::ZERO;
             let foreign: Vec<LinkId> = self.links.iter().filter(|(_, n)| n.foreign).map(|(link, _)| link).collect();
             foreign.into_iter().for_each(|link| self.part(cx, link));
         }
@@ -41,7 +42,9 @@ impl Overlay {
     pub fn want_uplink(&mut self, is_wanted: bool, nodes: Vec<NodeId>) {
         let Some(hubs) = &mut self.hubs else { return };
         if hubs.is_spared == is_wanted || hubs.nodes != nodes {
-            (hubs.is_spared, hubs.nodes, self.due) = (!is_wanted, nodes.clone(), Mono::ZERO);
+            hubs.is_spared = !is_wanted;
+            hubs.nodes = nodes.clone();
+            self.due = Mono::ZERO;
             nodes.iter().for_each(|node| self.note_seen(node));
         }
     }
@@ -49,7 +52,8 @@ impl Overlay {
     /// The link has become an uplink, ours or that of another region.
     pub fn on_uplink(&mut self, link: LinkId) {
         if let Some(neighbour) = self.links.get_mut(link) {
-            (neighbour.uplink, neighbour.temporary) = (true, false);
+            neighbour.uplink = true;
+            neighbour.temporary = false;
         }
     }
 
@@ -75,9 +79,11 @@ impl Overlay {
 
     /// Dials one of the hubs, if the link is missing.
     pub(super) fn dial_hub(&mut self, cx: &mut Cx<'_>) {
-        let (now, lacks) = (cx.now.mono, self.lacks_uplink());
+        let now = cx.now.mono;
+        let lacks = self.lacks_uplink();
         let is_lasting = self.links.iter().any(|(_, n)| n.uplink && n.up + self.params.gossip.redial_max <= now);
-        let (least, most) = (self.params.gossip.redial_min * 10, self.params.gossip.redial_max);
+        let least = self.params.gossip.redial_min * 10;
+        let most = self.params.gossip.redial_max;
         let Some(hubs) = &mut self.hubs else { return };
         if is_lasting {
             hubs.retry = Retry::default();
@@ -90,7 +96,8 @@ impl Overlay {
         if hubs.retry.due <= now {
             hubs.retry.put_off(now, cx.rng, least.min(most), most);
         }
-        let (node, due) = (cx.rng.pick(&hubs.nodes).filter(|_| is_due).cloned(), hubs.retry.due);
+        let node = cx.rng.pick(&hubs.nodes).filter(|_| is_due).cloned();
+        let due = hubs.retry.due;
         if let Some(addr) = node.as_ref().and_then(|node| self.members.addr(node)).filter(|addr| !self.is_busy(addr)) {
             self.dials.dial(cx, addr, node);
         }

@@ -75,7 +75,8 @@ impl LastSeen {
         if self.write_due > now {
             return Err(self.write_due);
         }
-        (self.changed, self.write_due) = (false, Mono::NEVER);
+        self.changed = false;
+        self.write_due = Mono::NEVER;
         Ok(self.addrs.clone())
     }
 }

@@ -141,7 +141,8 @@ impl Members {
             }
         };
         if let Some(known) = self.all.get_mut(node) {
-            (known.place, known.at) = (place, at);
+            known.place = place;
+            known.at = at;
         }
     }
 
@@ -153,7 +154,8 @@ impl Members {
 
     /// Draws a living member without a link, from any region.
     pub fn draw_any(&self, rng: &mut Rng, is_linked: impl Fn(&NodeId) -> bool) -> Option<NodeId> {
-        let (near, far) = (self.near.0.len(), self.far.0.len());
+        let near = self.near.0.len();
+        let far = self.far.0.len();
         let is_far = near + far > 0 && rng.below(near + far) >= near;
         self.draw(rng, is_far, is_linked)
     }
@@ -164,7 +166,8 @@ impl Members {
             let lately: Vec<&NodeId> = self.dead.values().rev().take(LATELY_DEAD).collect();
             return rng.pick(&lately).map(|node| (*node).clone());
         }
-        let (first, last) = (*self.dead.keys().next()?, *self.dead.keys().next_back()?);
+        let first = *self.dead.keys().next()?;
+        let last = *self.dead.keys().next_back()?;
         let from = first + rng.below((last - first) as usize + 1) as u32;
         self.dead.range(from..).next().map(|(_, node)| node.clone())
     }

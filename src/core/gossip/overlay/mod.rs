@@ -165,9 +165,13 @@ impl Overlay {
         }
         self.retries.remove(&peer.node);
         self.know(&peer.node, &peer.addr, foreign);
-        let (node, addr, up) = (peer.node.clone(), peer.addr.clone(), cx.now.mono);
+        let node = peer.node.clone();
+        let addr = peer.addr.clone();
+        let up = cx.now.mono;
         let asked = Mono::ZERO;
-        let (temporary, parting, uplink) = (false, false, false);
+        let temporary = false;
+        let parting = false;
+        let uplink = false;
         self.links.insert(peer.link, Neighbour { node, addr, foreign, ours, up, asked, temporary, parting, uplink });
         let wanted = self.wanted.contains_key(&peer.node) && !self.pinned.contains(&peer.node);
         if wanted && self.is_spare(peer.link) {

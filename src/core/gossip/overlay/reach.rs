@@ -38,7 +38,8 @@ impl Overlay {
     /// alive. A founder must meet all of them. For others one answer is enough, so they dial a few at a time (O9).
     pub(super) fn contact(&mut self, cx: &mut Cx<'_>) {
         let now = cx.now.mono;
-        let (least, most) = (self.params.gossip.redial_min, self.params.gossip.redial_max);
+        let least = self.params.gossip.redial_min;
+        let most = self.params.gossip.redial_max;
         let there = |contact: &Contact| contact.node.as_ref().and_then(|node| self.members.get(node));
         let wanted = |contact: &Contact| {
             let is_missing = |known: &Candidate| matches!(known.place, Membership::Dead | Membership::Nowhere);
@@ -125,7 +126,8 @@ impl Overlay {
     /// Dials pinned nodes, those that need a temporary link, and in a small region everyone.
     pub(super) fn reach(&mut self, cx: &mut Cx<'_>) {
         let now = cx.now.mono;
-        let (least, most) = (self.params.gossip.redial_min, self.params.gossip.redial_max);
+        let least = self.params.gossip.redial_min;
+        let most = self.params.gossip.redial_max;
         let everyone = if self.is_small() { self.members.near() } else { &[] };
         let must = self.pinned.iter().chain(self.wanted.keys()).chain(everyone);
         let missing: Vec<NodeId> = must.filter(|node| !self.links.has(node) && self.may_dial(node)).cloned().collect();

@@ -72,7 +72,8 @@ impl Untold {
             let free = self.addrs.iter().filter(|(_, (addr, retry))| retry.due <= now && !is_busy(addr));
             let mut free: Vec<NodeId> = free.map(|(node, _)| node.clone()).collect();
             rng.shuffle(&mut free);
-            let (least, most) = (params.gossip.redial_min * 2, params.gossip.redial_max);
+            let least = params.gossip.redial_min * 2;
+            let most = params.gossip.redial_max;
             for node in free.into_iter().take(AT_ONCE) {
                 let Some((addr, retry)) = self.addrs.get_mut(&node) else { continue };
                 retry.put_off(now, rng, least, most);

@@ -80,7 +80,8 @@ impl Lane {
     pub fn prune_at_first(&mut self, now: Mono, unwanted: &[u32], origins: usize) {
         if unwanted.len() >= MANY && origins - unwanted.len() <= unwanted.len() / MANY_TO_ONE {
             unwanted.iter().for_each(|number| self.prune_uncertain.set(*number));
-            (self.prune_all_at, self.prune_all_due) = (Some(now), true);
+            self.prune_all_at = Some(now);
+            self.prune_all_due = true;
         } else {
             unwanted.iter().for_each(|number| self.send_prune(*number));
         }
@@ -195,7 +196,8 @@ impl Lane {
             cx.send(link, GossipMessage::Prune(Prune { origins: Vec::new(), all_but: Some(all_but) }));
         }
         let take = |numbers: &mut BTreeSet<u32>| named(&mut std::mem::take(numbers).into_iter());
-        let (grafted, pruned) = (take(&mut self.grafts), take(&mut self.prunes));
+        let grafted = take(&mut self.grafts);
+        let pruned = take(&mut self.prunes);
         if !grafted.is_empty() {
             cx.send(link, GossipMessage::Graft(Graft { origins: grafted }));
         }

@@ -207,7 +207,8 @@ impl Push {
     /// The numbers of the nodes at this end of a link and at the other, and the link's lane.
     fn ends(&mut self, link: LinkId) -> Option<(u32, u32, &mut Lane)> {
         let peer = self.lanes.get(&link)?.node.clone();
-        let (own, number) = (self.number(&self.params.node.clone()), self.number(&peer));
+        let own = self.number(&self.params.node.clone());
+        let number = self.number(&peer);
         Some((own, number, self.lanes.get_mut(&link)?))
     }
 
@@ -253,7 +254,8 @@ impl Push {
         let number = self.number_carried(now, link, origin);
         let origin = &mut self.origins[number as usize];
         if origin.parent == Some(link) {
-            (origin.rival, origin.doubted) = (None, Mono::NEVER);
+            origin.rival = None;
+            origin.doubted = Mono::NEVER;
         }
         if origin.parent.is_none() || (origin.rival == Some(link) && origin.parent != Some(link)) {
             // It was first twice in a row, and the parent brought nothing in between.
@@ -358,7 +360,9 @@ impl Push {
         if let Some(lane) = self.lanes.get_mut(&link) {
             lane.revoke_prune(number);
             let origin = &mut self.origins[number as usize];
-            (origin.parent, origin.rival, origin.doubted) = (Some(link), None, Mono::NEVER);
+            origin.parent = Some(link);
+            origin.rival = None;
+            origin.doubted = Mono::NEVER;
             origin.asked.clear();
             self.note_work(link);
         }
@@ -431,7 +435,8 @@ impl Push {
         let Some(number) = self.known(origin) else { return };
         self.numbers.remove(origin, number);
         let gone = &mut self.origins[number as usize];
-        (gone.parent, gone.doubted) = (None, Mono::NEVER);
+        gone.parent = None;
+        gone.doubted = Mono::NEVER;
         gone.asked.clear();
         self.last_number = u32::MAX;
         self.shared.on_forgotten(number);
@@ -501,7 +506,9 @@ impl Push {
         let mut next = Mono::NEVER;
         let params = &self.params.gossip;
         let may_burst = self.lanes.len() <= FEW_LINKS && self.pause.is_zero();
-        let (lanes, origins, numbers) = (&mut self.lanes, &self.origins, &self.numbers);
+        let lanes = &mut self.lanes;
+        let origins = &self.origins;
+        let numbers = &self.numbers;
         let name = |number: u32| {
             let node = &origins[number as usize].node;
             (numbers.has(node, number) && *node != self.params.node).then(|| node.clone())

@@ -91,7 +91,8 @@ impl Outbox {
         let mut entries = Vec::with_capacity(self.len().min(ENTRIES_EXPECTED));
         let mut bytes = 0;
         for half in [&mut self.system, &mut self.readings] {
-            let (first, is_one_round) = (entries.len(), half.next.is_empty());
+            let first = entries.len();
+            let is_one_round = half.next.is_empty();
             while bytes < bytes_max
                 && let Some((key, Mark { confirm, repaired, shared })) = half.pop()
             {

@@ -42,7 +42,9 @@ impl Push {
     /// parent.
     pub(super) fn graft(&mut self, number: u32) {
         let origin = &mut self.origins[number as usize];
-        (origin.parent, origin.rival, origin.doubted) = (None, None, Mono::NEVER);
+        origin.parent = None;
+        origin.rival = None;
+        origin.doubted = Mono::NEVER;
         origin.asked.clear();
         self.with_lanes(|_, lane| lane.revoke_prune(number));
     }
@@ -73,8 +75,11 @@ impl Push {
             }
         });
         let origin = &mut self.origins[number as usize];
-        (origin.parent, origin.rival, origin.doubted) = (None, None, Mono::NEVER);
-        (origin.asked, origin.asked_at) = (asked, now);
+        origin.parent = None;
+        origin.rival = None;
+        origin.doubted = Mono::NEVER;
+        origin.asked = asked;
+        origin.asked_at = now;
     }
 
     /// Sends GRAFT to everybody except `but`, also to neighbours that have the origin from us: there may be no others,

@@ -131,7 +131,9 @@ impl SharedTree {
     /// An origin is forgotten, and another one may get its number.
     pub fn on_forgotten(&mut self, number: u32) {
         if self.root == Some(number) {
-            (self.root, self.is_root, self.used_until) = (None, false, Mono::ZERO);
+            self.root = None;
+            self.is_root = false;
+            self.used_until = Mono::ZERO;
         }
     }
 }

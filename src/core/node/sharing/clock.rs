@@ -96,7 +96,8 @@ impl Timekeeper {
             return Some(offset);
         }
         let (low, high) = self.middle?;
-        let (low, high) = (low.saturating_sub(lead), high.saturating_sub(lead));
+        let low = low.saturating_sub(lead);
+        let high = high.saturating_sub(lead);
         Some(if low.unsigned_abs() < high.unsigned_abs() { low } else { high })
     }
 

@@ -123,7 +123,8 @@ impl Sharing {
             return None;
         }
         let start = self.issue(cx)?;
-        (self.own.start, self.own.began) = (Some(start), Some(cx.now.wall));
+        self.own.start = Some(start);
+        self.own.began = Some(cx.now.wall);
         // Entries from disk with later stamps were written while our clock was ahead. They are published again.
         let dropped = self.replica.drop_after(&self.me.node, start);
         self.publish_anew(cx, dropped);
@@ -257,7 +258,8 @@ impl Sharing {
             }),
             left,
         };
-        let (channel, scope) = (system::node_channel(), self.scope_of_self(part));
+        let channel = system::node_channel();
+        let scope = self.scope_of_self(part);
         if scope == Scope::Region && self.is_known_abroad() {
             // It votes no more: other regions will hear nothing of it from now on, and must not hold it for what it
             // was.
@@ -294,7 +296,8 @@ impl Sharing {
         let other: Vec<(Channel, Entry)> = other.map(|(key, entry)| (key.channel.clone(), entry.clone())).collect();
         for (channel, entry) in other {
             if let Some(reading) = entry.value.reading().filter(|_| scope == Scope::Region) {
-                let (quality, note) = (Quality::Bad, Some("stays in its region".to_owned()));
+                let quality = Quality::Bad;
+                let note = Some("stays in its region".to_owned());
                 let kept = Reading { value: None, quality, note, ..Reading::new(0.0, reading.time) };
                 self.publish_scoped(cx, channel.clone(), Value::of(&kept), Scope::Global);
             }
@@ -457,7 +460,8 @@ impl Sharing {
 
     /// Tells all nodes to hide this entry. Returns `None`, and does nothing, while the clock's mark is not on disk yet.
     pub fn publish_forget_channel(&mut self, cx: &mut Cx<'_>, key: &Key, entry: &Entry) -> Option<PersistSeq> {
-        let (up_to, time) = (entry.stamp, entry.value.reading().map(|reading| reading.time));
+        let up_to = entry.stamp;
+        let time = entry.value.reading().map(|reading| reading.time);
         self.issue(cx)?;
         let forget = ForgetChannel { origin: key.origin.clone(), channel: key.channel.clone(), up_to, time };
         self.publish(cx, system::forget_key_channel(key), Value::of(&forget));

@@ -91,7 +91,8 @@ impl Sharing {
         if self.signing.signer.is_none() {
             return entries;
         }
-        let (mut verified, mut origins) = (Vec::new(), BTreeMap::<NodeId, OfOrigin>::new());
+        let mut verified = Vec::new();
+        let mut origins = BTreeMap::<NodeId, OfOrigin>::new();
         for keyed in entries {
             if keyed.origin == *from || !self.is_news(&keyed) {
                 verified.push(keyed);

@@ -155,7 +155,8 @@ pub async fn run(cx: &Context, args: CheckpointArgs) -> Result<(), CliError> {
             let mut figures = Vec::new();
             for far_ms in args.world.far_ms.0.clone() {
                 let plan = args.world.plan(args.nodes, args.regions, far_ms, args.seed);
-                let (wanted, bar) = (args.checkpoints as usize, progress.clone());
+                let wanted = args.checkpoints as usize;
+                let bar = progress.clone();
                 let computing = task::spawn_blocking(move || simulated(&plan, wanted, &bar));
                 let watched =
                     computing.await.unwrap_or_else(|error| Err(CliError::because("the simulation broke", &error)))?;
@@ -217,7 +218,8 @@ fn simulated(plan: &Plan, wanted: usize, progress: &ProgressBar) -> Result<Watch
     let mut crowd = Crowd::new(plan.clone(), 1000);
     let into = virtual_time::note(&mut crowd);
     virtual_time::ready(&mut crowd, plan, &into)?;
-    let (begun, position) = (crowd.now(), progress.position());
+    let begun = crowd.now();
+    let position = progress.position();
     let mut notes = Vec::new();
     let mut counted = 0;
     while counted < wanted {

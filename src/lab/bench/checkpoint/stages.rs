@@ -62,7 +62,8 @@ pub fn watch(notes: &[(u64, usize, Mark)], region_of: impl Fn(usize) -> String) 
             *place == leader && matches!(mark, Mark::Counted { index } if *index == wanted)
         });
         let Some(counted) = counted.map(|offset| first + offset) else { continue };
-        let (over, within) = (notes[counted].0, &notes[first..=counted]);
+        let over = notes[counted].0;
+        let within = &notes[first..=counted];
         let decided = within.iter().rev().find_map(|(at, place, mark)| match mark {
             Mark::Returned { index, region } if *index == wanted && *place == leader => Some((*at, region)),
             _ => None,
@@ -98,7 +99,8 @@ fn way(
         Mark::Wrote { index } if *index == wanted && region_of(*place) == region => Some((*at, *place)),
         _ => None,
     })?;
-    let (relay_heard, voter_heard) = (heard(relay)?, heard(voter)?);
+    let relay_heard = heard(relay)?;
+    let voter_heard = heard(voter)?;
     Some(Stages {
         out_us: relay_heard.saturating_sub(begun),
         in_region_out_us: voter_heard.saturating_sub(relay_heard),

@@ -93,7 +93,8 @@ pub fn chart(curves: &[Curve<'_>]) -> Option<String> {
     let mut grid = [[' '; COLUMNS]; ROWS];
     let mut legend = String::new();
     for (curve, &mark) in curves.iter().zip(MARKS) {
-        let (medians, capital) = (cells(curve, |run| run.to_all.p50_us), mark.to_ascii_uppercase());
+        let medians = cells(curve, |run| run.to_all.p50_us);
+        let capital = mark.to_ascii_uppercase();
         medians.windows(2).for_each(|pair| draw_line(&mut grid, pair[0], pair[1]));
         for (points, mark) in [(medians, mark), (cells(curve, |run| run.to_all.p99_us), capital)] {
             for (column, row) in points {

@@ -69,7 +69,9 @@ impl Times {
         let mut arrivals = Vec::with_capacity(held.len());
         for (update, writer, due) in schedule.updates() {
             arrivals.clear();
-            let (mut accepted, mut own, mut others) = (due, due, due);
+            let mut accepted = due;
+            let mut own = due;
+            let mut others = due;
             for (place, held) in &held {
                 let seen = held.get(&writer).map(Vec::as_slice).unwrap_or_default();
                 let at = seen.get(seen.partition_point(|(other, _)| *other < update)).ok_or((update, *place))?.1;

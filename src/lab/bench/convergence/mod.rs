@@ -245,7 +245,8 @@ fn judge(report: &Report, args: &ConvergenceArgs) -> Result<(), CliError> {
         live::show::verdict(run, live)?;
     }
     let measured = report.runs.iter().map(|run| {
-        let (setting, complaint) = (run.setting.to_string(), run.caveat());
+        let setting = run.setting.to_string();
+        let complaint = run.caveat();
         Measured { setting, of: run, complaint }
     });
     figure::judge(&args.threshold, FIGURES, &measured.collect::<Vec<_>>())?;

@@ -164,7 +164,8 @@ fn tiles(report: &Report) -> String {
             }
         }
         if run.ratio_p50.is_some() {
-            let (accepted, raw) = (run.shown("accepted_p50"), run.shown("raw_p50"));
+            let accepted = run.shown("accepted_p50");
+            let raw = run.shown("raw_p50");
             let what = format!("{accepted} from accepted to all against {raw}, medians, {setting}");
             tile(&mut html, &format!("{} × plain TCP", run.shown("ratio")), &what);
         } else if run.data_messages_per_node_update > 0.0 {
@@ -197,7 +198,8 @@ fn side_by_side(curves: &[Curve<'_>]) -> String {
             dots: true,
             points,
         };
-        let (p50, p99) = (curve.points(|run| run.to_all.p50_us), curve.points(|run| run.to_all.p99_us));
+        let p50 = curve.points(|run| run.to_all.p50_us);
+        let p99 = curve.points(|run| run.to_all.p99_us);
         [line("p50", false, p50), line("p99", true, p99)]
     };
     by_nodes(&curves.iter().enumerate().flat_map(both).collect::<Vec<_>>())
@@ -299,7 +301,8 @@ fn table(report: &Report, baseline: Option<&Report>) -> String {
         }
         let old = baseline.and_then(|baseline| compare::same(baseline, run));
         for column in &columns {
-            let (is, was) = (column.text(run), old.map(|old| column.text(old)));
+            let is = column.text(run);
+            let was = old.map(|old| column.text(old));
             let was = was.filter(|was| *was != is).map(|was| format!("<small>was {}</small>", escape(&was)));
             let _ = write!(html, "<td>{}{}</td>", escape(&is), was.unwrap_or_default());
         }

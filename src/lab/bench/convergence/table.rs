@@ -103,7 +103,8 @@ pub fn notes(report: &Report) -> Vec<String> {
     for model in report.runs.iter().filter(|run| run.setting.transport == Transport::Model) {
         let full = report.runs.iter().find(|run| is_full_twin(run, model));
         if let Some(full) = full.filter(|full| full.complaint().is_none()) {
-            let (ours, theirs) = (model.to_all.p50_us, full.to_all.p50_us.max(1));
+            let ours = model.to_all.p50_us;
+            let theirs = full.to_all.p50_us.max(1);
             let ratio = ours as f64 / theirs as f64;
             notes.push(format!("N={}: the model's P50 TO ALL is {ratio:.2} times that of sim", model.setting.nodes));
         }
@@ -126,7 +127,8 @@ pub fn notes(report: &Report) -> Vec<String> {
 
 /// True if `run` has simulated full gateways with the same settings as the run of the model.
 fn is_full_twin(run: &Run, model: &Run) -> bool {
-    let (full, model) = (&run.setting, &model.setting);
+    let full = &run.setting;
+    let model = &model.setting;
     full.transport == Transport::Sim
         && (full.nodes, full.degree, full.regions) == (model.nodes, model.degree, model.regions)
         && (full.link_ms, full.jitter, full.loss) == (model.link_ms, model.jitter, model.loss)

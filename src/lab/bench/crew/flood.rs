@@ -31,7 +31,8 @@ impl Nodes {
             let turns = (stream.rate * stream.seconds).div_ceil(stream.keys).max(1);
             let written = turns * stream.keys;
             let begun = machine_micros();
-            let (mut next, mut rss_max_kib) = (0, None);
+            let mut next = 0;
+            let mut rss_max_kib = None;
             for tick in 1.. {
                 let until = (stream.rate * tick * STREAM_INTERVAL_US).div_ceil(1_000_000).min(written);
                 let now = node.clock().now().wall;
@@ -88,7 +89,8 @@ impl Nodes {
     /// Writes a flood if the gateway to write to belongs to this worker. Waits until all gateways of this worker hold
     /// the flood.
     pub async fn flood(&self, flood: Flood) -> Result<FloodShare, CliError> {
-        let (before, cpu_before) = (self.traffic(), nodes::cpu_us());
+        let before = self.traffic();
+        let cpu_before = nodes::cpu_us();
         let writing = match self.node_at(flood.writer) {
             Some(node) => Some(write(node, flood).await?),
             None => None,

@@ -222,7 +222,8 @@ impl Crew {
         let mut command = Command::new(std::env::current_exe()?);
         command.args(["bench", "worker"]).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::inherit());
         let mut process = command.kill_on_drop(true).spawn()?;
-        let (stdin, out) = (process.stdin.take(), process.stdout.take());
+        let stdin = process.stdin.take();
+        let out = process.stdout.take();
         let (stdin, out) = stdin.zip(out).expect("both were asked for");
         let tell = self.tell.clone();
         task::spawn(async move {
@@ -240,7 +241,8 @@ impl Crew {
 
     /// Lets a worker open its ports, and remembers their addresses.
     async fn bind(&mut self, i: usize, heard: &mut impl FnMut(WorkerMessage)) -> Result<(), CliError> {
-        let (nodes, cluster) = (self.workers[i].nodes.clone(), self.plan.cluster());
+        let nodes = self.workers[i].nodes.clone();
+        let cluster = self.plan.cluster();
         self.order(i, &Order::Bind { nodes, cluster }).await?;
         let (peers, keys, raw) = loop {
             match self.next(TIMEOUT).await? {
@@ -249,7 +251,8 @@ impl Crew {
             }
         };
         let worker = &mut self.workers[i];
-        (worker.keys, worker.raw) = (keys, raw);
+        worker.keys = keys;
+        worker.raw = raw;
         for (node, addr) in worker.nodes.iter_mut().zip(peers) {
             node.listen = addr;
         }
@@ -285,7 +288,8 @@ impl Crew {
     /// of its region, drawn from the earlier half: three voters could not serve all of them at once, and a link to a contact stays
     /// as one of the gateway's neighbours.
     fn contacts(&self, place: usize) -> BTreeSet<usize> {
-        let (regions, plan) = (self.plan.regions, &self.plan);
+        let regions = self.plan.regions;
+        let plan = &self.plan;
         if plan.is_voter(place) || plan.nodes <= CROWD {
             return (0..plan.nodes).filter(|at| plan.is_voter(*at)).collect();
         }
@@ -378,7 +382,8 @@ impl Crew {
     /// # Errors
     /// If the process cannot be started.
     pub async fn add(&mut self) -> Result<usize, CliError> {
-        let (i, place) = (self.workers.len(), self.plan.nodes);
+        let i = self.workers.len();
+        let place = self.plan.nodes;
         let dir = Some(self.dir.join(plan::name(place)));
         let node = NodePlan { place, region: self.plan.region_name(0), listen: "127.0.0.1:0".to_owned(), dir };
         let worker = WorkerLink { orders: self.spawn(i)?, nodes: vec![node], keys: Vec::new(), raw: String::new() };

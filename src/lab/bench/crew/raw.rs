@@ -60,7 +60,8 @@ pub fn write(
     }
     let mut frame = (bytes as u32).to_be_bytes().to_vec();
     frame.resize(4 + bytes, b'x');
-    let (mut latencies, mut missed) = (Vec::new(), 0);
+    let mut latencies = Vec::new();
+    let mut missed = 0;
     for (_, _, due) in schedule.updates().filter(|(_, writer, _)| places.contains(writer)) {
         pace::wait_until(due);
         let begun = machine_micros();

@@ -56,11 +56,13 @@ impl<'a> Starting<'a> {
 /// Mean number of gateways that those of a worker have heard of, among those that have joined. `None` if it has no gateway,
 /// or one that has stopped counting since a flood has begun.
 fn known(own: &Nodes) -> Option<usize> {
-    let (mut joined, mut sum) = (0, 0);
+    let mut joined = 0;
+    let mut sum = 0;
     for held in &own.held {
         let known = held.lock().ok().filter(|held| held.flooded.keys == 0)?.flooded.members.len();
         if known > 1 {
-            (joined, sum) = (joined + 1, sum + known);
+            joined = joined + 1;
+            sum = sum + known;
         }
     }
     (!own.held.is_empty()).then(|| sum / joined.max(1))

@@ -156,10 +156,12 @@ impl Worker {
             voters.insert(RegionId::new(region).map_err(wrong)?, names);
         }
         self.history = cluster.history;
-        let (mut peers, mut keys) = (Vec::new(), Vec::new());
+        let mut peers = Vec::new();
+        let mut keys = Vec::new();
         for plan in nodes {
             let (listener, addr) = self.listen(&plan).await?;
-            let (id, region) = (NodeId::new(&plan.id()).map_err(wrong)?, RegionId::new(&plan.region).map_err(wrong)?);
+            let id = NodeId::new(&plan.id()).map_err(wrong)?;
+            let region = RegionId::new(&plan.region).map_err(wrong)?;
             let mut params = Params::new("bench", id, region, addr.as_str().into());
             params.initial_voters = voters.clone();
             params.consensus.checkpoint_interval = Duration::from_millis(cluster.checkpoint_ms);
@@ -225,7 +227,9 @@ impl Worker {
             });
             let held = SharedHeld::default();
             let observer: runner::Observer = Box::new({
-                let (held, marks, node) = (held.clone(), marks.cloned(), plan.place);
+                let held = held.clone();
+                let marks = marks.cloned();
+                let node = plan.place;
                 let name = plan.id();
                 move |observed| {
                     note(observed, &held);
@@ -284,7 +288,8 @@ impl Worker {
         for held in &self.own.held {
             held.lock().expect("no holder panics").notes.retain(|(update, _, _)| *update >= schedule.first);
         }
-        let (before, cpu_before) = (self.own.traffic(), cpu_us());
+        let before = self.own.traffic();
+        let cpu_before = cpu_us();
         let missed = self.pace(schedule).await?;
         let behind = self.wait_until_held(schedule).await;
         let places = self.own.nodes.iter().map(|(place, _)| *place);

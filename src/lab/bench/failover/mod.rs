@@ -183,7 +183,9 @@ pub async fn run(cx: &Context, args: FailoverArgs) -> Result<(), CliError> {
         Transport::Sim => {
             let plan = |far: f64| args.world.plan(args.nodes, args.regions, far, args.seed);
             let plans: Vec<(f64, Plan)> = args.world.far_ms.0.iter().map(|far| (*far, plan(*far))).collect();
-            let (kills, bar, victims) = (args.kills, progress.clone(), victims.clone());
+            let kills = args.kills;
+            let bar = progress.clone();
+            let victims = victims.clone();
             let computing = task::spawn_blocking(move || {
                 let mut measured = Vec::new();
                 for (far, plan) in plans {

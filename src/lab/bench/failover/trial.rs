@@ -69,13 +69,15 @@ impl Agreement {
             Mark::Leads { group, node, term } => {
                 let standing = self.groups.entry(group.clone()).or_default();
                 if *term > standing.term {
-                    (standing.term, standing.leader) = (*term, node.clone());
+                    standing.term = *term;
+                    standing.leader = node.clone();
                 }
             }
             Mark::Committed { group, node, index } => {
                 let standing = self.groups.entry(group.clone()).or_default();
                 if *index > standing.index {
-                    (standing.index, standing.leader) = (*index, node.clone());
+                    standing.index = *index;
+                    standing.leader = node.clone();
                 }
             }
             _ => {}

@@ -179,7 +179,8 @@ fn load(plan: &Plan) -> Result<(Vec<Node>, Vec<String>), CliError> {
     let mut other_sensors = BTreeSet::new();
     let config = ReplaySource::default();
     // Rows that could not be read, and why the first of them could not.
-    let (mut refused, mut why) = (0, None);
+    let mut refused = 0;
+    let mut why = None;
     let mut without_value = 0;
     let read = read_rows(&plan.data, &config, |row| {
         match row {
@@ -321,7 +322,8 @@ fn spread(nodes: &[Node], neighbours: usize) -> f64 {
 fn points(plan: &Plan, nodes: &[Node], spread: f64, terms: &Terms, progress: &ProgressBar) -> Vec<Point> {
     let most = plan.neighbours / 2 + 1;
     let none = || (0..=most).map(|_| Tally::default()).collect::<Vec<_>>();
-    let (mut clean, mut held_out) = (none(), none());
+    let mut clean = none();
+    let mut held_out = none();
     let mut rng = Rng::new(plan.seed);
     for window in 0..nodes[0].windows.len() {
         progress.inc(1);

@@ -112,10 +112,12 @@ fn chart(out: &mut String, points: &[&Point], series: &[Series], tolerates: u64,
     }
     for point in points {
         let faulty = point.faulty;
-        let (at, below) = (x(faulty as f64), HEIGHT - BOTTOM + 14.0);
+        let at = x(faulty as f64);
+        let below = HEIGHT - BOTTOM + 14.0;
         let _ = write!(out, "<text x=\"{at}\" y=\"{below}\" text-anchor=\"middle\">{faulty}</text>");
     }
-    let (limit, floor) = (x(tolerates as f64), HEIGHT - BOTTOM);
+    let limit = x(tolerates as f64);
+    let floor = HEIGHT - BOTTOM;
     let _ = write!(
         out,
         "<line x1=\"{limit}\" x2=\"{limit}\" y1=\"{TOP}\" y2=\"{floor}\" stroke=\"#57606a\" stroke-dasharray=\"4 3\"/>\

@@ -86,7 +86,8 @@ fn between(said: &[(f64, f64)]) -> f64 {
     let mean = weighted(said, 0.0);
     let weights = || said.iter().map(|(_, sigma)| 1.0 / (sigma * sigma));
     let q: f64 = said.iter().zip(weights()).map(|((value, _), weight)| weight * (value - mean) * (value - mean)).sum();
-    let (sum, squares) = (weights().sum::<f64>(), weights().map(|weight| weight * weight).sum::<f64>());
+    let sum = weights().sum::<f64>();
+    let squares = weights().map(|weight| weight * weight).sum::<f64>();
     let spread = (q - (said.len() - 1) as f64) / (sum - squares / sum).max(f64::MIN_POSITIVE);
     weighted(said, if said.len() > 1 { spread.max(0.0) } else { 0.0 })
 }

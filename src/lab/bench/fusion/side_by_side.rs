@@ -53,15 +53,18 @@ struct Recording {
 #[test]
 #[ignore = "reads ../shared/data/side-by-side"]
 fn two_days_beside_a_reference_halve_the_error_and_make_sigma_hold() {
-    let (mut ratios, mut shares) = (Vec::new(), Vec::new());
+    let mut ratios = Vec::new();
+    let mut shares = Vec::new();
     for table in recordings().iter().filter(|table| table.broken.is_none()) {
         let estimates = table.play(&table.sensors, table.records(&table.sensors, true), None);
         let scored = (table.first()..estimates.len()).filter_map(|row| {
-            let (truth, estimate) = (table.reference[row]?, &estimates[row]);
+            let truth = table.reference[row]?;
+            let estimate = &estimates[row];
             Some((estimate.value? - truth, mean_at(&table.sensors, row)? - truth, estimate))
         });
         let scored: Vec<_> = scored.collect();
-        let (fused, mean) = (rms(scored.iter().map(|row| row.0)), rms(scored.iter().map(|row| row.1)));
+        let fused = rms(scored.iter().map(|row| row.0));
+        let mean = rms(scored.iter().map(|row| row.1));
         let within = percent(scored.iter().map(|(off, _, estimate)| estimate.sigma >= Some(off.abs() / 2.0)));
         let inconsistent = percent(scored.iter().map(|row| row.2.status != Status::Ok));
         println!(
@@ -79,7 +82,8 @@ fn two_days_beside_a_reference_halve_the_error_and_make_sigma_hold() {
 #[ignore = "reads ../shared/data/side-by-side"]
 fn records_against_the_peers_keep_the_value_when_one_of_three_leaves() {
     for table in recordings().iter().filter(|table| table.broken.is_none()) {
-        let (mut fused, mut mean) = (Vec::new(), Vec::new());
+        let mut fused = Vec::new();
+        let mut mean = Vec::new();
         for whole in table.sensors.as_chunks::<3>().0 {
             // Each is away in turn, for two hours of six.
             let away =
@@ -93,7 +97,8 @@ fn records_against_the_peers_keep_the_value_when_one_of_three_leaves() {
                 mean.extend(mean_at(whole, row).zip(mean_at(&gaps, row)).map(|(a, b)| a - b));
             }
         }
-        let (fused, mean) = (rms(fused.into_iter()), rms(mean.into_iter()));
+        let fused = rms(fused.into_iter());
+        let mean = rms(mean.into_iter());
         println!("{:15} jump {fused:.2}, of the mean {mean:.2}", table.name);
         assert!(fused <= mean / 2.0 || !["ispra-co2", "ispra-pressure", "epa-o3"].contains(&table.name));
     }
@@ -102,7 +107,8 @@ fn records_against_the_peers_keep_the_value_when_one_of_three_leaves() {
 #[test]
 #[ignore = "reads ../shared/data/side-by-side"]
 fn faults_are_named_and_healthy_sensors_are_not() {
-    let (mut hours, mut healthy) = (BTreeMap::<&str, Vec<Option<f64>>>::new(), Vec::new());
+    let mut hours = BTreeMap::<&str, Vec<Option<f64>>>::new();
+    let mut healthy = Vec::new();
     for table in recordings() {
         if let Some(broken) = table.broken {
             hours.entry("real").or_default().push(table.hours_until_named(&table.sensors, broken));
@@ -119,7 +125,8 @@ fn faults_are_named_and_healthy_sensors_are_not() {
         print!("{:15} {:.2}% marked;", table.name, average(&healthy[before..]));
         let begin = table.first() + 12 * table.hour;
         for (part, sign) in [&all[..3]].into_iter().chain(fives).zip([1.0, -1.0, 1.0]) {
-            let (size, held) = (sign * table.fault_size, *part[0][..=begin].iter().flatten().next_back().unwrap());
+            let size = sign * table.fault_size;
+            let held = *part[0][..=begin].iter().flatten().next_back().unwrap();
             for kind in ["step", "drift", "stuck"] {
                 let mut part = part.to_vec();
                 for (row, value) in part[0][begin..].iter_mut().enumerate() {
@@ -217,7 +224,8 @@ impl Recording {
 
     /// The estimate after each row.
     fn play(&self, columns: &[Column], mut rules: Vec<SensorRule>, sigma: Option<f64>) -> Vec<Estimate> {
-        let (region, node) = (RegionId::new("main").unwrap(), NodeId::new("gw").unwrap());
+        let region = RegionId::new("main").unwrap();
+        let node = NodeId::new("gw").unwrap();
         let row_ms = 3_600_000 / self.hour as u64;
         rules.push(SensorRule { sensors: "**".into(), sigma, spread: Some(self.spread), ..SensorRule::default() });
         let group = GroupRule { name: "all".into(), channels: vec!["**".into()], ..GroupRule::default() };
@@ -228,7 +236,8 @@ impl Recording {
             sensors: rules,
             ..FusionParams::default()
         };
-        let (mut groups, mut levels) = (Groups::new(Rules::new(params).unwrap()), Levels::default());
+        let mut groups = Groups::new(Rules::new(params).unwrap());
+        let mut levels = Levels::default();
         let limits = Limits {
             sigma,
             spread: self.spread,

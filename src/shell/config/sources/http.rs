@@ -50,7 +50,11 @@ pub struct HttpSource {
 impl Default for HttpSource {
     fn default() -> Self {
         let (url, ca_file, user, password_file, token_file, pick, prefix, device) = Default::default();
-        let (name, interval, timeout, unit, sigma) = ("http".into(), Span::secs(10), Span::secs(10), None, None);
+        let name = "http".into();
+        let interval = Span::secs(10);
+        let timeout = Span::secs(10);
+        let unit = None;
+        let sigma = None;
         Self {
             name,
             url,

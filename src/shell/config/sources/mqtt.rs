@@ -128,7 +128,8 @@ pub struct MqttListenerSource {
 
 impl Default for MqttListenerSource {
     fn default() -> Self {
-        let (name, listen) = ("mqtt-listener".into(), "127.0.0.1:1883".into());
+        let name = "mqtt-listener".into();
+        let listen = "127.0.0.1:1883".into();
         Self {
             name,
             listen,

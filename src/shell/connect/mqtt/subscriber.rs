@@ -50,7 +50,8 @@ impl Subscriber {
         let mut options = options(broker, id)?;
         options.set_clean_session(!is_kept).set_ack_mode(AckMode::Manual);
         let (client, events, is_resumed) = connect(options).await?;
-        let ((requests, to_send), (deliver, incoming)) = (mpsc::unbounded_channel(), mpsc::channel(INBOX));
+        let (requests, to_send) = mpsc::unbounded_channel();
+        let (deliver, incoming) = mpsc::channel(INBOX);
         let task = task::spawn(async move {
             let (ask, asked) = mpsc::unbounded_channel();
             tokio::select! {

@@ -33,9 +33,11 @@ impl DecimalMarks {
     /// Looks at one more cell.
     pub fn learn(&mut self, text: &str) {
         let (_, digits, rest) = split(text);
-        let (may_point, may_comma) = (!self.point && digits.contains('.'), !self.comma && digits.contains(','));
+        let may_point = !self.point && digits.contains('.');
+        let may_comma = !self.comma && digits.contains(',');
         if (may_point || may_comma) && (rest.is_empty() || value::read(&format!("1{rest}")).is_ok()) {
-            let (point, comma) = (plain(digits, '.', ',').is_some(), plain(digits, ',', '.').is_some());
+            let point = plain(digits, '.', ',').is_some();
+            let comma = plain(digits, ',', '.').is_some();
             self.point |= may_point && point && !comma;
             self.comma |= may_comma && comma && !point;
         }

@@ -54,11 +54,13 @@ impl Export {
         let mut qualities = [Quality::Good, Quality::Uncertain, Quality::Bad].into_iter();
         let quality = qualities.find(|quality| quality.as_str().eq_ignore_ascii_case(&word));
         let quality = quality.ok_or_else(|| format!("quality {word:?} is none of good, uncertain, bad"))?;
-        let (value, sigma) = (number(self.value)?, number(self.sigma)?);
+        let value = number(self.value)?;
+        let sigma = number(self.sigma)?;
         if value.is_none() && quality != Quality::Bad {
             return Err("a reading without a value must be of quality bad".to_owned());
         }
-        let (unit, note) = (text(cells.verbatim(self.unit).trim()), text(&cells.verbatim(self.note)));
+        let unit = text(cells.verbatim(self.unit).trim());
+        let note = text(&cells.verbatim(self.note));
         Ok(Reading { value, unit, sigma, quality, note, ..Reading::new(0.0, Wall::from_millis(0)) })
     }
 }

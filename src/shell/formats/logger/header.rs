@@ -238,7 +238,8 @@ impl Head<'_> {
         }
         // The last row has only units. Above it stand the quantities, and above those the devices.
         let mut upper = upper.filter(|row| !row.iter().all(|cell| SMA_TYPES.contains(&cell.as_str())));
-        let (quantities, devices) = (upper.next()?, upper.next().map_or(&[][..], Vec::as_slice));
+        let quantities = upper.next()?;
+        let devices = upper.next().map_or(&[][..], Vec::as_slice);
         for i in values {
             names[i] = format!("{} {} ({})", cell(devices, i), cell(quantities, i), names[i]).trim().to_owned();
         }

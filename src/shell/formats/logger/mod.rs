@@ -213,7 +213,8 @@ impl Logger {
             }
             rows.len() < 2
         })?;
-        let ([a, b], Header { names, columns, .. }) = (&rows.try_into().unwrap_or([vec![], vec![]]), &self.header);
+        let [a, b] = &rows.try_into().unwrap_or([vec![], vec![]]);
+        let Header { names, columns, .. } = &self.header;
         let is_only_value = |i: usize| matches!(&columns.values[..], [only] if only.column == i);
         let differ = (0..a.len()).filter(|i| a[*i] != b[*i] && !names[*i].is_empty() && !is_only_value(*i));
         let differ = differ.filter(|i| !columns.times.contains(i) && !times::is_date(&a[*i]));
@@ -271,7 +272,9 @@ impl Logger {
     /// Learns how dates and decimals are written.
     fn learn(&mut self) -> Result<(), String> {
         let Header { columns, names, sensors, .. } = &mut self.header;
-        let (mut rows, mut dates, mut marks) = (0, Dates::default(), vec![DecimalMarks::default(); names.len()]);
+        let mut rows = 0;
+        let mut dates = Dates::default();
+        let mut marks = vec![DecimalMarks::default(); names.len()];
         let is_wide = columns.values.iter().all(|value| !value.name.is_empty());
         // Under `Time` alone, such numbers may as well be seconds since a start.
         let is_date = |column: &usize| {
@@ -321,7 +324,10 @@ impl Logger {
 
     /// Counts what each column holds, and finds out in which order the rows stand.
     fn survey(&mut self) -> Result<(), String> {
-        let (mut last, mut later, mut earlier, mut is_empty) = (None, 0u64, 0u64, true);
+        let mut last = None;
+        let mut later = 0u64;
+        let mut earlier = 0u64;
+        let mut is_empty = true;
         self.fields(|field| {
             is_empty = false;
             let Field::Cell { series, content, time_ms, .. } = field else { return true };

@@ -38,7 +38,8 @@ impl Logger {
     /// Shows all cells of all rows, until `each` says enough.
     pub(super) fn fields(&mut self, mut each: impl FnMut(Field<'_>) -> bool) -> Result<(), String> {
         self.devices.values_mut().for_each(|device| device.passes = Passes::default());
-        let (mut begun, mut fatal) = (false, None);
+        let mut begun = false;
+        let mut fatal = None;
         self.table.clone().rows(|line, cells| {
             let went = self.row(line, &cells, &mut begun, &mut each);
             went.unwrap_or_else(|why| {
@@ -83,7 +84,8 @@ impl Logger {
         }
         let device = self.devices.get_mut(&key).expect("it was there or has been added");
         for (column, first) in self.header.identifiers.iter().zip(&device.identifiers) {
-            let (name, here) = (&self.header.names[*column], cells.text(*column));
+            let name = &self.header.names[*column];
+            let here = cells.text(*column);
             if here != *first {
                 return Err(format!(
                     "{name} is {here:?} here and {first:?} above, and both would go to one channel: \
@@ -235,7 +237,8 @@ pub(super) fn time_text<'a>(columns: &Columns, cells: &'a Cells<'_>) -> Cow<'a, 
     }
     match &columns.times[..] {
         [date, clock] => {
-            let (date, clock) = (text(date), text(clock));
+            let date = text(date);
+            let clock = text(clock);
             match (times::is_time_of_day(&clock), date.find(':')) {
                 (true, None) => format!("{date} {clock}").into(),
                 (true, Some(_)) => format!("{} {clock}", date.split([' ', 'T']).next().unwrap_or_default()).into(),

@@ -39,10 +39,12 @@ impl Workbook {
     pub fn rows(&mut self, sheet: &str, mut take: impl FnMut(u64, &ByteRecord) -> bool) -> Result<(), String> {
         let is_1904 = self.0.has_1904_epoch();
         let mut cells = self.0.worksheet_cells_reader(sheet).map_err(unreadable)?;
-        let (mut record, mut line) = (ByteRecord::new(), 0);
+        let mut record = ByteRecord::new();
+        let mut line = 0;
         while let Some(cell) = cells.next_cell().map_err(unreadable)? {
             let Some(text) = text(cell.get_value(), is_1904) else { continue };
-            let (row, column) = (u64::from(cell.get_position().0) + 1, cell.get_position().1 as usize);
+            let row = u64::from(cell.get_position().0) + 1;
+            let column = cell.get_position().1 as usize;
             if row != line {
                 if !record.is_empty() && !take(line, &record) {
                     return Ok(());

@@ -136,7 +136,9 @@ impl Caller {
     /// Who sent the request with these headers, which has passed the origin check.
     pub fn new(access: &Arc<Access>, at: Now, connection: Connection, headers: &HeaderMap) -> Self {
         let Connection { peer, own, secured, forwarded } = connection;
-        let (access, peer, is_proxied) = (access.clone(), peer.map(|peer| peer.to_canonical()), is_proxied(headers));
+        let access = access.clone();
+        let peer = peer.map(|peer| peer.to_canonical());
+        let is_proxied = is_proxied(headers);
         Self { access, at, peer, own, is_proxied, secured, forwarded, proof: Proof::None, asker: None }
     }
 

@@ -30,7 +30,8 @@ impl AuthFailures {
         }
         let (began, count) = self.by_addr.entry(addr).or_insert((now, 0));
         if now.since(*began) >= WINDOW {
-            (*began, *count) = (now, 0);
+            *began = now;
+            *count = 0;
         }
         *count = count.saturating_add(1);
         *count <= TRIES_MAX

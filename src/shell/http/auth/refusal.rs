@@ -33,7 +33,8 @@ pub(super) enum Refusal {
 
 impl Refusal {
     pub fn answer(self, node: &NodeId) -> Response {
-        let (unauthorized, forbidden) = (StatusCode::UNAUTHORIZED, StatusCode::FORBIDDEN);
+        let unauthorized = StatusCode::UNAUTHORIZED;
+        let forbidden = StatusCode::FORBIDDEN;
         let another = "on any gateway, `sensorctl token` makes another";
         let (status, message, hint) = match self {
             Self::NoToken(needs) => (

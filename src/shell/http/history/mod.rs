@@ -60,7 +60,8 @@ async fn page_by_present_regions(api: &Api, asked: HistoryRequest, here: bool) -
     let Some((tails, synced)) = tails else {
         return Err(Failure::not_found("this gateway keeps no history").hint("set history.keep = true"));
     };
-    let (store, own) = (api.node.history().clone(), asked.clone());
+    let store = api.node.history().clone();
+    let own = asked.clone();
     let home = api.node.params().region.clone();
     let region = move |node: &NodeId| regions.get(node).unwrap_or(&home).to_string();
     let read = move || (read(&own, &region, &store, tails), drop(reading)).0;

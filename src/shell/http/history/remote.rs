@@ -134,7 +134,8 @@ async fn ask_hosts(api: &Api, asked: &HistoryRequest, guest: NodeId, has_answere
 
 fn path(asked: &HistoryRequest, pattern: &str, until: Wall) -> String {
     let every = asked.every.as_ref().map(Spans::query).unwrap_or_default();
-    let (since, until) = (rfc3339(asked.since), rfc3339(until));
+    let since = rfc3339(asked.since);
+    let until = rfc3339(until);
     format!("/v1/history?pattern={}&since={since}&until={until}&limit={}{every}", encode(pattern), asked.limit)
 }
 

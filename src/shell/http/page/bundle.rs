@@ -21,7 +21,8 @@ fn add(modules: &[(&'static str, &'static str)], name: &'static str, done: &mut 
         return;
     }
     let (_, text) = modules.iter().find(|(other, _)| *other == name).unwrap_or_else(|| panic!("there is no {name}"));
-    let (mut lines, mut exports) = (Vec::new(), Vec::new());
+    let mut lines = Vec::new();
+    let mut exports = Vec::new();
     let mut in_comment = false;
     for line in text.lines() {
         let code = line.trim_start();
@@ -40,7 +41,9 @@ fn add(modules: &[(&'static str, &'static str)], name: &'static str, done: &mut 
             lines.push(code.to_owned());
         }
     }
-    let (variable, lines, exports) = (variable(name), lines.join("\n"), exports.join(", "));
+    let variable = variable(name);
+    let lines = lines.join("\n");
+    let exports = exports.join(", ");
     script.push_str(&format!("const {variable} = (() => {{\n{lines}\nreturn {{ {exports} }};\n}})();\n"));
 }
 

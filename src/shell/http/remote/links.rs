@@ -22,7 +22,8 @@ use sensorctl_runtime::runner::QueryError;
 const PART_TIMEOUT: Duration = Duration::from_secs(20);
 
 pub(super) async fn send(api: &Api, to: &NodeId, request: &Request, timeout: Duration) -> Result<Response, QueryError> {
-    let (id, role) = (entropy::seed(), request.role);
+    let id = entropy::seed();
+    let role = request.role;
     let ask =
         Ask::Start { method: request.method.to_string(), path: request.path.clone(), body: request.body.to_vec() };
     let first = api.node.query(id, to, role, ask, timeout).await?;

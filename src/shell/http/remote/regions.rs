@@ -138,7 +138,8 @@ pub fn follow(
 ) -> impl Stream<Item = Bytes> + Send {
     let (out, mut events) = mpsc::channel(4);
     task::spawn(async move {
-        let (mut followed, mut tasks) = (Vec::new(), JoinSet::new());
+        let mut followed = Vec::new();
+        let mut tasks = JoinSet::new();
         let mut looks = tokio::time::interval(LOOK);
         loop {
             tokio::select! {
@@ -159,13 +160,15 @@ pub fn follow(
 
 /// Passes on the events of one region until the region is removed.
 async fn follow_one(api: Api, id: RegionId, (mut path, again): (String, String), out: mpsc::Sender<Bytes>) {
-    let (mut backoff, mut is_reported) = (Backoff::new(RETRY_MIN, RETRY_MAX), false);
+    let mut backoff = Backoff::new(RETRY_MIN, RETRY_MAX);
+    let mut is_reported = false;
     while let Some(region) = others(&api).await.unwrap_or_default().into_iter().find(|region| region.id == id) {
         for gateway in &region.gateways {
             let Ok(body) = remote::stream(&api, gateway, &path, TIMEOUT).await else { continue };
             backoff.reset();
             is_reported = false;
-            let (mut parts, mut buffer) = (body.into_data_stream(), Vec::new());
+            let mut parts = body.into_data_stream();
+            let mut buffer = Vec::new();
             while let (true, Some(Ok(part))) = (buffer.len() < EVENT_BYTES_MAX, parts.next().await) {
                 buffer.extend_from_slice(&part);
                 // Whole events only, since those of other regions come between them.

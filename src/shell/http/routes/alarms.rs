@@ -71,13 +71,15 @@ pub(super) async fn list(
         let others = regions::ask::<AlarmList>(&api, regions::others(&api).await?, TIMEOUT, |_| HERE.to_owned());
         let (own, others) = tokio::join!(own, others);
         if let Some(own) = own {
-            (list.alarms, list.omitted) = (own.alarms, own.omitted);
+            list.alarms = own.alarms;
+            list.omitted = own.omitted;
         }
         for (other, answer) in others {
             match answer {
                 Ok((_, theirs)) => {
                     list.alarms.extend(theirs.alarms);
-                    (list.omitted, list.rules) = (list.omitted + theirs.omitted, list.rules.max(theirs.rules));
+                    list.omitted = list.omitted + theirs.omitted;
+                    list.rules = list.rules.max(theirs.rules);
                 }
                 Err(_) => list.silent.push(other.to_string()),
             }
@@ -130,7 +132,9 @@ fn row(alarm: &Alarm, region: &RegionId, is_alone: bool, unconfirmed: bool) -> A
 
 fn silence_row(silence: &Silence) -> SilenceRow {
     let Silence { id, alarm, about, region, from, until, comment, by } = silence.clone();
-    let (region, from, until) = (region.map(|region| region.to_string()), rfc3339(from), rfc3339(until));
+    let region = region.map(|region| region.to_string());
+    let from = rfc3339(from);
+    let until = rfc3339(until);
     SilenceRow { id, alarm, about, region, from, until, comment, by }
 }
 

@@ -87,7 +87,8 @@ pub(super) async fn headers(
     for Holder { number: newest, other } in holders {
         let Some(other) = other else {
             let to = after.saturating_add(limit).min(newest);
-            let (history, wanted) = (api.node.history().clone(), after.saturating_add(1)..=to);
+            let history = api.node.history().clone();
+            let wanted = after.saturating_add(1)..=to;
             let blocks = read(move || history.headers(&chain, wanted)).await?;
             let schema = "sensorctl/history-blocks/v1".to_owned();
             return Ok(Json(BlockHeaders { schema, blocks, next: (to < newest).then_some(to) }));
@@ -128,7 +129,8 @@ pub(super) async fn payload(
     for Holder { other, .. } in holders {
         let found: Option<Bytes> = match other {
             None => {
-                let (history, chain) = (api.node.history().clone(), chain.clone());
+                let history = api.node.history().clone();
+                let chain = chain.clone();
                 let held = read(move || history.payload(&chain, number)).await?;
                 is_gone |= held.is_none();
                 held.map(Bytes::from)
@@ -170,7 +172,8 @@ struct Holder {
 }
 
 async fn holders(api: &Api, chain: &Voter, here: bool) -> Result<Vec<Holder>, Failure> {
-    let (wanted, me) = (chain.clone(), api.node.params().node.clone());
+    let wanted = chain.clone();
+    let me = api.node.params().node.clone();
     let look = move |node: &Node| {
         let holders =
             held(node).into_iter().filter(|(_, chain)| (&chain.node, chain.store) == (&wanted.node, wanted.store));

@@ -50,7 +50,8 @@ pub(super) async fn of_sensor(
     Path(sensor): Path<String>,
 ) -> Result<Json<SensorRecords>, Failure> {
     let key = parse_sensor(&sensor)?;
-    let (node, channel) = (&key.origin, &key.channel);
+    let node = &key.origin;
+    let channel = &key.channel;
     // Its own gateway may have records in its file. If that does not answer, the rules here are all that is known.
     let path = format!("/v1/calibrations/{}", encode(&sensor).replace('/', "%2F"));
     if *node != api.node.params().node

@@ -22,7 +22,8 @@ const SAMPLE: u64 = 20;
 pub(super) async fn disk(State(api): State<Api>) -> Result<Json<DiskUse>, Failure> {
     let params = api.node.params();
     let storage = api.node.storage();
-    let (mut ledger_bytes, mut ledger_bytes_a_year) = (0, 0);
+    let mut ledger_bytes = 0;
+    let mut ledger_bytes_a_year = 0;
     for group in [GroupId::Region(params.region.clone()), GroupId::Top] {
         let Some(newest) = storage.newest(&group)? else { continue };
         let from = Index(newest.index.get().saturating_sub(SAMPLE).max(1));

@@ -44,7 +44,8 @@ pub(super) async fn events(
         let wrong = || format!("{name}={text:?} is no time; write 1h, 7d or 2026-01-31T12:00:00Z");
         moment(&text, now).map(Some).ok_or_else(|| Failure::bad_request(wrong()))
     };
-    let (from, to) = (time("from", query.from)?, time("to", query.to)?);
+    let from = time("from", query.from)?;
+    let to = time("to", query.to)?;
     let is_meant = |event: &Event| {
         let at = moment(&event.time, now);
         query.since.is_none_or(|since| event.id > since)

@@ -80,7 +80,8 @@ fn csv(api: Api, asked: HistoryRequest, here: bool, first: HistoryPage) -> Resul
     };
     let (text, next) = lines(first, asked.every.as_ref(), history_csv::header(asked.every.is_some()))?;
     let further = stream::try_unfold(next, move |next| {
-        let (api, asked) = (api.clone(), asked.clone());
+        let api = api.clone();
+        let asked = asked.clone();
         async move {
             let Some(since) = next else { return Ok(None) };
             let page = page(&api, HistoryRequest { since, ..asked.clone() }, here).await;

@@ -62,7 +62,8 @@ pub(crate) async fn write(
     let body = as_utf_8(&api.budget, unpacked(&api.budget, &headers, body)?)?;
     let text = std::str::from_utf8(&body).map_err(|error| Failure::bad_request(format!("not UTF-8 text: {error}")))?;
     let mut lines = Lines::new(text, &database, precision);
-    let (mut is_any_taken, mut previous) = (false, Wall::default());
+    let mut is_any_taken = false;
+    let mut previous = Wall::default();
     loop {
         let now = api.node.clock().now().wall;
         let mut readings = lines.next(BATCH_MAX, now);
@@ -108,7 +109,9 @@ fn unpacked(budget: &Budget, headers: &HeaderMap, body: Bytes) -> Result<Bytes, 
             return Err(Failure::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, "bad_request", why));
         }
     }
-    let (mut decoder, mut text, mut part) = (MultiGzDecoder::new(&*body), budget.buffer(), [0; 8192]);
+    let mut decoder = MultiGzDecoder::new(&*body);
+    let mut text = budget.buffer();
+    let mut part = [0; 8192];
     loop {
         match decoder.read(&mut part) {
             Ok(0) => return Ok(text.into()),

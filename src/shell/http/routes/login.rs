@@ -60,7 +60,8 @@ pub(super) async fn make(
     if !api.keyring.roster().closed().api {
         return Ok(made("/".to_owned(), None));
     }
-    let (now, secret) = (api.node.clock().now(), Token::new(Kind::Client, &api.keyring.key(), []).secret());
+    let now = api.node.clock().now();
+    let secret = Token::new(Kind::Client, &api.keyring.key(), []).secret();
     if !api.links.add(secret.id(), permission, now.mono) {
         let why = format!("{LINKS_MAX} links wait to be opened, which is the most");
         return Err(Failure::new(StatusCode::TOO_MANY_REQUESTS, "too_many", why).hint("wait five minutes"));
@@ -76,7 +77,8 @@ pub(super) async fn enter(
 ) -> Result<Response, Failure> {
     let another = "on a gateway, `sensorctl web --share` makes another";
     let opened = opened.map_err(|_| Failure::bad_request("this link is incomplete: copy the whole line").hint(another));
-    let (now, Json(Opened { secret })) = (api.node.clock().now(), opened?);
+    let now = api.node.clock().now();
+    let Json(Opened { secret }) = opened?;
     if !caller.is_secured() {
         let why = "a browser keeps a session only over HTTPS";
         return Err(Failure::new(StatusCode::FORBIDDEN, "forbidden", why).hint("open the link as it was printed"));
@@ -101,7 +103,8 @@ pub(super) async fn enter(
     let name = free_name(&api.keyring.roster(), stem, now.wall);
     let grant = Grant::Client { name, role: Role::Read, until: Some(now.wall + SESSION_VALID) };
     let _ = run(&api, Command::Grant { token: token.id(), grant }, TIMEOUT).await?;
-    let (name, age) = (cookie_of(&api.node.params().cluster), SESSION_VALID.as_secs());
+    let name = cookie_of(&api.node.params().cluster);
+    let age = SESSION_VALID.as_secs();
     let cookie = format!("{name}={token}; Max-Age={age}; Path=/; Secure; HttpOnly; SameSite=Strict");
     Ok((StatusCode::NO_CONTENT, [(SET_COOKIE, cookie)]).into_response())
 }

@@ -65,7 +65,9 @@ pub(super) async fn send(
 }
 
 fn row(Arrival { node, region, from, round_trip_us, after_us, error_us, repaired, .. }: Arrival) -> ProbeArrival {
-    let (node, region, from) = (node.to_string(), region.to_string(), from.map(|from| from.to_string()));
+    let node = node.to_string();
+    let region = region.to_string();
+    let from = from.map(|from| from.to_string());
     ProbeArrival { node, region, from, round_trip_us, after_us, error_us, repaired }
 }
 
@@ -78,7 +80,9 @@ pub(super) async fn targets(
     let (known, closed, has_regions) =
         api.node.inspect(|node, now| (known_to(node, now), node.roster().is_closed(), node.top().is_some())).await?;
     let regional = has_regions && params.scope == Scope::Region;
-    let (mut gateways, mut silent, mut metered) = (known, Vec::new(), Vec::new());
+    let mut gateways = known;
+    let mut silent = Vec::new();
+    let mut metered = Vec::new();
     if local || regional {
         gateways.retain(|_, target| target.region.as_deref() == Some(params.region.as_str()));
     } else {
@@ -96,7 +100,8 @@ pub(super) async fn targets(
             }
         }
     }
-    let (schema, writer) = ("sensorctl/probe-targets/v1".into(), params.node.to_string());
+    let schema = "sensorctl/probe-targets/v1".into();
+    let writer = params.node.to_string();
     Ok(Json(ProbeTargets {
         schema,
         writer,

@@ -65,7 +65,8 @@ pub(crate) async fn list(
                 Forwarded { region: region.to_string(), node: None, readings: 0, newest_age_ms: None, error: None };
             match answer {
                 Ok((node, theirs)) => {
-                    (how.node, how.readings) = (Some(node.to_string()), theirs.readings.len() as u64);
+                    how.node = Some(node.to_string());
+                    how.readings = theirs.readings.len() as u64;
                     how.newest_age_ms = theirs.readings.iter().map(|row| row.age_ms).min();
                     readings.retain(|row| row.region != how.region);
                     readings.extend(theirs.readings);

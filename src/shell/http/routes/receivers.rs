@@ -30,7 +30,8 @@ pub(super) async fn test(
     Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
 ) -> Result<Json<ReceiverTests>, Failure> {
-    let (said, me) = (api.node.inspect(|node, _| alarm_configs(node)).await?, &api.node.params().node);
+    let said = api.node.inspect(|node, _| alarm_configs(node)).await?;
+    let me = &api.node.params().node;
     let others = said.iter().filter(|(node, said)| node != me && said.sends.contains(&name) && caller.asker.is_none());
     let others = join_all(others.take(OTHERS_MAX).map(|(node, _)| test_on(&api, node, &name)));
     let (own, others) = tokio::join!(test_here(&api, &name), others);

@@ -26,7 +26,8 @@ const REMEMBERED: Duration = Duration::from_secs(30 * 24 * 3600);
 /// Puts a new key beside the one in use. Asked again before the next start, it is the same one.
 pub(super) async fn rekey(State(api): State<Api>) -> Result<Json<Value>, Failure> {
     let refused = |why: String| Failure::new(StatusCode::CONFLICT, "refused", why);
-    let (me, roster) = (&api.node.params().node, api.keyring.roster());
+    let me = &api.node.params().node;
+    let roster = api.keyring.roster();
     if !api.keyring.is_closed() {
         return Err(refused("this cluster is open: nobody asks for its gateways' keys".to_owned()));
     }
@@ -55,7 +56,8 @@ fn would_be_lost<'a>(roster: &Roster, me: &NodeId, off: &BTreeSet<&'a NodeId>, n
         let lines = roster.lines().map(|(_, line)| line).filter(|line| wanted(line));
         lines.filter_map(|line| Some(line.place()?.node.clone())).collect()
     };
-    let (held, changed) = (places(&Line::holds), places(&is_recent));
+    let held = places(&Line::holds);
+    let changed = places(&is_recent);
     let is_steady = |node: &NodeId| node != me && !off.contains(node) && !changed.contains(node);
     off.iter().find(|_| !held.iter().any(is_steady)).copied()
 }

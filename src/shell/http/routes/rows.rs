@@ -59,7 +59,8 @@ impl RowWriter {
 
     /// Appends a time as [`rfc3339`] writes it.
     fn write_time(&mut self, into: &mut Vec<u8>, time: Wall) {
-        let (minute, millis) = (time.as_millis() / MINUTE_MS, time.as_millis() % MINUTE_MS);
+        let minute = time.as_millis() / MINUTE_MS;
+        let millis = time.as_millis() % MINUTE_MS;
         match &self.minute {
             Some((known, text)) if *known == minute => {
                 let digit = |unit: u64| b'0' + (millis / unit % 10) as u8;

@@ -67,7 +67,8 @@ impl<'a> Change<'a> {
         let text = |table: Option<&Table>| table.map(|table| rules::render(std::slice::from_ref(table)));
         let differences = rules::differences(&self.base.tables, tables).into_iter().map(|difference| {
             let (change, table) = difference.describe();
-            let (before, after) = (text(difference.before), text(difference.after));
+            let before = text(difference.before);
+            let after = text(difference.after);
             RuleDifference {
                 change: change.into(),
                 table: table.kind.clone(),
@@ -113,7 +114,8 @@ impl<'a> Change<'a> {
         &self,
         (method, path, body, role): Forward<'_, impl Serialize + Sync>,
     ) -> Result<RulesApplied, Failure> {
-        let (api, me) = (self.api, &self.api.node.params().node);
+        let api = self.api;
+        let me = &self.api.node.params().node;
         let view = api.node.view().await?;
         let leader = view.top.unwrap_or(view.group).leader.filter(|leader| leader != me);
         let leader = leader.ok_or(RefusedCommand::NoLeader)?;

@@ -200,7 +200,8 @@ pub(super) async fn edit(
 
 /// The keys of the rule of the same name that a new agreed one takes the place of.
 async fn in_effect(api: &Api, wanted: &Table) -> Result<Option<Map<String, Value>>, Failure> {
-    let (fusion, name) = (api.node.rules().get(), wanted.name());
+    let fusion = api.node.rules().get();
+    let name = wanted.name();
     let keys = match wanted.kind.as_str() {
         GROUP => fusion.params().groups.iter().find(|rule| rule.name == name).map(serde_json::to_value),
         SENSOR => fusion.params().sensors.iter().find(|rule| rule.sensors == name).map(serde_json::to_value),

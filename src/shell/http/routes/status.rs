@@ -140,7 +140,8 @@ pub(super) async fn node(State(api): State<Api>) -> Result<Json<NodeStatus>, Fai
 
 pub(super) async fn sensors(State(api): State<Api>) -> Json<Sources> {
     api.intake.drop_gone().await;
-    let (node, sources) = (api.node.params().node.to_string(), (api.sources)());
+    let node = api.node.params().node.to_string();
+    let sources = (api.sources)();
     let calibrations = calibrations::own(&api).await;
     Json(Sources { schema: "sensorctl/sensors/v1".into(), node, sources, faults: faults(&api), calibrations })
 }
@@ -220,8 +221,8 @@ async fn add_checkpoints(api: &Api, view: &View, regions: &mut [RegionStatus]) {
     for (own, theirs) in regions.iter_mut().zip(theirs.regions).filter(|(own, theirs)| own.id == theirs.id) {
         if own.checkpoint.is_none() {
             own.alive += theirs.observers_alive.saturating_sub(own.observers_alive);
-            (own.checkpoint, own.observers_alive) =
-                (theirs.checkpoint, own.observers_alive.max(theirs.observers_alive));
+            own.checkpoint = theirs.checkpoint;
+            own.observers_alive = own.observers_alive.max(theirs.observers_alive);
         }
     }
 }

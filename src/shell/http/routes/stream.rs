@@ -162,7 +162,9 @@ impl Taker {
                 continue;
             }
             self.api.intake.spread(&mut readings, now, &mut self.arrived).await;
-            let (lines, count, timeout) = (first.number..=last.number, readings.len() as u64, self.timeout);
+            let lines = first.number..=last.number;
+            let count = readings.len() as u64;
+            let timeout = self.timeout;
             match self.api.intake.put(readings, self.ack).await {
                 Ok(answered) if !answered.is_empty() => self.on_answer((lines, count, answer(answered, timeout).await)),
                 Ok(answered) => self.waiting.push(Box::pin(async move {
@@ -202,7 +204,8 @@ impl Taker {
 
     fn summary(&self, ended: String) -> String {
         let node = self.api.node.params().node.to_string();
-        let (schema, ack) = ("sensorctl/put-stream/v1".to_owned(), self.ack_text.clone());
+        let schema = "sensorctl/put-stream/v1".to_owned();
+        let ack = self.ack_text.clone();
         json_line(&StreamReply { schema, node, ack, taken: self.taken, refused: self.refused, ended })
     }
 }

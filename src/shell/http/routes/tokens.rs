@@ -41,7 +41,8 @@ pub(super) async fn make(
 ) -> Result<Json<MadeToken>, Failure> {
     let Json(wanted) = wanted.map_err(|error| Failure::bad_request(error.body_text()))?;
     let params = api.node.params();
-    let (now, key) = (api.node.clock().now().wall, api.keyring.key());
+    let now = api.node.clock().now().wall;
+    let key = api.keyring.key();
     let role = match wanted.may.as_str() {
         "join" => None,
         "read" => Some(Role::Read),
@@ -126,7 +127,8 @@ async fn check_region(api: &Api, wanted: &WantedToken) -> Result<bool, Failure> 
 
 /// The tokens that still count.
 pub(super) async fn list(State(api): State<Api>) -> Json<Tokens> {
-    let (roster, now) = (api.keyring.roster(), api.node.clock().now().wall);
+    let roster = api.keyring.roster();
+    let now = api.node.clock().now().wall;
     let gateways: BTreeSet<&NodeId> = roster.lines().filter_map(|(key, _)| Some(&roster.gateway(key)?.node)).collect();
     let rows = tokens(&roster, now).map(|(id, name, line)| {
         let (until, uses_left) = match &line.grant {

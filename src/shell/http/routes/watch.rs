@@ -75,8 +75,10 @@ pub(super) async fn watch(
     for row in &initial {
         append_event(&mut buffer, |buffer| serde_json::to_writer(buffer, row).is_ok());
     }
-    let (clock, region) = (api.node.clock(), api.node.params().region.clone());
-    let (rows, idle) = (RowWriter::default(), IdleTimer::new(SILENCE_MAX));
+    let clock = api.node.clock();
+    let region = api.node.params().region.clone();
+    let rows = RowWriter::default();
+    let idle = IdleTimer::new(SILENCE_MAX);
     let narrowed = pattern.clone();
     let path = move |region: &RegionId, has_missed: bool| {
         let pattern = encode(&narrowed.for_region(region.as_str()));

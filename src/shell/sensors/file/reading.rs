@@ -63,7 +63,8 @@ impl Reading {
     /// Begins at this place.
     pub async fn new(found: Found, position: u64) -> Self {
         let head = head(&found.path).await;
-        let (lines, again) = (Lines::default(), VecDeque::new());
+        let lines = Lines::default();
+        let again = VecDeque::new();
         Self { found, head, position, again, lines, past: None, last: Wall::default(), changed: None }
     }
 
@@ -97,7 +98,8 @@ impl Reading {
 
     /// Whether another file begins as this one did.
     pub async fn begins_like(&self, found: &Found) -> bool {
-        let (path, length) = (found.path.clone(), self.head.0);
+        let path = found.path.clone();
+        let length = self.head.0;
         let head = task::spawn_blocking(move || rotated::head(&path, length)).await;
         head.is_ok_and(|head| head.is_ok_and(|head| head == self.head))
     }
@@ -143,7 +145,9 @@ impl Reading {
             self.last = self.last.max(piece.to);
             if again.is_none() && places.are_kept() {
                 // Before anybody has the readings: whoever reads them again is to find the same times.
-                let (places, name, id) = (places.clone(), name.to_owned(), self.found.id);
+                let places = places.clone();
+                let name = name.to_owned();
+                let id = self.found.id;
                 let _ = task::spawn_blocking(move || places.add_piece(&name, id, piece)).await;
             }
         }

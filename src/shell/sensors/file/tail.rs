@@ -69,7 +69,8 @@ impl<'a> Tail<'a> {
             Ok(found) => found,
             Err(error) => {
                 // What appears later is new from its first line.
-                (self.from_start, self.was_gone) = (true, true);
+                self.from_start = true;
+                self.was_gone = true;
                 return Err(error);
             }
         };
@@ -130,7 +131,8 @@ impl<'a> Tail<'a> {
         let mut places = self.places.of(self.name);
         let former = places.pop();
         let resumed = FilePosition { offset: last.whole(), ..last.place() };
-        let (written, mut last) = (last.last, Some(last));
+        let written = last.last;
+        let mut last = Some(last);
         for (found, place) in self.files_since(vec![resumed], true).await {
             let id = found.id;
             // It goes on where it is, under another name.
@@ -160,7 +162,8 @@ impl<'a> Tail<'a> {
 
     /// Writes down which files are being read; with `at_once`, until that is on disk.
     async fn keep(&self, files: Vec<FilePosition>, at_once: bool) {
-        let (places, name) = (self.places.clone(), self.name.to_owned());
+        let places = self.places.clone();
+        let name = self.name.to_owned();
         let write = move || {
             places.set(&name, files);
             if at_once {
@@ -177,7 +180,9 @@ impl<'a> Tail<'a> {
             if let Some(reading) = self.files.front().filter(|_| has_news)
                 && self.asked_at.elapsed() >= self.places.interval()
             {
-                let (id, position, offset) = (reading.found.id, reading.position, reading.whole());
+                let id = reading.found.id;
+                let position = reading.position;
+                let offset = reading.whole();
                 self.asked_at = Instant::now();
                 self.asked = Some(SyncRequest { id, position, offset, answer: self.feed.ask_disk().await });
             }

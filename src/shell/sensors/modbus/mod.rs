@@ -36,7 +36,9 @@ pub async fn run(config: ModbusSource, feed: &Feed) {
     let mut backoff = Backoff::new(every, RETRY_MAX);
     loop {
         ticks.tick().await;
-        let (mut readings, mut refused, now) = (Readings::new(), Vec::new(), feed.now());
+        let mut readings = Readings::new();
+        let mut refused = Vec::new();
+        let now = feed.now();
         let mut outcome = named.read(&device, now, &mut readings, &mut refused).await;
         if let Some(models) = models.as_mut().filter(|_| outcome.is_ok()) {
             outcome = models.read(&device, feed, &mut readings, &mut refused).await;

@@ -68,8 +68,10 @@ impl Plan {
         if self.is_silent {
             self.probe(device, None).await?;
         }
-        let (mut answers, mut asked) = (BTreeMap::new(), Vec::new());
-        let (mut is_any_good, mut gone) = (false, None);
+        let mut answers = BTreeMap::new();
+        let mut asked = Vec::new();
+        let mut is_any_good = false;
+        let mut gone = None;
         let mut open: VecDeque<Request> = self.requests.iter().cloned().collect();
         while let Some(request) = open.pop_front() {
             let answer = match gone.clone().or_else(|| self.sit_out(&request)) {

@@ -58,7 +58,8 @@ impl<'a> Models<'a> {
         if self.found.is_empty() {
             self.found = self.discover(device, feed).await?;
         }
-        let (before, mut failures) = (readings.len(), Vec::new());
+        let before = readings.len();
+        let mut failures = Vec::new();
         for model in &self.found {
             match registers(device, model.first, model.length).await {
                 Ok(words) => readings.extend(sunspec::points(model.id, &words).into_iter().map(|point| {
@@ -82,7 +83,8 @@ impl<'a> Models<'a> {
 
     async fn discover(&self, device: &Device, feed: &Feed) -> Result<Vec<Model>, String> {
         let mut next = base(device).await?.checked_add(2);
-        let (mut found, mut owner) = (Vec::<Model>::new(), (String::new(), String::new()));
+        let mut found = Vec::<Model>::new();
+        let mut owner = (String::new(), String::new());
         for _ in 0..MODELS_MAX {
             let Some(at) = next else { break };
             let (id, length) = match registers(device, at, 2).await {

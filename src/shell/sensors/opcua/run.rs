@@ -123,7 +123,8 @@ impl Watched<'_> {
         for (place, (reading, sent)) in &mut self.last {
             let time = now - 2 * PUBLISHED_EVERY.min(every);
             if sent.elapsed() >= every && time > reading.time {
-                (reading.time, *sent) = (time, Instant::now());
+                reading.time = time;
+                *sent = Instant::now();
                 readings.push((self.channels[*place].clone(), reading.clone()));
             }
         }

@@ -42,7 +42,8 @@ pub async fn resume(cx: &Context, cluster: &LocalCluster) -> Result<(), CliError
 
 /// Writes a day of readings for each simulated source to its gateway.
 pub async fn add_history(cluster: &LocalCluster, config: &ClusterConfig) -> Result<(), CliError> {
-    let (client, now) = (client(cluster), Clock::new(0).now().wall);
+    let client = client(cluster);
+    let now = Clock::new(0).now().wall;
     for (node, settings) in cluster.nodes.iter().zip(&config.nodes) {
         let id = NodeId::new(&node.id).map_err(|error| CliError::failed(error.to_string()))?;
         for source in &settings.sources {
@@ -57,12 +58,14 @@ pub async fn add_history(cluster: &LocalCluster, config: &ClusterConfig) -> Resu
 fn history(source: &SimulatedSource, node: &NodeId, now: Wall) -> Vec<Value> {
     let mut settings = source.clone();
     if settings.period.0 < CALM_PERIOD.0 {
-        (settings.period, settings.amplitude) = (CALM_PERIOD, CALM_SHARE * settings.amplitude);
+        settings.period = CALM_PERIOD;
+        settings.amplitude = CALM_SHARE * settings.amplitude;
     }
     let mut sensor = Simulated::new(settings, node, now);
     let times = (1..=MINUTES).rev().map(|ago| Wall::from_millis(now.as_millis().saturating_sub(ago * 60_000)));
     let readings = times.filter_map(|time| sensor.read(time)).map(|reading| {
-        let (channel, time) = (&source.channel, rfc3339(reading.time));
+        let channel = &source.channel;
+let time = rfc3339(reading.time);
         json!({ "channel": channel, "value": reading.value, "unit": reading.unit, "sigma": reading.sigma, "time": time })
     });
     readings.collect()

@@ -74,7 +74,8 @@ async fn start_all(
 ) -> Result<Vec<Gateway>, CliError> {
     let mut gateways: Vec<Gateway> = Vec::new();
     let (voters, others): (Vec<usize>, Vec<usize>) = (0..cluster.nodes.len()).partition(|i| config.nodes[*i].voter);
-    let (all, progress) = (cluster.nodes.len(), Progress::new());
+    let all = cluster.nodes.len();
+    let progress = Progress::new();
     for (nth, i) in voters.iter().chain(&others).copied().enumerate() {
         let joined = nth.checked_sub(voters.len()).filter(|_| all > CROWD);
         if joined.is_some_and(|joined| joined.is_multiple_of(CROWD)) {

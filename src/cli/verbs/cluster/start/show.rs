@@ -25,7 +25,8 @@ pub fn welcome(cluster: &LocalCluster, status: &Status, is_demo: bool) -> Result
         "hierarchical" if status.regions.len() > 1 => format!(" in {} regions", status.regions.len()),
         _ => String::new(),
     };
-    let (name, count) = (&cluster.name, cluster.nodes.len());
+    let name = &cluster.name;
+    let count = cluster.nodes.len();
     writeln!(out, "cluster \x1b[1m{name}\x1b[0m is healthy: {count} gateways{regions}, \x1b[1m{leader}\x1b[0m leads")?;
     for node in cluster.nodes.iter().take(LISTED) {
         writeln!(out, "  {:<8} http://{}", node.id, node.api)?;
@@ -74,7 +75,8 @@ pub fn welcome(cluster: &LocalCluster, status: &Status, is_demo: bool) -> Result
 
 /// Shows the state of the cluster in one line until the program is told to end.
 pub async fn live(cluster: &LocalCluster) {
-    let (client, progress) = (client(cluster), Progress::new());
+    let client = client(cluster);
+    let progress = Progress::new();
     let terminal = std::io::stderr().is_terminal();
     let mut shown = String::new();
     let show = async {

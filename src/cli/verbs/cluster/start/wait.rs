@@ -26,7 +26,9 @@ const LOOK_PER_GATEWAY: Duration = Duration::from_millis(1);
 /// If a gateway has ended, or the cluster is not healthy in time.
 pub async fn healthy(cluster: &LocalCluster, mut ended: impl FnMut() -> Option<String>) -> Result<Status, CliError> {
     let gateways = cluster.nodes.len() as u32;
-    let (all, progress, client) = (u64::from(gateways), Progress::new(), client(cluster));
+    let all = u64::from(gateways);
+    let progress = Progress::new();
+    let client = client(cluster);
     let mut wrong = "no gateway answers yet".to_owned();
     let look = async {
         let mut ticks = tokio::time::interval(LOOK + LOOK_PER_GATEWAY * gateways);

@@ -46,7 +46,8 @@ pub fn notes(run: &Run, live: &Live) -> Vec<String> {
         notes.push(format!("Readings of {} stay in its region, so only that was measured.", live.writer));
     }
     notes.extend(live.slowest_link.iter().map(|link| {
-        let (time, round_trip) = (duration_us(link.p50_us), duration_us(link.round_trip_p50_us));
+        let time = duration_us(link.p50_us);
+        let round_trip = duration_us(link.round_trip_p50_us);
         format!(
             "Slowest link: {} to {}, {time} with a round trip of {round_trip} (medians of {}).",
             link.from, link.to, link.probes

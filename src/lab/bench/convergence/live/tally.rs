@@ -132,7 +132,8 @@ impl Tally {
     }
 
     pub fn into_run(mut self, rate: f64, timeout: Duration) -> Run {
-        let (regions, slowest_link) = (self.region_times(), self.slowest_link());
+        let regions = self.region_times();
+        let slowest_link = self.slowest_link();
         let missing = self.gateways.iter().filter(|(_, it)| it.answered < self.probes).map(|(node, it)| Missing {
             node: node.clone(),
             region: it.region.clone(),
@@ -152,7 +153,8 @@ impl Tally {
             repaired: repaired.map(|(node, it)| Repaired { node: node.clone(), probes: it.repaired }).collect(),
             regions,
         };
-        let (nodes, regions) = (self.gateways.len(), live.regions.len());
+        let nodes = self.gateways.len();
+        let regions = live.regions.len();
         let setting = Setting { transport: Transport::Live, nodes, regions, rate, ..Setting::default() };
         let is_heard_abroad = !self.times.other_regions.is_empty();
         let run = Run::of(setting, 0, self.probes, &[Repetition { times: self.times, ..Repetition::default() }]);
@@ -170,7 +172,8 @@ impl Tally {
         }
         let row = |(region, (gateways, answered)): (&String, (usize, usize))| {
             let times = self.regions.get(region);
-            let (to_all, error) = (times.map(|times| Percentiles::of(&times.estimated)), times.map(Bounded::error));
+            let to_all = times.map(|times| Percentiles::of(&times.estimated));
+            let error = times.map(Bounded::error);
             RegionTimes { region: region.clone(), gateways, answered, to_all, error }
         };
         counts.into_iter().map(row).collect()
@@ -235,7 +238,8 @@ pub(in crate::bench::convergence) mod tests {
     use sensorctl_shell::api::probes::ProbeTarget;
 
     fn arrival(node: &str, from: Option<&str>, after_us: u64, error_us: u64) -> ProbeArrival {
-        let (region, from) = (node[..1].to_owned(), from.map(str::to_owned));
+        let region = node[..1].to_owned();
+        let from = from.map(str::to_owned);
         ProbeArrival {
             node: node.into(),
             region,

@@ -65,7 +65,8 @@ impl ChartCache {
             let rooms: BTreeSet<Subject> = rooms.iter().map(|subject| (*subject).clone()).collect();
             let Ok(revision) = api.node.inspect(|node, _| revision(node)).await else { return };
             let Some((from, to)) = self.outdated(api, revision, window, &rooms, now) else { return };
-            let (past, api) = (self.clone(), api.clone());
+            let past = self.clone();
+            let api = api.clone();
             let fill = async move {
                 let _filling = filling;
                 if let Err(why) = past.fill(&api, window, (from, to), rooms).await {

@@ -70,8 +70,8 @@ pub(super) fn put_back(view: &mut View, at: Wall, now: Wall, events: &[Event]) {
 
 /// When the newest checkpoint was taken that there was then.
 pub(super) fn saved(api: &Api, view: &View, at: Wall) -> Result<Option<Wall>, Failure> {
-    let (storage, group) =
-        (api.node.storage(), &view.top.as_ref().filter(|_| view.follows_top).unwrap_or(&view.group).id);
+    let storage = api.node.storage();
+    let group = &view.top.as_ref().filter(|_| view.follows_top).unwrap_or(&view.group).id;
     let Some(newest) = storage.newest(group)? else { return Ok(None) };
     let positions = storage.positions(group, Index(0), newest.index)?;
     let taken = |at: usize| -> Result<Option<Wall>, Failure> {
@@ -79,7 +79,8 @@ pub(super) fn saved(api: &Api, view: &View, at: Wall) -> Result<Option<Wall>, Fa
         Ok(document.map(|document| document.header().taken_at.time.wall()))
     };
     // Old documents are thinned out: one that is missing is older than those that are there.
-    let (mut low, mut high) = (0, positions.len());
+    let mut low = 0;
+    let mut high = positions.len();
     // One that is later than the newest was taken while the clocks were ahead, and tells nothing about the order.
     let last = high.checked_sub(1).map(taken).transpose()?.flatten();
     while low < high {
