@@ -1,0 +1,26 @@
+//! The body of an error.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// Any answer that is not 2xx.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ApiErrorBody {
+    /// What went wrong.
+    pub error: ApiError,
+}
+
+/// An error, and what to do about it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ApiError {
+    /// For programs: `not_found`, `bad_request`, `not_ready`, `redirect`, `gone`, `timeout`, …
+    pub kind: String,
+    /// For people.
+    pub message: String,
+    /// The way out, for people.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hint: Option<String>,
+    /// With kind `redirect`: HTTP address of the node to ask instead.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub api: Option<String>,
+}

@@ -1,0 +1,177 @@
+//! Estimates, and what each sensor contributes.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// `GET /v1/fuse`.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct Estimates {
+    /// `sensorctl/fuse/v1`.
+    pub schema: String,
+    /// The checkpoint that these estimates were taken from, if one was asked for.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub at: Option<u64>,
+    /// The time of the estimates.
+    pub time: String,
+    /// By quantity, unit and group.
+    pub estimates: Vec<EstimateRow>,
+    /// Regions whose estimates are missing, since no gateway there could be asked.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub silent: Vec<String>,
+}
+
+/// Estimates over time.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct PastEstimates {
+    /// `sensorctl/fuse-history/v1`.
+    pub schema: String,
+    /// The earliest time.
+    pub since: String,
+    /// Until before this time.
+    pub until: String,
+    /// Length of the times of which the mean values are fused.
+    pub every_ms: u64,
+    /// Ascending by time.
+    pub estimates: Vec<PastEstimate>,
+    /// Gateways and regions whose readings are missing, since nobody who keeps them answers.
+    pub silent: Vec<String>,
+}
+
+/// An estimate of a time.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct PastEstimate {
+    /// When the time begins.
+    pub time: String,
+    /// The estimate.
+    #[serde(flatten)]
+    pub estimate: EstimateRow,
+}
+
+/// One estimate.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct EstimateRow {
+    /// What is measured.
+    pub quantity: String,
+    /// A region, or the name that a rule gives the group.
+    pub group: String,
+    /// What people call that group, if its rule says so.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub label: Option<String>,
+    /// `amount`, `direction`, `state`, `counter` or `alarm`.
+    #[serde(default)]
+    pub kind: String,
+    /// The region whose sensors these are; null if there are several.
+    pub region: Option<String>,
+    /// The fused value; of states how many are on, of alarms the highest value. Null if there is none.
+    pub value: Option<f64>,
+    /// Unit of all numbers.
+    pub unit: Option<String>,
+    /// Standard uncertainty.
+    pub sigma: Option<f64>,
+    /// Holds the truth while at most `tolerates` sensors are wrong: a statement of safety, and wider than two sigma.
+    pub interval: Option<(f64, f64)>,
+    /// Sensors with a fresh reading.
+    pub n: u64,
+    /// Those that are part of `value`.
+    pub used: u64,
+    /// The sensors that are not part of the value.
+    pub rejected: Vec<RejectedRow>,
+    /// Rejected ones that are not named.
+    #[serde(default)]
+    pub unnamed: u64,
+    /// Sensors whose last reading is too old.
+    pub stale: u64,
+    /// How many of the `n` sensors may be wrong without moving `interval` off the truth.
+    pub tolerates: u64,
+    /// `ok`, `inconsistent` or `insufficient`.
+    pub status: String,
+    /// How far `value` may be from what all single values would give, if there were too many for that.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub approximate: Option<f64>,
+    /// How many times more the sensors disagree than their sigmas explain; 1 if they do not.
+    pub inflation: f64,
+    /// Age of the oldest reading that takes part.
+    pub oldest_age_ms: Option<u64>,
+    /// Age of the newest.
+    pub newest_age_ms: Option<u64>,
+    /// Over time, if smoothing is on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub smoothed: Option<SmoothedRow>,
+    /// The sensor whose value it is, if it is that of one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub from: Option<FromRow>,
+    /// The part of `sigma` that the sensors have in common. Without it or a reference, `sigma` only tells how well they agree.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub shared_sigma: Option<f64>,
+    /// True if it is the value of reference instruments.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub reference: bool,
+    /// The operation of a derived value: `sum`, `difference`, `minimum`, `maximum` or `dew-point`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub derived: Option<String>,
+    /// Sensors whose values count although they are outliers, or marked as `drift`, `spike` or `noise`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub marked: Vec<RejectedRow>,
+    /// The part of each sensor, if asked for.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub contributions: Vec<ContributionRow>,
+}
+
+/// The sensor whose value stands for its group.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct FromRow {
+    /// Its gateway.
+    pub node: String,
+    /// Its channel.
+    pub channel: String,
+}
+
+/// A sensor that an estimate does not use.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct RejectedRow {
+    /// Its gateway.
+    pub node: String,
+    /// Its channel.
+    pub channel: String,
+    /// `outlier`, or what is wrong with it.
+    pub reason: String,
+    /// How far an outlier's value lies from the estimate, in the estimate's unit.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub off: Option<f64>,
+}
+
+/// An estimate over time.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct SmoothedRow {
+    /// The value.
+    pub value: f64,
+    /// Its standard uncertainty.
+    pub sigma: f64,
+    /// Whether the newest estimate fitted; if not it was not taken.
+    pub fits: bool,
+}
+
+/// One sensor's part in an estimate.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct ContributionRow {
+    /// Its gateway.
+    pub node: String,
+    /// Its channel.
+    pub channel: String,
+    /// Its value in the group's unit.
+    pub value: Option<f64>,
+    /// Its standard uncertainty, staleness and place included.
+    pub sigma: Option<f64>,
+    /// Its share of the estimate, 0 to 1.
+    pub weight: f64,
+    /// How many of its own uncertainties it lies from the estimate.
+    pub residual: Option<f64>,
+    /// Its baseline and the reason for its mark, which `fuse --explain` adds from `/v1/baselines`.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub diagnosis: Option<crate::api::baselines::DiagnosisRow>,
+    /// Age of its reading.
+    pub age_ms: u64,
+    /// Why it is no part of it: `stale`, `outlier`, or what is wrong with it.
+    pub reason: Option<String>,
+}

@@ -1,0 +1,137 @@
+//! Past readings, and the blocks that hold them.
+
+use std::collections::BTreeMap;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+
+use sensorctl_core::ledger::document::Chain;
+use sensorctl_core::message::history::HistoryReturn;
+use sensorctl_core::series::Header;
+
+/// Answer to `GET /v1/history`: readings within a time, by time.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct HistoryPage {
+    /// `sensorctl/history/v1`.
+    pub schema: String,
+    /// The node that was asked.
+    pub answered_by: String,
+    /// The beginning of the time that was asked for.
+    pub since: String,
+    /// Its end, which does not belong to it.
+    pub until: String,
+    /// If readings are summed up: the length of each row's time.
+    pub every_ms: Option<u64>,
+    /// The readings, or what they come to.
+    pub rows: Vec<HistoryRow>,
+    /// Ask again with this as `since` for more; null if that is all.
+    pub next: Option<String>,
+    /// Gateways whose readings nobody could be asked for.
+    pub silent: Vec<String>,
+    /// For each of them, the time from which on readings may be missing.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub missing_since: BTreeMap<String, String>,
+    /// With `here`: until when this gateway is known to have the newest readings of others.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub covered_until: BTreeMap<String, String>,
+}
+
+/// A reading of the past, or what those of some time come to.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct HistoryRow {
+    /// When the sensor was read, or when the time begins that is summed up.
+    pub time: String,
+    /// Its gateway.
+    pub node: String,
+    /// The gateway's region.
+    pub region: String,
+    /// The sensor.
+    pub channel: String,
+    /// The value, or what `summary` says of all values.
+    pub value: Option<f64>,
+    /// Unit of all values.
+    pub unit: Option<String>,
+    /// Standard uncertainty of a reading.
+    pub sigma: Option<f64>,
+    /// `good`, `uncertain` or `bad`.
+    pub quality: String,
+    /// Why not good.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub note: Option<String>,
+    /// The smallest of the values that are summed up.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub min: Option<f64>,
+    /// The largest.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub max: Option<f64>,
+    /// The last value.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last: Option<f64>,
+    /// The number of readings that are summed up.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub count: Option<u64>,
+    /// The number of readings that are left out: not good, or in a unit that cannot be converted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub excluded: Option<u64>,
+    /// How many of `count` are marked `drift`, `spike` or `noise`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub marked: Option<u64>,
+    /// The share of the span in which a value held, from 0 to 1.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub coverage: Option<f64>,
+    /// What `value` is: the `mean` by time, the mean `direction`, the `increase` of a counter, a `sum`, or the `share` of the time in
+    /// which a switch was on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub summary: Option<String>,
+    /// Until when the last value holds if no reading follows.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub valid_until: Option<String>,
+}
+
+/// Answer to `GET /v1/history/blocks`: the chains of sealed readings of a region.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct BlockChains {
+    /// `sensorctl/history-chains/v1`.
+    pub schema: String,
+    /// The node that was asked.
+    pub answered_by: String,
+    /// Each with its newest block.
+    #[schemars(with = "Vec<Map<String, Value>>")]
+    pub chains: Vec<Chain>,
+    /// Blocks that the disk of the node that was asked has lost.
+    #[serde(default)]
+    pub damaged: Vec<DamagedBlock>,
+}
+
+/// A block that a gateway's disk has lost.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[doc(hidden)]
+pub struct DamagedBlock {
+    pub node: String,
+    pub store: String,
+    pub number: u64,
+}
+
+/// Answer to `GET /v1/history/tails`: the readings that are in no block yet, as far as one gateway holds them.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[doc(hidden)]
+pub struct Tails {
+    /// `sensorctl/history-tails/v1`.
+    pub schema: String,
+    /// For each chain its pieces, as in the message `HISTORY_RETURN`.
+    #[schemars(with = "Vec<Map<String, Value>>")]
+    pub tails: Vec<HistoryReturn>,
+}
+
+/// Answer to `GET /v1/history/blocks/{node}/{store}`: headers of a chain.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct BlockHeaders {
+    /// `sensorctl/history-blocks/v1`.
+    pub schema: String,
+    /// By number. The SHA-256 of a header as compact JSON is the id of its block.
+    #[schemars(with = "Vec<Map<String, Value>>")]
+    pub blocks: Vec<Header>,
+    /// Ask again with this as `after` for more; null if that is all.
+    pub next: Option<u64>,
+}

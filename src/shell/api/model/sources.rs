@@ -1,0 +1,77 @@
+//! Sources, and the faults of their sensors.
+
+use std::collections::BTreeMap;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// `GET /v1/sensors`: the answering node's own sources.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct Sources {
+    /// `sensorctl/sensors/v1`.
+    pub schema: String,
+    /// The node.
+    pub node: String,
+    /// In the order of the configuration.
+    pub sources: Vec<SourceStatus>,
+    /// Its own sensors that are faulty, by channel.
+    #[serde(default)]
+    pub faults: Vec<FaultRow>,
+    /// The calibration records of its own sensors.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub calibrations: Vec<crate::api::calibrations::CalibrationRow>,
+}
+
+/// A faulty sensor.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct FaultRow {
+    /// The sensor.
+    pub channel: String,
+    /// `range`, `stuck`, `spike`, `noise`, `drift`, `silent` or `battery`.
+    pub fault: String,
+    /// How sure that is, 0 to 1.
+    pub score: f64,
+    /// When the fault began.
+    pub since: String,
+    /// Why, in words; empty from gateways of earlier versions.
+    #[serde(default)]
+    pub why: String,
+}
+
+/// One local source.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct SourceStatus {
+    /// Its name in the configuration.
+    pub name: String,
+    /// `system`, `simulated`, …
+    pub kind: String,
+    /// Whether its last attempt succeeded.
+    pub ok: bool,
+    /// Its last error.
+    pub error: Option<String>,
+    /// Readings so far.
+    pub readings: u64,
+    /// Failures so far.
+    pub failures: u64,
+    /// Channels it has fed.
+    pub channels: Vec<String>,
+    /// What some of them measure, where a profile says so.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub quantities: BTreeMap<String, String>,
+    /// Time since its last reading.
+    pub last_reading_ms: Option<u64>,
+    /// What it has left out of its input.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub skipped: Vec<SkippedInput>,
+}
+
+/// A field, a topic or a line that a source leaves out.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct SkippedInput {
+    /// Its name.
+    pub what: String,
+    /// The last reason.
+    pub why: String,
+    /// How often so far.
+    pub count: u64,
+}

@@ -1,0 +1,216 @@
+//! The state of the cluster, its gateways and their disks.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::api::model::sources::FaultRow;
+use crate::api::uplink::UplinkStatus;
+
+/// `GET /v1/status`, and `sensorctl status -o json` after asking every node for its own part.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct Status {
+    /// `sensorctl/status/v1`.
+    pub schema: String,
+    /// True if nothing in `reasons`.
+    pub healthy: bool,
+    /// What is wrong, one sentence each.
+    pub reasons: Vec<String>,
+    /// What is as it was set up and yet worth knowing, one sentence each.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub notes: Vec<String>,
+    /// How many alarms of each rule are ringing, as the leaders of regions have said last.
+    #[serde(default, skip_serializing_if = "std::collections::BTreeMap::is_empty")]
+    pub ringing: std::collections::BTreeMap<String, u64>,
+    /// With `rejected=true`: the sensors, `NODE:CHANNEL`, that fusion leaves out of the readings which this gateway has.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub rejected: Vec<String>,
+    /// Name and id of the cluster.
+    pub cluster: ClusterRef,
+    /// `flat` or `hierarchical`.
+    pub mode: String,
+    /// The flat or top-level leader.
+    pub leader: Option<String>,
+    /// Its term.
+    pub term: u64,
+    /// Newest committed checkpoint.
+    pub checkpoint: Option<CheckpointAge>,
+    /// All gateways that are known.
+    pub nodes: Vec<NodeStatus>,
+    /// Every region.
+    pub regions: Vec<RegionStatus>,
+    /// Share of peers with whom the last repair found no settled difference, 0 to 1.
+    pub converged: Option<f64>,
+    /// The node that answered.
+    pub answered_by: String,
+    /// Whether that gateway passes on requests to `/via/NAME/…`. An older version does not.
+    #[serde(default)]
+    pub forwards: bool,
+    /// What that one keeps of the past, if it keeps a history.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub history: Option<HistoryUse>,
+}
+
+/// `GET /v1/disk`: what a gateway writes, and how large its ledger will become.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct DiskUse {
+    /// `sensorctl/disk/v1`.
+    pub schema: String,
+    /// The gateway that answers.
+    pub node: String,
+    /// How long its process has been running.
+    pub uptime_ms: u64,
+    /// What that process has written to disks since its start, if the kernel counts it.
+    pub written_bytes: Option<u64>,
+    /// What is free where its data directory lies; absent in memory.
+    pub free_bytes: Option<u64>,
+    /// How large the documents of its ledger will be, at the present pace, once the old ones are thinned.
+    pub ledger_bytes: u64,
+    /// How much they grow in a year after that.
+    pub ledger_bytes_a_year: u64,
+    /// What its history takes; absent if it keeps none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub history: Option<HistoryUse>,
+}
+
+/// What the history of a gateway takes.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct HistoryUse {
+    /// Bytes on disk.
+    pub bytes: u64,
+    /// The size limit in bytes; beyond it the oldest readings are deleted.
+    pub size_max: u64,
+    /// Written within the last day, or since its process has been running.
+    pub written_bytes: u64,
+    /// The time from which on it has deleted no readings, if it has sealed any.
+    pub since: Option<String>,
+    /// The same for values that are summed up for each minute.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub minutes_since: Option<String>,
+    /// The same for each hour.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hours_since: Option<String>,
+    /// In how many days the oldest readings go, if it grows as before; absent until it holds a day.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub full_in_days: Option<u64>,
+    /// In `/v1/disk`: the bytes that the readings will take which rules `keep`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub retention_bytes: Option<u64>,
+}
+
+/// Name and id of a cluster.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ClusterRef {
+    /// Its name in the configuration.
+    pub name: String,
+    /// Hash of its genesis; absent before there is one.
+    pub id: Option<String>,
+}
+
+/// A committed checkpoint and how old it is.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct CheckpointAge {
+    /// Place in its ledger.
+    pub index: u64,
+    /// Its identity.
+    pub hash: String,
+    /// Time since it was taken.
+    pub age_ms: u64,
+}
+
+/// A gateway: what others see of it, and what it says of itself. `GET /v1/node` is the one that answers.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct NodeStatus {
+    /// Its name.
+    pub id: String,
+    /// Its region.
+    pub region: String,
+    /// `alive`, `suspect`, `dead` or `left`.
+    pub liveness: String,
+    /// Time since the answering node last heard it directly.
+    pub last_heard_ms: Option<u64>,
+    /// Its wall clock against the answering node's.
+    pub clock_offset_ms: Option<i64>,
+    /// Whether it votes.
+    pub voter: bool,
+    /// Its peer address.
+    pub addr: String,
+    /// Its HTTP address.
+    pub api: Option<String>,
+    /// Its software version.
+    pub version: String,
+    /// The gateway's own report. `sensorctl status` asks each gateway for this part.
+    #[serde(flatten)]
+    pub own: OwnStatus,
+}
+
+/// The part of its status that only the gateway itself knows. All of it is empty if it was not asked or did not answer.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct OwnStatus {
+    /// Says so if its configuration file has changes that are not in effect.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub config_note: Option<String>,
+    /// `leader`, `follower`, `candidate` or `observer`.
+    pub role: Option<String>,
+    /// True if it is the top-level leader.
+    #[serde(default)]
+    pub leads_top: bool,
+    /// Its term.
+    pub term: Option<u64>,
+    /// Entries it holds.
+    pub entries: Option<u64>,
+    /// Index of the newest committed checkpoint it knows. Others may have heard of it, too.
+    pub checkpoint_index: Option<u64>,
+    /// Age of that checkpoint.
+    pub checkpoint_age_ms: Option<u64>,
+    /// How far it trails: median time from stamp to arrival of the entries it lately received.
+    pub lag_ms: Option<f64>,
+    /// Process id, in a local cluster.
+    pub pid: Option<u32>,
+    /// Nodes that it has a direct link with, in its region and others.
+    #[serde(default)]
+    pub neighbours: Option<Vec<String>>,
+    /// What is wrong with it, one sentence each: failing sources, slow disk, clock.
+    #[serde(default)]
+    pub reasons: Vec<String>,
+    /// Its own sensors that are faulty. Their readings are marked; the node itself is healthy.
+    #[serde(default)]
+    pub faults: Vec<FaultRow>,
+}
+
+/// One region.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct RegionStatus {
+    /// Its name.
+    pub id: String,
+    /// What people call it, if a configuration says so.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub label: Option<String>,
+    /// Its leader.
+    pub leader: Option<String>,
+    /// Its leader's term.
+    pub term: u64,
+    /// Its newest committed checkpoint.
+    pub checkpoint: Option<CheckpointAge>,
+    /// Nodes alive.
+    pub alive: u64,
+    /// Nodes that vote.
+    pub voters: u64,
+    /// Voters alive.
+    #[serde(default)]
+    pub voters_alive: u64,
+    /// Nodes alive that do not vote.
+    #[serde(default)]
+    pub observers_alive: u64,
+    /// The largest lag of its nodes that were asked.
+    #[serde(default)]
+    pub lag_ms: Option<f64>,
+    /// Its uplink, if that is metered.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub uplink: Option<UplinkStatus>,
+    /// True if it has no vote among the regions.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub non_voting: bool,
+    /// True if it is closed for a season.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub closed: bool,
+}
