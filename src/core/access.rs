@@ -153,7 +153,10 @@ impl Access {
 
     /// The reason to refuse a member that says who it is, if there is one.
     pub fn objection(&self, link: LinkId, hello: &Hello) -> Option<String> {
-        let key = self.key_on(link).filter(|_| self.roster.is_closed())?;
+        if !self.roster.is_closed() {
+            return None;
+        }
+        let key = self.key_on(link)?;
         let place = self.roster.gateway(&key)?;
         if place.node != hello.node {
             return Some(format!("{} holds the key of {} and says that it is {}", hello.addr, place.node, hello.node));

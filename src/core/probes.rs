@@ -206,7 +206,9 @@ impl Probes {
         }
         self.requests.expire(cx);
         self.seen.retain(|(origin, stamp), seen| {
-            if let Some(link) = seen.parent.filter(|_| seen.send_due <= now) {
+            if seen.send_due <= now
+                && let Some(link) = seen.parent
+            {
                 let by_repair = seen.by_repair;
                 let held_us = micros(seen.got, now);
                 for part in std::mem::take(&mut seen.unsent).chunks(ARRIVALS_PER_MESSAGE) {

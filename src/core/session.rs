@@ -434,7 +434,9 @@ impl Sessions {
         }
         if let Some((code, why)) = self.objection(&hello) {
             let is_namesake = hello.name == self.params.cluster;
-            if let Some(theirs) = hello.cluster.filter(|_| hello.committed && is_namesake)
+            if hello.committed
+                && is_namesake
+                && let Some(theirs) = hello.cluster
                 && self.cluster.is_some_and(|ours| ours != theirs)
                 && self.standing(link, &hello) == Standing::Named
             {

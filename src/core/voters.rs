@@ -126,7 +126,7 @@ impl Voters {
     pub fn without(&self, voter: &Voter) -> Option<Self> {
         let mut regions = self.regions().clone();
         let removed = regions.values_mut().any(|voters| voters.remove(voter));
-        Self::try_from(regions).ok().filter(|_| removed)
+        if removed { Self::try_from(regions).ok() } else { None }
     }
 
     /// True if quorums of `self` and `next` always intersect (C7): same regions but for at most one, or at

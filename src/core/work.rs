@@ -232,7 +232,7 @@ impl Readings {
         let (body, counts) = Body::of(readings());
         let taken = self.taken_at.wall();
         let chosen = self.rules.as_ref().map(|rules| Chosen::of(readings(), &self.region, rules));
-        let told = chosen.as_ref().filter(|_| self.summarized);
+        let told = if self.summarized { chosen.as_ref() } else { None };
         let summary = told.map(|chosen| summarize(chosen, self.index, taken));
         let fused = chosen.as_ref().map(|chosen| Box::new(fuse_region(chosen, taken)));
         Made { parent: self.parent, taken_at: self.taken_at, body, counts, fused, summary }

@@ -50,7 +50,7 @@ impl EstimateView {
     pub fn label(&self, rules: &Rules) -> Option<String> {
         let Subject { group, region, .. } = &self.estimate.subject;
         let is_automatic = region.as_ref().is_some_and(|region| region.as_str() == group);
-        rules.label_of(group).filter(|_| !is_automatic)
+        if is_automatic { None } else { rules.label_of(group) }
     }
 }
 
@@ -182,7 +182,7 @@ impl Fuser {
                 let estimate = estimated.entry(key).or_insert_with(|| groups.estimate(key, Some(region), now));
                 // The faulty one of three is compared with the two that agree.
                 let is_enough = estimate.status == Status::Ok && estimate.n >= PEERS_MIN && estimate.used >= 2;
-                Peers::of(estimate, unit.as_deref()).filter(|_| is_enough)
+                if is_enough { Peers::of(estimate, unit.as_deref()) } else { None }
             })
         });
         Ok(peers.collect())

@@ -54,7 +54,10 @@ impl Spans {
         let is_civil = |millis: u64| {
             (millis.is_multiple_of(DAY) || DAY.is_multiple_of(millis)) && !(HOUR / 4).is_multiple_of(millis)
         };
-        Ok(Self { length, zone: zone.filter(|_| !matches!(length, Length::Millis(millis) if !is_civil(millis))) })
+        Ok(Self {
+            length,
+            zone: if matches!(length, Length::Millis(millis) if !is_civil(millis)) { None } else { zone },
+        })
     }
 
     /// The zone in which the spans are counted.

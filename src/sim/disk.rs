@@ -303,9 +303,12 @@ impl Disk {
     pub fn flip(&mut self, rng: &mut Rng) {
         let bodies = self.store.bodies_of(&self.store.needed());
         let held: Vec<Hash> = self.store.documents.keys().copied().chain(bodies).collect();
-        match rng.pick(&held).filter(|_| rng.chance(0.5)) {
-            Some(hash) => drop(self.rotten.insert(*hash)),
-            None => self.flipped = true,
+        if let Some(hash) = rng.pick(&held)
+            && rng.chance(0.5)
+        {
+            drop(self.rotten.insert(*hash))
+        } else {
+            self.flipped = true
         }
     }
 

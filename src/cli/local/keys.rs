@@ -26,7 +26,9 @@ pub fn enroll(nodes: &[LocalNode], is_new: bool) -> Result<(), CliError> {
     if !roster.is_closed() && !is_new {
         return Ok(());
     }
-    if let Some(first) = nodes.first().filter(|_| !roster.is_closed()) {
+    if !roster.is_closed()
+        && let Some(first) = nodes.first()
+    {
         roster.merge([admin_for_owner(&name_of(first)?, now)]);
     }
     for node in nodes.iter().filter(|node| !has_key(node)) {

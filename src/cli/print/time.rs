@@ -151,7 +151,7 @@ fn moment_at(text: &str, now: &Zoned) -> Option<Timestamp> {
         "noon" => return at(today.at(12, 0, 0, 0)),
         _ => {}
     }
-    let time = || text.parse::<Time>().ok().filter(|_| text.contains(':') && !text.contains('-'));
+    let time = || if text.contains(':') && !text.contains('-') { text.parse::<Time>().ok() } else { None };
     text.parse()
         .ok()
         .or_else(|| at(time()?.on(today.year(), today.month(), today.day())))

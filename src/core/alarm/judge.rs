@@ -254,9 +254,9 @@ impl Alarms {
         let ringing: BTreeSet<usize> = on.filter_map(|alarm| places.get(alarm.rule.as_str()).copied()).collect();
         for (at, rule) in rules.iter().enumerate().filter(|(at, _)| !finding.contains(at) && !ringing.contains(at)) {
             // It names one thing, and there is no such thing.
-            found.extend(
-                rule.one().filter(|_| rule.is_expected).map(|about| ((at, about), Finding::missing(&Sight::default()))),
-            );
+            if rule.is_expected {
+                found.extend(rule.one().map(|about| ((at, about), Finding::missing(&Sight::default()))));
+            }
         }
         let wrong: BTreeSet<usize> =
             found.iter().filter(|(_, finding)| finding.verdict == Verdict::Wrong).map(|((at, _), _)| *at).collect();
@@ -467,7 +467,8 @@ fn step(alarm: &mut Alarm, rule: &Checked, finding: Finding, now: Wall, last: &m
         alarm.seen = None;
         alarm.tell(now);
     }
-    let repeat = rule.rule().repeat_ms.filter(|_| is_ringing && alarm.seen.is_none()).map(Duration::from_millis);
+    let repeat =
+        if is_ringing && alarm.seen.is_none() { rule.rule().repeat_ms.map(Duration::from_millis) } else { None };
     if repeat.is_some_and(|repeat| alarm.news_at.is_none_or(|at| at + repeat <= now)) {
         alarm.tell(now);
     }

@@ -317,8 +317,8 @@ impl Scene<'_> {
 fn of_group(rule: &Checked, estimate: &Estimate) -> Finding {
     let is_sure = estimate.status == Status::Ok;
     let sight = Sight {
-        value: estimate.value.filter(|_| is_sure),
-        sigma: estimate.sigma.filter(|_| is_sure),
+        value: if is_sure { estimate.value } else { None },
+        sigma: if is_sure { estimate.sigma } else { None },
         unit: estimate.subject.unit.clone(),
         ..Sight::default()
     };

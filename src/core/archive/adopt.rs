@@ -20,7 +20,9 @@ impl Documents for Archive {
         let mut records: Vec<Record> = self.cache.write_document(&document.hash()).into_iter().collect();
         if let Some(hash) = document.header().body {
             self.retention.want(hash, document.header().index);
-            if let Some(body) = self.cache.body(&hash).filter(|_| !self.retention.is_written(&hash)) {
+            if !self.retention.is_written(&hash)
+                && let Some(body) = self.cache.body(&hash)
+            {
                 records.push(Record::Body(body.clone()));
                 self.retention.write(hash);
             }

@@ -90,7 +90,7 @@ impl Archive {
         let Some(fetch) = self.fetches.get(&key) else { return };
         let (content, hash) = key;
         let offset = fetch.bytes.len() as u64;
-        let base = fetch.base.filter(|_| offset == 0);
+        let base = if offset == 0 { fetch.base } else { None };
         let message = ContentMessage::CheckpointFetch(CheckpointFetch { content, hash, offset, base });
         self.facts.push(Fact::Send { to: fetch.from.clone(), message });
     }
@@ -235,8 +235,8 @@ impl Archive {
     fn apply_difference(&mut self, cx: &mut Cx<'_>, chunk: CheckpointBody, base: Hash, from: &NodeId) {
         let key = (chunk.content, chunk.hash);
         let difference = chunk.data;
-        let document = self.cache.document(&base).filter(|_| key.0 == Content::Document);
-        let body = self.cache.body(&base).filter(|_| key.0 == Content::Body).cloned();
+        let document = if key.0 == Content::Document { self.cache.document(&base) } else { None };
+        let body = if key.0 == Content::Body { self.cache.body(&base).cloned() } else { None };
         if let Some(base) = body {
             return self.check_body(cx, key.1, Source::Difference { base, difference }, Answer::Difference);
         }

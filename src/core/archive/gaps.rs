@@ -44,7 +44,10 @@ impl Archive {
             return;
         }
         let next = Index(index.get() - 1);
-        let Some(parent) = document.header().parent.filter(|_| below.map(|at| at.index) < Some(next)) else { return };
+        if below.map(|at| at.index) >= Some(next) {
+            return;
+        }
+        let Some(parent) = document.header().parent else { return };
         let next = Position { index: next, hash: parent };
         self.gaps.push(Gap { group: group.clone(), next, floor: below, detour: None });
         self.fetch_next(cx, from);
@@ -93,13 +96,14 @@ impl Archive {
             let index = gap.next.index;
             let below = (index > index.epoch_start()).then(|| Index(index.get() - 1));
             let parent = below.zip(header.parent).map(|(index, hash)| Position { index, hash });
-            let anchor = header.anchor.filter(|_| header.group == gap.group);
+            let anchor = if header.group == gap.group { header.anchor } else { None };
             let anchor = anchor.map(|Anchor { index, hash, .. }| Position { index, hash });
             // What we would not keep ourselves is not fetched, and others may have thinned it sooner.
             let age_ms = cx.now.wall.millis_after(header.taken_at.time.wall()).max(0);
             let age = Duration::from_millis(age_ms as u64);
-            let next = anchor.filter(|_| age > self.documents_kept).or(parent);
-            gap.detour = anchor.filter(|_| age > THINNED_AFTER);
+            let shortcut = if age > self.documents_kept { anchor } else { None };
+            let next = shortcut.or(parent);
+            gap.detour = if age > THINNED_AFTER { anchor } else { None };
             records.extend(self.cache.write_document(&gap.next.hash));
             records.push(Record::Committed(gap.group.clone(), gap.next));
             self.go_down(next);

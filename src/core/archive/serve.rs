@@ -99,7 +99,10 @@ impl Archive {
     /// The body that the peer holds and the one that it asks for, if both are in memory, neither is too long, and they
     /// were not compared a moment ago.
     fn to_compare(&self, (content, hash): Key, request: &Request) -> Option<(Body, Body)> {
-        let base = request.base.filter(|_| content == Content::Body && request.offset == 0)?;
+        if content != Content::Body || request.offset != 0 {
+            return None;
+        }
+        let base = request.base?;
         let pair = (self.cache.body(&base)?.clone(), self.cache.body(&hash)?.clone());
         let is_new = self.differences.of_body(base, hash).is_none();
         (is_new && pair.0.text_len().max(pair.1.text_len()) <= COMPARED_BYTES_MAX).then_some(pair)
@@ -117,7 +120,7 @@ impl Archive {
     /// shorter.
     fn answer(&mut self, key: Key, request: &Request) {
         let (content, hash) = key;
-        let message = request.base.filter(|_| request.offset == 0).and_then(|base| self.difference(key, base));
+        let message = if request.offset == 0 { request.base.and_then(|base| self.difference(key, base)) } else { None };
         let message = message.unwrap_or_else(|| {
             let held = match content {
                 Content::Document => self.cache.document(&hash).map(|document| document.bytes().as_bytes()),

@@ -138,7 +138,9 @@ impl Group {
         let leaving = voters.regions().keys().find(|region| !wanted.contains_key(*region));
         if let Some((region, all)) = arriving {
             next.insert(region.clone(), all.clone());
-        } else if let Some(region) = leaving.filter(|_| next.len() > 1) {
+        } else if next.len() > 1
+            && let Some(region) = leaving
+        {
             next.remove(region);
         }
         Voters::try_from(next).ok()
@@ -185,7 +187,7 @@ impl Group {
             && (even || several_lost || !free.is_empty() || replaced(voter))
         {
             // Of two voters none may fail. So if one of three is lost, its replacement is added first.
-            let spare = free.first().filter(|_| voters.len() == 3 && self.params.voters_max > 3);
+            let spare = if voters.len() == 3 && self.params.voters_max > 3 { free.first() } else { None };
             return spare.map_or_else(|| remove(voter), |spare| Some(VoterChange::Add((*spare).clone())));
         }
         let room = voters.len() + if even { 1 } else { 2 } <= self.params.voters_max.max(1);

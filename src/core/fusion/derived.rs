@@ -117,7 +117,8 @@ impl Derived {
         };
         let inputs = rule.of.iter().map(input).collect::<Result<_, String>>()?;
         let last = rule.of[0].rsplit([':', '/']).next().filter(|last| !last.contains(['*', '?', '[']));
-        let usual = last.filter(|_| rule.operation != Operation::DewPoint).unwrap_or(rule.operation.as_str());
+        let quantity_name = if rule.operation != Operation::DewPoint { last } else { None };
+        let usual = quantity_name.unwrap_or(rule.operation.as_str());
         let quantity = rule.quantity.as_deref().unwrap_or(usual).to_owned();
         if quantity.is_empty() {
             return Err("quantity is empty; write for instance \"power\"".into());
@@ -283,7 +284,10 @@ fn dew_point(temperature: &Estimate, humidity: &Estimate) -> Option<Term> {
     let back = Conversion::between(Some("°C"), unit).ok()?;
     let is_percent = of_humidity.is_none_or(|unit| units::find(unit).is_some_and(|unit| unit.name == "%"));
     let t = Term::of(temperature, Some("°C"))?;
-    let h = Term::of(humidity, of_humidity).filter(|_| is_percent)?;
+    if !is_percent {
+        return None;
+    }
+    let h = Term::of(humidity, of_humidity)?;
     if !(CELSIUS.0..=CELSIUS.1).contains(&t.value) || !(PERCENT.0..=PERCENT.1).contains(&h.value) {
         return None;
     }

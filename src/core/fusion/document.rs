@@ -280,7 +280,8 @@ impl Part {
 
     /// The units that its sensors write, each with how many do.
     fn units(&self) -> impl Iterator<Item = (&str, u64)> + Clone {
-        let one = self.unit.as_deref().filter(|_| self.units.is_empty()).map(|unit| (unit, self.share.sensors()));
+        let only_unit = if self.units.is_empty() { self.unit.as_deref() } else { None };
+        let one = only_unit.map(|unit| (unit, self.share.sensors()));
         one.into_iter().chain(self.units.iter().map(|(unit, count)| (unit.as_str(), *count)))
     }
 

@@ -295,7 +295,7 @@ fn weighted_average<'a>(
     terms: &Terms,
     at: Wall,
 ) -> Vec<Part<'a>> {
-    let turn = terms.measure.turn.filter(|_| estimate.kind == Kind::Direction);
+    let turn = if estimate.kind == Kind::Direction { terms.measure.turn } else { None };
     let cut = turn.map(|turn| Cut::of(voters.iter().map(|(_, value)| *value), turn));
     let straight = |value: f64| cut.map_or(value, |cut| cut.straight(value));
     let fresh: Vec<(&Member, f64)> = voters.iter().map(|(member, value)| (*member, straight(*value))).collect();
@@ -339,7 +339,7 @@ fn weighted_average<'a>(
     let out = parts.iter().filter(|part| part.reason.is_some());
     estimate.rejected.extend(out.map(|part| Rejected { off: part.off, ..rejected(part.member, OUTLIER.to_owned()) }));
     estimate.used = location.part.iter().filter(|part| **part).count() as u64;
-    let agreed = terms.method.apply(&intervals, budget).filter(|_| agreement != Agreement::Contradiction);
+    let agreed = if agreement != Agreement::Contradiction { terms.method.apply(&intervals, budget) } else { None };
     estimate.conclude(&location, &weighed, &intervals, agreed, budget);
     if let Some(shared) = shared_sigma(&parts) {
         estimate.widen(shared, terms);
@@ -421,7 +421,7 @@ pub fn of_sketch(subject: Subject, sketch: &Sketch, terms: &Terms) -> Estimate {
 }
 
 fn average_sketch(estimate: &mut Estimate, sketch: &Sketch, terms: &Terms) {
-    let turn = terms.measure.turn.filter(|_| estimate.kind == Kind::Direction);
+    let turn = if estimate.kind == Kind::Direction { terms.measure.turn } else { None };
     let cut = turn.map(|turn| Cut::of(sketch.grid.cells().map(|cell| cell.middle()), turn));
     let moved = |cell: Cell| {
         let by = cut.map_or(0.0, |cut| cut.straight(cell.middle()) - cell.middle());
@@ -527,20 +527,20 @@ impl Estimate {
         let out: u64 = weighed.data.iter().zip(&location.part).filter(|(_, part)| !**part).map(|(d, _)| d.count).sum();
         self.value = Some(location.value);
         self.inflation = location.inflation;
-        match agreed.filter(|_| out <= budget && interval::is_consistent(all, budget)) {
-            Some(agreed) => {
-                let low = location.value - 2.0 * location.sigma;
-                let high = location.value + 2.0 * location.sigma;
-                self.status = Status::Ok;
-                self.sigma = Some(location.sigma);
-                self.interval = Some(Interval::new(agreed.lo.min(low), agreed.hi.max(high)));
-            }
-            None => {
-                let span = span(all);
-                self.status = Status::Inconsistent;
-                self.sigma = Some(span.width() / 2.0);
-                self.interval = Some(span);
-            }
+        if let Some(agreed) = agreed
+            && out <= budget
+            && interval::is_consistent(all, budget)
+        {
+            let low = location.value - 2.0 * location.sigma;
+            let high = location.value + 2.0 * location.sigma;
+            self.status = Status::Ok;
+            self.sigma = Some(location.sigma);
+            self.interval = Some(Interval::new(agreed.lo.min(low), agreed.hi.max(high)));
+        } else {
+            let span = span(all);
+            self.status = Status::Inconsistent;
+            self.sigma = Some(span.width() / 2.0);
+            self.interval = Some(span);
         }
     }
 

@@ -135,7 +135,7 @@ fn word(letters: &[u8]) -> Option<Kind> {
     let find = |word: &[u8]| WORDS.binary_search_by(|(known, _)| known.as_bytes().cmp(word)).ok().map(|at| WORDS[at].1);
     // `co2` is no `co`: a number belongs to so short a name.
     let name = small.iter().rposition(|letter| !letter.is_ascii_digit()).map_or(0, |last| last + 1);
-    find(small).or_else(|| find(&small[..name]).filter(|_| name > 2))
+    find(small).or_else(|| if name > 2 { find(&small[..name]) } else { None })
 }
 
 /// No known word is longer.

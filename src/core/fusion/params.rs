@@ -387,7 +387,10 @@ impl Rules {
         let name = self.name_of(channel);
         rules.filter_map(move |(rule, compiled)| {
             let here = compiled.nodes.is_empty() || fits(&compiled.nodes, node.as_str());
-            Some((compiled.group(rule, &name).filter(|_| here)?, rule))
+            if !here {
+                return None;
+            }
+            Some((compiled.group(rule, &name)?, rule))
         })
     }
 
@@ -582,9 +585,12 @@ impl Compiled {
         let mut templates = Vec::new();
         for text in &rule.channels {
             // Edition 1 has no templates: braces were letters, which no channel has.
-            match Template::parse(text).filter(|_| edition > Edition::FIRST) {
-                Some(template) => templates.push(template.map_err(|why| format!("{text:?}: {why}"))?),
-                None => channels.push(glob(text)?),
+            if edition > Edition::FIRST
+                && let Some(template) = Template::parse(text)
+            {
+                templates.push(template.map_err(|why| format!("{text:?}: {why}"))?)
+            } else {
+                channels.push(glob(text)?)
             }
         }
         let nodes = rule.nodes.iter().map(glob).collect::<Result<Vec<_>, _>>()?;

@@ -180,7 +180,7 @@ pub(super) fn member(rules: &Rules, region: &RegionId, sensor: Sensor, reading: 
         stated_sigma: None,
         spread: known.and_then(|rule| rule.spread).unwrap_or(0.0),
         step: reading.step.filter(|step| later && is_stated(step)),
-        device: reading.device.clone().filter(|_| later),
+        device: if later { reading.device.clone() } else { None },
         time: reading.time,
         fault,
         shared_sigma: None,
@@ -195,7 +195,7 @@ pub(super) fn member(rules: &Rules, region: &RegionId, sensor: Sensor, reading: 
 pub(super) fn held(member: &Member, unit: Option<&str>, rule: Option<&GroupRule>, edition: Edition) -> Held {
     // A calibration has measured what the group only states, and a reference shares nothing.
     let in_group = |member: Member| {
-        let of_group = rule.and_then(|rule| rule.shared_sigma).filter(|_| !member.reference);
+        let of_group = if member.reference { None } else { rule.and_then(|rule| rule.shared_sigma) };
         Member { shared_sigma: member.shared_sigma.or(of_group), ..member }
     };
     let Some(wanted) = rule.and_then(|rule| rule.unit.as_deref()) else {

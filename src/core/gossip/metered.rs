@@ -30,7 +30,7 @@ impl Gossip {
     /// Says whether this gateway is to have the link of its metered region, and whom it may dial for that.
     pub(crate) fn want_uplink(&mut self, cx: &mut Cx<'_>, is_wanted: bool, hubs: Vec<NodeId>) {
         self.overlay.want_uplink(is_wanted, hubs);
-        if let Some(link) = self.uplinks.own().filter(|_| !is_wanted) {
+        if !is_wanted && let Some(link) = self.uplinks.own() {
             self.decline(cx, link);
         }
     }

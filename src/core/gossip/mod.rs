@@ -224,12 +224,14 @@ impl Gossip {
     pub fn on_local(&mut self, cx: &mut Cx<'_>, replica: &Replica, keys: &[(Key, Scope)], confirm: bool) {
         for (key, scope) in keys {
             let offer = Offer::Own { confirm };
-            match replica.held(key).filter(|_| !confirm && suits_shared_tree(&key.channel)) {
-                Some(entry) => {
-                    let passing = Passing { key, stamp: entry.stamp, lag: Duration::ZERO, marked_on: None };
-                    self.push.offer_shared(cx.now.mono, passing, (*scope, offer), |_| false);
-                }
-                None => self.push.offer(key, *scope, offer, |_| false),
+            if !confirm
+                && suits_shared_tree(&key.channel)
+                && let Some(entry) = replica.held(key)
+            {
+                let passing = Passing { key, stamp: entry.stamp, lag: Duration::ZERO, marked_on: None };
+                self.push.offer_shared(cx.now.mono, passing, (*scope, offer), |_| false);
+            } else {
+                self.push.offer(key, *scope, offer, |_| false)
             }
             self.offer_to_uplinks(replica, key, *scope, None, confirm);
         }

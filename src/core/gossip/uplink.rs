@@ -212,7 +212,11 @@ impl Uplinks {
         if let Some(source) = from.and_then(|link| self.0.get_mut(&link)).filter(|source| !source.is_own) {
             source.suspected.extend(suspect.clone());
         }
-        let claim = replica.held(key).filter(|_| name == system::TOP).and_then(|top| top.value.read::<TopClaim>().ok());
+        let claim = if name == system::TOP {
+            replica.held(key).and_then(|top| top.value.read::<TopClaim>().ok())
+        } else {
+            None
+        };
         let notified = if name == system::TOLD { regions_with_receipts(replica, key) } else { BTreeSet::new() };
         let stale = claim.as_ref().map_or(0, count_stale);
         let top = claim.map(|claim| (claim.term, claim.outline.map_or(0, |outline| outline.layout)));
@@ -317,7 +321,9 @@ impl Uplink {
         while bytes < BATCH_BYTES
             && let Some((key, confirm)) = self.keys.pop_first()
         {
-            self.suspected.extend(suspect_in(&key.channel).filter(|_| !self.is_own));
+            if !self.is_own {
+                self.suspected.extend(suspect_in(&key.channel));
+            }
             for entry in replica.shared_entries(&key, Share::Global) {
                 if key.channel.as_str() == system::TOP {
                     self.stale = entry.value.read().as_ref().map_or(0, count_stale);

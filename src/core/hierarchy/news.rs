@@ -58,7 +58,10 @@ impl Outbox {
             self.acknowledged = None;
             self.due = Mono::ZERO;
         }
-        let (checkpoint, _) = self.newest.as_ref().filter(|_| self.due <= now)?;
+        if self.due > now {
+            return None;
+        }
+        let (checkpoint, _) = self.newest.as_ref()?;
         self.due = now + retry;
         let whole = self.summaries.back().map(|(_, summary)| summary);
         let base = self.summaries.front().filter(|(index, _)| Some(*index) == self.acknowledged).zip(whole);
@@ -69,7 +72,7 @@ impl Outbox {
             checkpoint: checkpoint.clone(),
             changed: self.changed,
             next_ms: 0,
-            summary: whole.filter(|_| base.is_none()).cloned(),
+            summary: if base.is_none() { whole.cloned() } else { None },
             base: base.map(|((index, _), _)| *index),
             difference: difference.unwrap_or_default(),
         })

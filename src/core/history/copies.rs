@@ -188,8 +188,10 @@ impl History {
     /// A gateway sends pieces of its tail.
     pub(super) fn on_tail(&mut self, cx: &mut Cx<'_>, from: &NodeId, tail: HistoryTail) {
         let HistoryTail { chain, before, pieces, confirm } = tail;
-        let Some(last) = pieces.last().map(|piece| piece.place).filter(|_| chain.node == *from && chain != self.me)
-        else {
+        if chain.node != *from || chain == self.me {
+            return;
+        }
+        let Some(last) = pieces.last().map(|piece| piece.place) else {
             return;
         };
         let covered = self.heads.get(&chain).map(|head| head.covers).unwrap_or_default();
@@ -210,7 +212,9 @@ impl History {
         } else {
             self.synced.remove(from);
         }
-        if let Some(after) = gap.filter(|_| copy.ask_due <= cx.now.mono) {
+        if copy.ask_due <= cx.now.mono
+            && let Some(after) = gap
+        {
             copy.ask_due = cx.now.mono + ASK_AGAIN;
             let fetch = HistoryFetch { chain: chain.clone(), part: Part::After(after) };
             self.facts.push(Fact::Send { to: from.clone(), message: HistoryMessage::HistoryFetch(fetch) });
@@ -219,7 +223,10 @@ impl History {
             self.keep_soon(cx);
         }
         self.returns.add(cx.now.mono, &chain, &forgotten);
-        let Some(medium) = confirm.filter(|_| !places.is_empty()) else { return };
+        if places.is_empty() {
+            return;
+        }
+        let Some(medium) = confirm else { return };
         let to = from.clone();
         let confirm = HistoryConfirm { chain, places, medium };
         match medium {
@@ -267,7 +274,10 @@ impl History {
         for (chain, copy) in &mut self.copies {
             let is_keeper = self.ring.keepers_of(&chain.node).any(|keeper| *keeper == self.me.node);
             let is_former = !is_keeper && self.ring.has(&chain.node);
-            let Some((last, _)) = copy.pieces.last_key_value().filter(|_| is_former) else { continue };
+            if !is_former {
+                continue;
+            }
+            let Some((last, _)) = copy.pieces.last_key_value() else { continue };
             let mut ask = |part| {
                 let message = HistoryMessage::HistoryFetch(HistoryFetch { chain: chain.clone(), part });
                 self.facts.push(Fact::Send { to: chain.node.clone(), message });

@@ -217,7 +217,7 @@ impl History {
     /// A chunk has come.
     pub(super) fn on_block(&mut self, cx: &mut Cx<'_>, from: &NodeId, chunk: HistoryBlock) {
         if chunk.offset == HEADER_ALONE {
-            let block = chunk.block.filter(|_| chunk.chain.node == *from);
+            let block = if chunk.chain.node == *from { chunk.block } else { None };
             return block.map_or((), |block| self.on_covered(cx, &chunk.chain, block.covers));
         }
         let Some(mut under_way) = self.fetching.under_way.take_if(|under_way| {

@@ -345,7 +345,8 @@ impl Document {
     /// another ledger, its own anchor stands there.
     pub fn next_anchor(&self, group: &GroupId, index: Index) -> Anchor {
         let own = Anchor { index, hash: self.hash(), taken_at: self.header().taken_at.time.wall() };
-        self.header().anchor.filter(|_| !self.is_anchor() && self.header().group == *group).unwrap_or(own)
+        let inherited = if !self.is_anchor() && self.header().group == *group { self.header().anchor } else { None };
+        inherited.unwrap_or(own)
     }
 
     /// Its place in `group`'s ledger: its own index, or 0 where a global document founded a region, or a region's

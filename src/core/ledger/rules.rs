@@ -212,7 +212,10 @@ fn narrowed_group(mut rule: GroupRule, regions: &BTreeSet<RegionId>, members: &[
 }
 
 fn narrowed_sensors(rule: SensorRule, regions: &BTreeSet<RegionId>) -> Vec<SensorRule> {
-    let Some(pattern) = Pattern::parse(&rule.sensors).ok().filter(|_| !regions.is_empty()) else { return vec![rule] };
+    if regions.is_empty() {
+        return vec![rule];
+    }
+    let Some(pattern) = Pattern::parse(&rule.sensors).ok() else { return vec![rule] };
     let matching = regions.iter().filter(|region| pattern.matches_region(region.as_str()));
     matching.map(|region| SensorRule { sensors: pattern.for_region(region.as_str()), ..rule.clone() }).collect()
 }

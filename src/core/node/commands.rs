@@ -277,7 +277,8 @@ impl Node {
                 }
             };
         }
-        let Some(hierarchy) = self.hierarchy.as_mut().filter(|_| !voters.is_empty()) else {
+        let hierarchy = if voters.is_empty() { None } else { self.hierarchy.as_mut() };
+        let Some(hierarchy) = hierarchy else {
             return refuse(cx, request, RefusedCommand::NoVoters(region));
         };
         hierarchy.regions_mut().add(region.clone(), voters);

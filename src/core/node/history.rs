@@ -86,7 +86,8 @@ impl Node {
 
     /// Writes the samples of a correction over those of the same times.
     pub(super) fn on_correct(&mut self, cx: &mut Cx<'_>, request: RequestId, samples: Vec<(Channel, Vec<Sample>)>) {
-        let Some(history) = self.history.as_mut().filter(|_| self.sharing.start().is_some()) else {
+        let history = if self.sharing.start().is_some() { self.history.as_mut() } else { None };
+        let Some(history) = history else {
             return refuse(cx, request, RefusedCommand::NotStored("this gateway keeps no history now".to_owned()));
         };
         if history.refuses_writes() {

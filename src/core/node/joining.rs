@@ -230,7 +230,9 @@ impl Node {
             Some(((*group).clone(), *held.values().next_back()?))
         };
         self.ledger_top.extend(held.iter().filter_map(top));
-        if let Some(held) = held.get(&GroupId::Top).filter(|_| !self.follows_top()) {
+        if !self.follows_top()
+            && let Some(held) = held.get(&GroupId::Top)
+        {
             // It holds single global documents (H16). If it gets a vote, it fetches all above the first that it lacks.
             let whole = thinned.get(&GroupId::Top).copied().map_or(Index(0), Index::next);
             let unbroken = (whole.get()..).map_while(|index| held.get(&Index(index))).last();
@@ -239,7 +241,7 @@ impl Node {
                 None => drop(self.ledger_top.remove(&GroupId::Top)),
             }
         }
-        let top = self.top().filter(|_| self.follows_top());
+        let top = if self.follows_top() { self.top() } else { None };
         let groups = self.group().into_iter().chain(top).map(|group| (group.id().clone(), group.voters()));
         for (own, voters) in groups.collect::<Vec<_>>() {
             let mut others = voters.iter().map(|voter| voter.node.clone()).filter(|node| *node != self.me.node);
@@ -323,13 +325,16 @@ impl Node {
                 GroupId::Top => self.top().is_some(),
                 GroupId::Region(_) => self.group().is_some(),
             };
-            let Some(hash) = sought.filter(|_| !there && self.joining.group.is_none()) else { continue };
+            if there || self.joining.group.is_some() {
+                continue;
+            }
+            let Some(hash) = sought else { continue };
             let document = self.archive.document(&hash);
             let missing = match &document {
                 None => Some((Content::Document, hash)),
                 Some(document) => {
                     let body = document.header().body.filter(|body| !self.archive.has_body(body));
-                    body.filter(|_| group != GroupId::Top).map(|body| (Content::Body, body))
+                    if group != GroupId::Top { body.map(|body| (Content::Body, body)) } else { None }
                 }
             };
             match (missing, document) {
@@ -369,7 +374,9 @@ impl Node {
         let from = document.header().proposer.clone();
         let committed = hard.committed;
         self.take_up_group(cx, group.clone(), hard, std::slice::from_ref(&document));
-        if let Some(position) = committed.filter(|_| group != GroupId::Top || self.follows_top()) {
+        if (group != GroupId::Top || self.follows_top())
+            && let Some(position) = committed
+        {
             // The older documents of the ledger are fetched.
             self.archive.note_gap(cx, &group, &document, None, &from);
             self.ledger_top.entry(group).or_insert(position);

@@ -123,8 +123,11 @@ impl Node {
     /// The hub that a living gateway has a link to, by its report.
     fn hub_by(&self, node: &NodeId, entry: &Entry) -> Option<(NodeId, Hlc)> {
         let lives = *node == self.me.node || self.sharing.life_of(node) == Some(Liveness::Alive);
-        let report = entry.value.read::<UplinkReport>().ok().filter(|_| lives)?;
-        report.hub.filter(|_| self.sharing.info_of(node).is_some_and(|info| info.start == report.start))
+        if !lives {
+            return None;
+        }
+        let report = entry.value.read::<UplinkReport>().ok()?;
+        if self.sharing.info_of(node).is_some_and(|info| info.start == report.start) { report.hub } else { None }
     }
 
     /// The gateways that a metered region may dial: the voters of the first regions.
@@ -171,7 +174,10 @@ impl Node {
         };
         let uplink = |(node, entry): (&NodeId, &Entry)| {
             let report = if *node == self.me.node { self.own_report(now) } else { entry.value.read().ok()? };
-            let region = self.sharing.info_of(node).filter(|_| self.hub_by(node, entry).is_some_and(is_there))?.region;
+            if !self.hub_by(node, entry).is_some_and(is_there) {
+                return None;
+            }
+            let region = self.sharing.info_of(node)?.region;
             Some((region, (node.clone(), report)))
         };
         self.replica().of_channel(system::UPLINK).filter_map(uplink).collect()
@@ -229,7 +235,8 @@ impl Node {
     /// Lets the hub keep our history while we are alone in the region (M6).
     fn choose_host(&mut self, cx: &mut Cx<'_>) {
         let is_alone = self.sharing.members_at_home().all(|(node, info)| *node == self.me.node || info.left);
-        let host = self.own_uplink().and_then(|link| self.sessions.name_on(link)).filter(|_| is_alone).cloned();
+        let host =
+            if is_alone { self.own_uplink().and_then(|link| self.sessions.name_on(link)).cloned() } else { None };
         if self.history.as_mut().is_some_and(|history| history.set_host(cx, host)) {
             self.tell_host_of_chains(cx);
             self.hasten_uplink();

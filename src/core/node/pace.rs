@@ -26,7 +26,9 @@ impl Node {
     /// A client of some gateway waits for a checkpoint.
     pub(super) fn on_waiting(&mut self, waiting: &Waiting) {
         let interval = self.params.consensus.checkpoint_interval_min();
-        if let Some(group) = self.region.group_mut().filter(|_| waiting.region == self.params.region) {
+        if waiting.region == self.params.region
+            && let Some(group) = self.region.group_mut()
+        {
             group.quicken(interval);
         }
     }
@@ -44,7 +46,9 @@ impl Node {
     /// The next checkpoint will differ from the last.
     pub(super) fn on_region_changed(&mut self) {
         let interval = self.params.consensus.checkpoint_interval_min();
-        if let Some(group) = self.region.group_mut().filter(|_| std::mem::take(&mut self.quiet.awaits_change)) {
+        if let Some(group) = self.region.group_mut()
+            && std::mem::take(&mut self.quiet.awaits_change)
+        {
             group.quicken(interval);
         }
     }

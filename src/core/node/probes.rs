@@ -47,7 +47,10 @@ impl Node {
         // The entry stays until it expires, and nobody waits for the answer of a gateway that gets it much later (E5).
         let is_current = cx.now.wall <= stamp.wall() + timeout + self.params.clock_skew_max * 2;
         let takes_answers = self.sharing.info_of(from).is_none_or(|info| info.supports(Feature::Probes));
-        if let Some(link) = self.sessions.link_of(from).filter(|_| is_current && takes_answers) {
+        if is_current
+            && takes_answers
+            && let Some(link) = self.sessions.link_of(from)
+        {
             self.probes.on_received(cx.now.mono, link, origin, stamp, timeout);
         }
     }

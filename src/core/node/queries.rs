@@ -86,7 +86,7 @@ impl Node {
         // An uplink carries only what is for the other side.
         let site = if self.sharing.is_metered() { Some(&self.params.region) } else { region.as_ref() };
         let crosses = region.as_ref() != Some(&self.params.region);
-        let uplink = site.filter(|_| crosses).and_then(|site| self.sharing.gossip().uplink_of(site));
+        let uplink = if crosses { site.and_then(|site| self.sharing.gossip().uplink_of(site)) } else { None };
         let is_open = |peer: &NodeId| {
             !route.contains(peer)
                 && !avoid.contains(peer)

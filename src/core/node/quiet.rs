@@ -70,7 +70,7 @@ impl Node {
     pub(super) fn mind_top(&mut self, cx: &mut Cx<'_>) {
         let is_quiet = self.is_quiet();
         let lead = self.region.lead();
-        let leader = self.top().and_then(Group::leader).filter(|_| is_quiet && !self.quiet.is_leader_deposed);
+        let leader = if is_quiet && !self.quiet.is_leader_deposed { self.top().and_then(Group::leader) } else { None };
         let trusted = leader.filter(|leader| self.sharing.life_of(leader) == Some(Liveness::Alive));
         let theirs = trusted.and_then(|leader| self.sharing.info_of(leader)?.cross_ms);
         let theirs = Duration::from_millis(theirs.map_or(0, |(keepalive, _)| keepalive.into())) * IDLE_KEEPALIVES;
@@ -156,7 +156,10 @@ impl Node {
 
     /// The leader of the region from which ours gets global documents, unless that is the top's leader (H15).
     fn source(&self) -> Option<&NodeId> {
-        let hierarchy = self.hierarchy.as_ref().filter(|_| self.passes_documents_on())?;
+        if !self.passes_documents_on() {
+            return None;
+        }
+        let hierarchy = self.hierarchy.as_ref()?;
         let voters = hierarchy.group().voters();
         let region = voters.regions().keys().nth((self.rank()? / FANOUT).checked_sub(1)?)?;
         hierarchy.regions().leader(region).map(|claim| &claim.node)
@@ -174,7 +177,10 @@ impl Node {
         let rank = if waits { self.rank() } else { None };
         let Some(hierarchy) = &mut self.hierarchy else { return BTreeSet::new() };
         hierarchy.set_rank(rank);
-        let Some(hierarchy) = self.hierarchy.as_ref().filter(|_| self.is_leader()) else { return BTreeSet::new() };
+        if !self.is_leader() {
+            return BTreeSet::new();
+        }
+        let Some(hierarchy) = self.hierarchy.as_ref() else { return BTreeSet::new() };
         if !is_quiet || hierarchy.group().is_leader() {
             return hierarchy.regions().leaders().cloned().collect();
         }
@@ -206,7 +212,10 @@ impl Node {
 
     /// Begins to fetch the document of a proposal that came without one, from the `sender` if that is of our region.
     pub(super) fn fetch_proposed(&mut self, cx: &Cx<'_>, sender: &NodeId, propose: &CheckpointPropose) {
-        let Some(top) = self.top().filter(|_| propose.document.is_empty() && propose.difference.is_empty()) else {
+        if !propose.document.is_empty() || !propose.difference.is_empty() {
+            return;
+        }
+        let Some(top) = self.top() else {
             return;
         };
         let source =

@@ -142,7 +142,7 @@ impl Region {
     pub fn leader(&self) -> Option<&NodeId> {
         let claimed = self.claims.get(&self.params.region).map(|(_, node)| node);
         let group = self.group.as_ref()?;
-        group.leader().or_else(|| claimed.filter(|_| !group.is_voter()))
+        group.leader().or_else(|| if group.is_voter() { None } else { claimed })
     }
 
     /// A node has published that it leads a region. Observers rely on that; voters know their leader from the group.

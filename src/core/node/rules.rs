@@ -160,7 +160,7 @@ impl Node {
         let group = if is_top { self.top() } else { self.group() };
         let decides = group.map(Group::id) == self.deciding_group().map(Group::id);
         let accepted = group.and_then(|group| group.accepted().header().rules.clone());
-        let pending = self.ruling.pending.as_ref().filter(|_| decides).map(|(_, set)| set.clone());
+        let pending = if decides { self.ruling.pending.as_ref().map(|(_, set)| set.clone()) } else { None };
         let known = [pending, Some(self.ruling.newest.clone()), accepted.clone()];
         // Of two with one number the last is taken, which is the committed one.
         let set = known.into_iter().flatten().max_by_key(|set| set.number).filter(|set| set.number > 0);

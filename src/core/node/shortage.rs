@@ -209,7 +209,7 @@ impl Node {
             && self.params.scope == Scope::Region
             && !self.sharing.is_signing()
             && tree.root.is_some_and(is_there);
-        let voters = self.region.group().filter(|_| shares).map(Group::voters);
+        let voters = if shares { self.region.group().map(Group::voters) } else { None };
         self.sharing.share_foreign(voters.iter().flat_map(|it| it.iter()).map(|voter| voter.node.clone()).collect());
         let (passed_before, due) = self.shortage.refreshed;
         if is_root && !is_used && passed != passed_before && due <= now {

@@ -69,7 +69,9 @@ impl Node {
         }
         // Its `@history` may have come first. A region keeps no copies of another one's history.
         let is_stranger = |history: &&mut History| !history.is_guest(node) && history.host() != Some(node);
-        if let Some(history) = self.history.as_mut().filter(is_stranger).filter(|_| info.region != self.params.region) {
+        if info.region != self.params.region
+            && let Some(history) = self.history.as_mut().filter(is_stranger)
+        {
             history.forget_holder(node);
         }
     }
@@ -137,7 +139,9 @@ impl Node {
             Meaning::Waiting(waiting) => self.on_waiting(waiting),
             Meaning::SharedTree(tree) => self.sharing.on_shared_tree(cx, &key.origin, entry.stamp, tree),
             Meaning::History(chains) => {
-                if let Some(history) = self.history.as_mut().filter(|_| !self.sharing.is_abroad(&key.origin)) {
+                if !self.sharing.is_abroad(&key.origin)
+                    && let Some(history) = self.history.as_mut()
+                {
                     history.on_chains(cx, &key.origin, chains);
                 }
             }

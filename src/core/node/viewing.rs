@@ -111,7 +111,10 @@ impl Node {
 
     /// The newest global checkpoint in short, if this node has not fetched it and will not (H16).
     fn outlined(&self) -> Option<(Position, &Outline)> {
-        let claim = self.quiet.top.as_ref().filter(|_| !self.follows_top())?;
+        if self.follows_top() {
+            return None;
+        }
+        let claim = self.quiet.top.as_ref()?;
         let (index, hash) = claim.committed.filter(|(index, _)| {
             self.top().and_then(|top| top.hard().committed).is_none_or(|held| held.index < *index)
         })?;
@@ -138,7 +141,7 @@ impl Node {
         let header = hierarchy.group().newest().header();
         let said = hierarchy.regions();
         let outline = self.outlined().map(|(_, outline)| outline);
-        let global = hierarchy.group().committed().filter(|_| outline.is_none());
+        let global = if outline.is_none() { hierarchy.group().committed() } else { None };
         let mut uplinks = self.uplinks(now.mono);
         let view = |(region, listed): (&RegionId, &BTreeSet<Voter>)| {
             let metered = self.is_region_metered(region);
@@ -155,7 +158,7 @@ impl Node {
             }
             let claim = said.leader(region);
             let named = global.and_then(|document| document.header().regions.get(region));
-            let heard = said.checkpoint(region).filter(|_| outline.is_none());
+            let heard = if outline.is_none() { said.checkpoint(region) } else { None };
             let heard = heard.map(|it| (it.index, it.hash, it.taken_at, it.counts, it.observers));
             let known = [named.map(|it| (it.index, it.hash, it.taken_at, it.counts, it.observers)), heard];
             let newest = known.into_iter().flatten().max_by_key(|(index, ..)| *index);

@@ -113,7 +113,7 @@ pub(super) fn finite(text: &str) -> Cut<'_> {
 }
 
 fn unsigned(text: &str) -> Cut<'_> {
-    finite(text).filter(|_| !text.starts_with('-'))
+    if text.starts_with('-') { None } else { finite(text) }
 }
 
 /// The rest of a string without escapes, and what follows its quotation mark.

@@ -276,7 +276,8 @@ impl Replica {
     /// others, both in key order. `from` is the place at which an interrupted stream goes on.
     pub fn stream<'a>(&'a self, share: Share, from: &'a Cursor) -> impl Iterator<Item = (u64, KeyRef<'a>, &'a Entry)> {
         let system = from.system.then(|| self.pass(from.after.as_ref(), true));
-        let rest = self.pass(from.after.as_ref().filter(|_| !from.system), false);
+        let after = if from.system { None } else { from.after.as_ref() };
+        let rest = self.pass(after, false);
         system.into_iter().flatten().chain(rest).filter_map(move |(fingerprint, key, entry)| {
             if share.includes(entry.scope) {
                 return Some((fingerprint, key, entry));

@@ -113,7 +113,10 @@ impl Mark {
     /// The mark in a message that `node` receives, if it is about a global document.
     fn of_received(node: &str, message: &Message) -> Option<Self> {
         let Message::Relay(RelayMessage::RelayAnswer(answer)) = message else { return None };
-        let index = acknowledged(&answer.answers).filter(|_| answer.asker.as_str() == node)?;
+        if answer.asker.as_str() != node {
+            return None;
+        }
+        let index = acknowledged(&answer.answers)?;
         Some(Self::Returned { index, region: answer.region.to_string() })
     }
 }

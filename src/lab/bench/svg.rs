@@ -124,14 +124,16 @@ pub fn lines(x: &Axis, y: &Axis, lines: &[Line]) -> String {
             line.style,
             path.join(" ")
         );
-        for ((px, py), (vx, vy)) in points.iter().zip(&line.points).filter(|_| line.dots) {
-            let tip = format!("{}: {} at {}", line.name, (y.label)(*vy), (x.label)(*vx));
-            let _ = write!(
-                svg,
-                "<circle class=\"f{}\" cx=\"{px:.1}\" cy=\"{py:.1}\" r=\"3.4\"><title>{}</title></circle>",
-                line.style,
-                escape(&tip)
-            );
+        if line.dots {
+            for ((px, py), (vx, vy)) in points.iter().zip(&line.points) {
+                let tip = format!("{}: {} at {}", line.name, (y.label)(*vy), (x.label)(*vx));
+                let _ = write!(
+                    svg,
+                    "<circle class=\"f{}\" cx=\"{px:.1}\" cy=\"{py:.1}\" r=\"3.4\"><title>{}</title></circle>",
+                    line.style,
+                    escape(&tip)
+                );
+            }
         }
     }
     close(svg, &lines.iter().map(|line| (line.name.as_str(), line.style, line.dashed)).collect::<Vec<_>>())
@@ -276,16 +278,21 @@ fn axes(svg: &mut String, x: &Axis, y: &Axis, x_ticks: bool) {
             escape(&(y.label)(tick))
         );
     }
-    for tick in x.ticks().into_iter().filter(|_| x_ticks) {
-        let px = at_x(x.place(tick));
-        let _ =
-            write!(svg, "<line class=\"grid\" x1=\"{px:.1}\" x2=\"{px:.1}\" y1=\"{}\" y2=\"{bottom}\"/>", at_y(1.0));
-        let _ = write!(
-            svg,
-            "<text x=\"{px:.1}\" y=\"{}\" text-anchor=\"middle\">{}</text>",
-            bottom + 18.0,
-            escape(&(x.label)(tick))
-        );
+    if x_ticks {
+        for tick in x.ticks().into_iter() {
+            let px = at_x(x.place(tick));
+            let _ = write!(
+                svg,
+                "<line class=\"grid\" x1=\"{px:.1}\" x2=\"{px:.1}\" y1=\"{}\" y2=\"{bottom}\"/>",
+                at_y(1.0)
+            );
+            let _ = write!(
+                svg,
+                "<text x=\"{px:.1}\" y=\"{}\" text-anchor=\"middle\">{}</text>",
+                bottom + 18.0,
+                escape(&(x.label)(tick))
+            );
+        }
     }
     let _ = write!(svg, "<line class=\"axis\" x1=\"{left}\" x2=\"{right}\" y1=\"{bottom}\" y2=\"{bottom}\"/>");
     let _ = write!(

@@ -254,7 +254,9 @@ impl Worker {
                     answered_us,
                     what: Action::Latest { found },
                 });
-                if let Some(index) = index.filter(|_| self.rng.chance(BODIES_READ)) {
+                if let Some(index) = index
+                    && self.rng.chance(BODIES_READ)
+                {
                     // This may fail: the gateway may not have the checkpoint yet, or may have deleted it already.
                     let _ = self.body(&node, index).await;
                 }

@@ -143,7 +143,8 @@ fn pace_out(job: &Job, queues: Vec<mpsc::UnboundedSender<Op>>, begun_us: u64, st
         pace::be_punctual();
         for op in plan.ops() {
             pace::wait_until(begun_us + op.due_us);
-            let target = leader.filter(|_| op.kind == Kind::Read).unwrap_or(op.target);
+            let read_target = if op.kind == Kind::Read { leader } else { None };
+            let target = read_target.unwrap_or(op.target);
             // The send cannot fail, since the connections run until this queue is closed.
             if stop.load(Ordering::Relaxed) || queues[target].send(op).is_err() {
                 return;

@@ -498,8 +498,10 @@ fn shown(report: &Report, wide: bool) -> String {
         ("answered, since it was due".to_owned(), &report.latency),
         ("answered, since it was sent".to_owned(), &report.latency_uncorrected),
     ];
-    for (kind, latency) in report.by_kind.iter().filter(|_| report.by_kind.len() > 1) {
-        lines.push((format!("{kind}, since it was due"), latency));
+    if report.by_kind.len() > 1 {
+        for (kind, latency) in report.by_kind.iter() {
+            lines.push((format!("{kind}, since it was due"), latency));
+        }
     }
     if let Some(convergence) = &report.convergence {
         let reached = match report.unwatched.len() {

@@ -129,7 +129,10 @@ impl Index {
     /// Notes the block before this one as damaged if its header is missing.
     pub fn find_hole_before(&mut self, header: &Header) {
         let chain = Voter { node: header.node.clone(), store: header.store };
-        let Some(next) = self.get(&chain, header.number).filter(|_| header.number > 1) else { return };
+        if header.number <= 1 {
+            return;
+        }
+        let Some(next) = self.get(&chain, header.number) else { return };
         let key = (next.key.0, header.number - 1);
         if !self.blocks.contains_key(&key) {
             let before = self.blocks.range((key.0, 0)..key).next_back().map(|(_, entry)| entry);

@@ -132,7 +132,7 @@ impl<O: Owner> Tail<O> {
     /// Leaves a piece out from the next write on. Returns false if it is not held.
     pub fn remove(&mut self, owner: &O, place: TailPosition) -> bool {
         let was_held = self.pieces.remove(&(owner.clone(), place)).is_some();
-        self.end = self.end.filter(|_| !was_held);
+        self.end = if was_held { None } else { self.end };
         was_held
     }
 

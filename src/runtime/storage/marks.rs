@@ -48,7 +48,10 @@ impl Moment {
 
     /// The time since an earlier moment of the same run.
     fn since(&self, earlier: &Self) -> Option<Duration> {
-        let ms = self.ms.checked_sub(earlier.ms).filter(|_| self.boot == earlier.boot)?;
+        if self.boot != earlier.boot {
+            return None;
+        }
+        let ms = self.ms.checked_sub(earlier.ms)?;
         Some(Duration::from_millis(ms))
     }
 }

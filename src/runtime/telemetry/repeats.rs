@@ -57,9 +57,12 @@ fn split(line: &str) -> (&str, &str) {
 /// A line that says how often it was left out.
 fn with_count(time: &str, text: &str, count: u64) -> String {
     let text = text.trim_end();
-    match text.strip_suffix('}').filter(|_| time.starts_with('{')) {
-        Some(fields) => format!("{time}{fields},\"repeated\":{count}}}\n"),
-        None => format!("{time}{text} repeated={count}\n"),
+    if time.starts_with('{')
+        && let Some(fields) = text.strip_suffix('}')
+    {
+        format!("{time}{fields},\"repeated\":{count}}}\n")
+    } else {
+        format!("{time}{text} repeated={count}\n")
     }
 }
 

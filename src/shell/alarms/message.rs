@@ -131,7 +131,7 @@ impl Message {
         let fields = Fields {
             schema: SCHEMA,
             id,
-            number: alarm.number.filter(|_| id.is_some()),
+            number: if id.is_some() { alarm.number } else { None },
             unconfirmed: notification.unconfirmed,
             message: alarm.news,
             name: &alarm.rule,

@@ -40,7 +40,7 @@ impl Names {
 
     /// What people call a region, if that is known.
     pub fn region(&self, region: &str) -> Option<&str> {
-        self.region_label.as_deref().filter(|_| region == self.own_region)
+        if region == self.own_region { self.region_label.as_deref() } else { None }
     }
 
     /// What people call the group of an alarm in this region, if a rule makes it and says so.

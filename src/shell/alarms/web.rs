@@ -61,7 +61,7 @@ impl WebClient {
         }
         let is_elsewhere =
             matches!(send.kind, Some(Service::Telegram | Service::PagerDuty)) || body_template::has_token(&send.body);
-        if let Some(token) = token.as_ref().filter(|_| !is_elsewhere) {
+        if !is_elsewhere && let Some(token) = token.as_ref() {
             request = request.bearer_auth(token);
         }
         let headers = headers(send)?;
@@ -91,7 +91,7 @@ fn address(send: &SendConfig, token: Option<&str>) -> Result<Url, String> {
         Some(Service::PagerDuty) if given.is_empty() => PAGERDUTY.to_owned(),
         _ => given,
     };
-    let url = text.parse::<Url>().ok().filter(|_| is_web_address(&text));
+    let url = if is_web_address(&text) { text.parse::<Url>().ok() } else { None };
     let mut url =
         url.ok_or_else(|| format!("{} holds no address; write https://HOST/PATH into it", send.webhook_file))?;
     match send.kind {

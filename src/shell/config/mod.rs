@@ -134,7 +134,7 @@ impl NodeConfig {
         let mut raw = overrides.apply(&text, &file, error::parse(&text, &at)?)?;
         let said = ExplicitSettings::new(&text, overrides);
         let in_memory = raw.node.data_dir == IN_MEMORY;
-        if let Some(dir) = paths::resolve(&raw.node.data_dir, data_dir).ok().filter(|_| !in_memory) {
+        if !in_memory && let Some(dir) = paths::resolve(&raw.node.data_dir, data_dir).ok() {
             joined::fill(&mut raw, &said, &dir)?;
         }
         let mut config = Self { said, ..check::node(raw, &at, folders)? };

@@ -378,7 +378,7 @@ pub(super) fn doubts(sends: &[SendConfig], mut add: impl FnMut(&[&str], String))
 }
 
 fn is_installed(program: &str) -> bool {
-    let folders = std::env::var_os("PATH").filter(|_| !program.contains('/'));
+    let folders = if program.contains('/') { None } else { std::env::var_os("PATH") };
     let mut folders = folders.iter().flat_map(std::env::split_paths);
     folders.any(|folder| folder.join(program).is_file()) || Path::new(program).is_file()
 }

@@ -328,7 +328,7 @@ pub fn path(path: &str) -> Finding {
 
 /// With what the channels of a source begin, which may be nothing.
 fn prefix(text: &str) -> Finding {
-    channel(text).filter(|_| !text.is_empty()).map(|(_, why)| ("prefix", why))
+    if text.is_empty() { None } else { channel(text).map(|(_, why)| ("prefix", why)) }
 }
 
 /// The address on which a source takes connections.

@@ -52,7 +52,7 @@ struct Change<'a> {
 impl Audit {
     pub fn new(events: Events) -> Self {
         let before = events.list(|_| true);
-        let since = before.first().filter(|_| before.len() >= EVENTS_MAX).map(|first| first.time.clone());
+        let since = if before.len() >= EVENTS_MAX { before.first().map(|first| first.time.clone()) } else { None };
         let what = |text: &str| text.split(BY).next().unwrap_or_default().to_owned();
         let noted =
             before.iter().filter(|event| event.text.contains(BY)).map(|event| (event.time.clone(), what(&event.text)));

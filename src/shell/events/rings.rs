@@ -36,7 +36,7 @@ impl Rings {
                 begun
             });
             let id = known.alarm.clone().unwrap_or_default();
-            let cause = alarm.sight.cause.filter(|_| alarm.state == State::Ringing && alarm.unsure.is_none());
+            let cause = if alarm.state == State::Ringing && alarm.unsure.is_none() { alarm.sight.cause } else { None };
             let before = cause.and_then(|cause| self.1.insert(*number, cause));
             if before.is_some_and(|before| Some(before) != cause) {
                 *known = begun(&id, region, alarm, names);

@@ -228,14 +228,15 @@ fn of_sensors(view: &View, rules: &Rules, rooms: &[EstimateView]) -> Vec<Standin
 /// Why a sensor is rejected: how far off it is, or what its gateway says.
 fn why(part: &Contribution, reason: &str, unit: Option<&str>) -> String {
     let off = part.residual.zip(part.sigma).map(|(residual, sigma)| residual * sigma).filter(|off| *off != 0.0);
-    match off.filter(|_| reason == OUTLIER) {
-        Some(off) => {
-            let places = (1 - off.abs().log10().floor() as i32).clamp(0, 9) as usize;
-            let side = if off > 0.0 { "above" } else { "below" };
-            let unit = unit.map(|unit| format!(" {unit}")).unwrap_or_default();
-            format!("{:.places$}{unit} {side} the others", off.abs())
-        }
-        None => reason.to_owned(),
+    if reason == OUTLIER
+        && let Some(off) = off
+    {
+        let places = (1 - off.abs().log10().floor() as i32).clamp(0, 9) as usize;
+        let side = if off > 0.0 { "above" } else { "below" };
+        let unit = unit.map(|unit| format!(" {unit}")).unwrap_or_default();
+        format!("{:.places$}{unit} {side} the others", off.abs())
+    } else {
+        reason.to_owned()
     }
 }
 

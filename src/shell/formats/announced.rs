@@ -175,14 +175,17 @@ impl Announced {
 
     /// Features of a device. `within` puts a value where the device does.
     fn features(&mut self, topic: &str, features: &[Value], within: &dyn Fn(Value) -> Value, depth: usize) {
-        for feature in features.iter().filter(|_| depth < DEPTH_MAX) {
-            let text = |key: &str| feature.get(key).and_then(Value::as_str);
-            let property = text("property");
-            let placed = |value: Value| within(property.map_or(value.clone(), |property| json!({ property: value })));
-            if let Some(inner) = feature.get("features").and_then(Value::as_array) {
-                self.features(topic, inner, &placed, depth + 1);
-            } else if let Some(unit) = text("unit").filter(|_| property.is_some()) {
-                self.learn_unit(topic, placed(json!(0)), unit);
+        if depth < DEPTH_MAX {
+            for feature in features.iter() {
+                let text = |key: &str| feature.get(key).and_then(Value::as_str);
+                let property = text("property");
+                let placed =
+                    |value: Value| within(property.map_or(value.clone(), |property| json!({ property: value })));
+                if let Some(inner) = feature.get("features").and_then(Value::as_array) {
+                    self.features(topic, inner, &placed, depth + 1);
+                } else if let Some(unit) = text("unit").filter(|_| property.is_some()) {
+                    self.learn_unit(topic, placed(json!(0)), unit);
+                }
             }
         }
     }

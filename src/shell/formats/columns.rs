@@ -260,7 +260,9 @@ pub(crate) fn classify(header: &[String], times: Vec<usize>, sensors: &[usize], 
         Value { column, header: header[column].to_string(), name, unit }
     };
     let mut left_out = others;
-    if let Some(value) = value.filter(|_| has_sensor || keys.len() + sensors.len() > 0 && is_alone) {
+    if (has_sensor || keys.len() + sensors.len() > 0 && is_alone)
+        && let Some(value) = value
+    {
         columns.unit = unit;
         columns.values = vec![Value { name: String::new(), ..value_of(value) }];
         left_out.extend(data.into_iter().filter(|i| *i != value && Some(*i) != unit));
@@ -268,7 +270,7 @@ pub(crate) fn classify(header: &[String], times: Vec<usize>, sensors: &[usize], 
         columns.values = keys.iter().map(|i| value_of(*i)).collect();
     } else {
         let is_one_quantity = data.iter().all(|i| is_one(i, VALUE) || is_one(i, SUMMARY) || Some(*i) == unit);
-        columns.unit = unit.filter(|_| is_one_quantity || data.len() == 2);
+        columns.unit = if is_one_quantity || data.len() == 2 { unit } else { None };
         columns.values = data.into_iter().filter(|i| Some(*i) != columns.unit).map(value_of).collect();
     }
     // The device stands before its sensor, whatever their order in the table.
@@ -338,7 +340,9 @@ pub fn unit_of(header: &str) -> (String, Option<String>) {
         for (from, _) in header.match_indices(open).take(BRACKETS_MAX) {
             let Some((inner, after)) = enclosed(&header[from + open.len_utf8()..], open, close) else { break };
             let before = header[..from].trim_end();
-            if let Some(unit) = marked_unit(inner).filter(|_| !is_phase(before, inner)) {
+            if !is_phase(before, inner)
+                && let Some(unit) = marked_unit(inner)
+            {
                 return (format!("{before} {after}").trim().to_owned(), Some(unit));
             }
             if after.is_empty() {
@@ -396,14 +400,18 @@ fn trailing_unit<'a>(header: &'a str, bare: &[&str]) -> Option<(&'a str, String)
     separated.or_else(|| {
         let (name, text) = header.rsplit_once(char::is_whitespace)?;
         let is_plain = text.chars().all(|c| c.is_ascii_alphanumeric());
-        let unit = unit(text).filter(|_| BARE_UNITS.contains(&text) || bare.contains(&text) || !is_plain)?;
+        if !BARE_UNITS.contains(&text) && !bare.contains(&text) && is_plain {
+            return None;
+        }
+        let unit = unit(text)?;
         Some((name.trim(), unit))
     })
 }
 
 /// Of `LGR S/N: 1, SEN S/N: 2, LBL: Lobby`, as HOBOware writes it, the last value; any other remark whole.
 fn label(remark: &str) -> &str {
-    remark.rsplit_once(": ").filter(|_| remark.starts_with("LGR S/N")).map_or(remark, |(_, last)| last)
+    let split = if remark.starts_with("LGR S/N") { remark.rsplit_once(": ") } else { None };
+    split.map_or(remark, |(_, last)| last)
 }
 
 /// A name as a channel or a part of one: one that is a channel already stays as it is.

@@ -218,9 +218,12 @@ const TIME: &[u8] = b"\"time\":";
 pub fn with_time(line: &[u8], time: Wall) -> Cow<'_, [u8]> {
     // Most lines that say a time are known by this, which is quick.
     let says_time = line.windows(TIME.len()).any(|part| part == TIME);
-    let Some(text) = json(line).ok().filter(|_| !says_time) else { return line.into() };
+    if says_time {
+        return line.into();
+    }
+    let Some(text) = json(line).ok() else { return line.into() };
     let fields = serde_json::from_str::<BTreeMap<String, IgnoredAny>>(&text).unwrap_or_default();
-    let begun = text.strip_suffix('}').filter(|_| !fields.is_empty() && !fields.contains_key("time"));
+    let begun = if !fields.is_empty() && !fields.contains_key("time") { text.strip_suffix('}') } else { None };
     let time = i64::try_from(time.as_millis()).ok().and_then(|time| jiff::Timestamp::from_millisecond(time).ok());
     match begun.zip(time) {
         Some((begun, time)) => format!("{begun},\"time\":\"{time:.3}\"}}").into_bytes().into(),

@@ -107,7 +107,9 @@ fn number(text: &str) -> Option<Moment> {
     if !fraction.bytes().all(|byte| byte.is_ascii_digit()) {
         return None;
     }
-    if let Some(time) = compact(whole).filter(|_| fraction.is_empty()) {
+    if fraction.is_empty()
+        && let Some(time) = compact(whole)
+    {
         return Some(Moment::Local(time));
     }
     let number: u64 = whole.parse().ok().filter(|number| *number >= SECONDS_MIN)?;
@@ -225,7 +227,10 @@ const HALVES: [(&str, bool); 4] = [("am", false), ("pm", true), ("a", false), ("
 
 /// Puts a time of day that stands before its date behind it.
 fn date_first(text: String) -> String {
-    let Some((time, rest)) = text.split_once(char::is_whitespace).filter(|_| is_time_of_day(&text)) else {
+    if !is_time_of_day(&text) {
+        return text;
+    }
+    let Some((time, rest)) = text.split_once(char::is_whitespace) else {
         return text;
     };
     let time = time.trim_end_matches(',');
@@ -291,7 +296,7 @@ fn date(text: &str, order: Option<Order>) -> Option<Date> {
         parts.remove(0);
     }
     let [a, b, c] = parts[..] else { return None };
-    let number = |part: &str| part.parse::<i16>().ok().filter(|_| part.len() <= 4);
+    let number = |part: &str| if part.len() <= 4 { part.parse::<i16>().ok() } else { None };
     let (year, month, day) = match (month_of(a), month_of(b)) {
         (Some(month), _) => (c, month as i16 + 1, b),
         (None, Some(month)) if a.len() == 4 || order == Some(Order::Ymd) && c.len() < 3 => (a, month as i16 + 1, c),

@@ -64,7 +64,9 @@ pub(super) fn describe(routes: &[Route]) -> Value {
         if let Some(summary) = does.get(&(route.method.to_string(), path.clone())) {
             operation["summary"] = json!(summary);
         }
-        if let Some(body) = body.filter(|_| route.method != Method::GET) {
+        if route.method != Method::GET
+            && let Some(body) = body
+        {
             operation["requestBody"] = body;
         }
         paths.entry(path).or_default().insert(route.method.as_str().to_lowercase(), operation);

@@ -73,7 +73,10 @@ pub(super) async fn via(api: &Api, Via { node, path }: Via, head: &Parts, body: 
 pub(super) async fn to_leader(api: &Api, request: remote::Request, mut response: Response) -> Response {
     for _ in 0..LEADERS_MAX {
         let leader = response.headers().get(LEADER).and_then(|name| NodeId::new(name.to_str().ok()?).ok());
-        let Some(leader) = leader.filter(|_| request.body.len() <= PART_BYTES_MAX) else { break };
+        if request.body.len() > PART_BYTES_MAX {
+            break;
+        }
+        let Some(leader) = leader else { break };
         match remote::send(api, &leader, &request, TIMEOUT).await {
             Ok(theirs) => response = theirs,
             Err(_) => break,

@@ -108,7 +108,10 @@ impl Parts {
         let mut part = Vec::new();
         loop {
             part.extend_from_slice(&self.rest.split_to(self.rest.len().min(PART_BYTES_MAX - part.len())));
-            let Some(body) = self.body.as_mut().filter(|_| self.rest.is_empty()) else { return Ok(part) };
+            if !self.rest.is_empty() {
+                return Ok(part);
+            }
+            let Some(body) = self.body.as_mut() else { return Ok(part) };
             let next = if part.is_empty() && !wait.is_zero() {
                 timeout(wait, body.next()).await.ok()
             } else {

@@ -144,12 +144,16 @@ async fn guard(
         Err(refusal) => return *refusal,
     };
     caller.asker = head.extensions.remove();
-    let admitted = role.filter(|_| streaming != Streaming::Neither).map(|role| Admitted {
-        caller: caller.clone(),
-        headers: head.headers.clone(),
-        role,
-        clock: api.node.clock(),
-    });
+    let admitted = if streaming != Streaming::Neither {
+        role.map(|role| Admitted {
+            caller: caller.clone(),
+            headers: head.headers.clone(),
+            role,
+            clock: api.node.clock(),
+        })
+    } else {
+        None
+    };
     let guarded = |body| match admitted {
         Some(admitted) => admitted.guard(body),
         None => body,
@@ -176,9 +180,12 @@ async fn guard(
             let path = request.uri().path_and_query().map(ToString::to_string);
             let response = next.run(request).await;
             // The gateway that the client has asked follows the leaders, and no other.
-            match path.filter(|_| connection.forwarded.is_none()) {
-                Some(path) => relay::to_leader(&api, remote::Request { method, path, body, role }, response).await,
-                None => response,
+            if connection.forwarded.is_none()
+                && let Some(path) = path
+            {
+                relay::to_leader(&api, remote::Request { method, path, body, role }, response).await
+            } else {
+                response
             }
         }
         .boxed()

@@ -124,7 +124,7 @@ struct CertificateResolver {
 impl ResolvesServerCert for CertificateResolver {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         let by_key = hello.alpn().is_some_and(|mut offered| offered.any(|protocol| protocol == BY_KEY));
-        let certificate = self.certificate.as_ref().filter(|_| !by_key);
+        let certificate = if by_key { None } else { self.certificate.as_ref() };
         Some(certificate.and_then(|file| file.get()).unwrap_or_else(|| self.own.clone()))
     }
 }

@@ -104,7 +104,8 @@ impl Diagnoser {
     /// The same, but what it learns is kept in the data directory, if there is one.
     pub(crate) fn open(node: NodeHandle, fuser: Fuser, config: FusionConfig, dir: Option<&Path>) -> Self {
         let now = node.clock().now().mono;
-        let (store, saved) = dir.filter(|_| config.diagnose).map(|dir| Store::open(dir, now)).unzip();
+        let dir = if config.diagnose { dir } else { None };
+        let (store, saved) = dir.map(|dir| Store::open(dir, now)).unzip();
         let Saved { sensors: stored, levels } = saved.unwrap_or_default();
         let awaited = stored.keys().map(|channel| (channel.clone(), now + RETURNS_WITHIN)).collect();
         let sensors = Mutex::new(Sensors { stored, awaited, ..Sensors::default() });

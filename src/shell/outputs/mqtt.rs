@@ -413,7 +413,8 @@ fn fused(shown: Vec<EstimateView>, prefix: &str, rules: &Rules) -> Vec<Topic> {
         let subject = &estimate.subject;
         let quantity = written(&subject.quantity);
         let region = subject.region.as_ref().map(|region| region.as_str()).filter(|region| *region != subject.group);
-        let place: Vec<&str> = region.filter(|_| has_several).into_iter().chain([subject.group.as_str()]).collect();
+        let prefix = if has_several { region } else { None };
+        let place: Vec<&str> = prefix.into_iter().chain([subject.group.as_str()]).collect();
         let topic = format!("{prefix}/fused/{}/{}", topic_part(&quantity), topic_part(&place.join("/")));
         let is_automatic = subject.region.as_ref().is_some_and(|region| region.as_str() == subject.group);
         let name = if is_automatic && !has_several {

@@ -283,7 +283,9 @@ impl Feed {
     /// Says what keeps a part of the input away, or that nothing does. Readings of the rest do not end that.
     pub(super) fn set_fault(&self, fault: Option<String>) {
         let mut state = self.state.lock().expect("no holder panics");
-        if let Some(why) = fault.as_ref().filter(|_| state.fault != fault) {
+        if state.fault != fault
+            && let Some(why) = fault.as_ref()
+        {
             warn!(err = %why, "fails in part");
             state.failures += 1;
         }

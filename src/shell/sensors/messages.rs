@@ -91,7 +91,9 @@ impl Messages {
         let topic = message.topic.as_str();
         let now = feed.now();
         let base = topic.strip_suffix("/bridge/devices").or_else(|| topic.strip_suffix("/bridge/info"));
-        self.bases.extend(base.filter(|_| self.bases.len() < BASES_MAX).map(str::to_owned));
+        if self.bases.len() < BASES_MAX {
+            self.bases.extend(base.map(str::to_owned));
+        }
         if self.reads_units() && self.hear_announcement(message, feed).await {
             return;
         }
@@ -260,9 +262,12 @@ impl Messages {
         let Some(device) = self.zigbee_device(&origin.device) else { return Ok(()) };
         let digest = Hash::of(payload);
         let last = device.last.replace((digest, now));
-        let is_new = match decoded.values.first().filter(|_| decoded.has_time) {
-            Some(value) => Some(now.millis_after(value.reading.time) < CACHE_MS),
-            None => last.map(|(before, _)| before != digest),
+        let is_new = if decoded.has_time
+            && let Some(value) = decoded.values.first()
+        {
+            Some(now.millis_after(value.reading.time) < CACHE_MS)
+        } else {
+            last.map(|(before, _)| before != digest)
         };
         device.is_offline &= is_new != Some(true);
         let is_first_since_start = started.is_some_and(|started| last.is_none_or(|(_, at)| at <= started));

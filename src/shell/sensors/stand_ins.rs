@@ -32,9 +32,12 @@ const LOOK: Duration = Duration::from_millis(5);
 
 /// A reading as its value and unit, or its quality.
 pub fn shown(reading: &Reading) -> String {
-    match reading.value.filter(|_| reading.quality.is_good()) {
-        Some(value) => format!("{value}{}", reading.unit.as_deref().unwrap_or_default()),
-        None => reading.quality.as_str().to_owned(),
+    if reading.quality.is_good()
+        && let Some(value) = reading.value
+    {
+        format!("{value}{}", reading.unit.as_deref().unwrap_or_default())
+    } else {
+        reading.quality.as_str().to_owned()
     }
 }
 

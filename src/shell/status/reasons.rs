@@ -80,7 +80,7 @@ fn of_cluster(node: &NodeHandle, view: &View, now: Now) -> Vec<String> {
         return vec![format!("{}: {why}", params.node)];
     }
     let is_alone = view.members.iter().all(|other| other.node == params.node || other.liveness != Liveness::Alive);
-    if let Some(why) = view.refused.as_ref().filter(|_| is_alone) {
+    if is_alone && let Some(why) = view.refused.as_ref() {
         // What else seems wrong follows from that.
         return vec![format!("the others refuse {}: {why}", params.node)];
     }

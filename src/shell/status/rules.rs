@@ -149,7 +149,7 @@ impl Reports {
             for (gateway, report) in self.reporting().filter(|(_, report)| report.number == self.newest) {
                 let digest = report.file.get(name);
                 if digest.is_some() || !is_alarm {
-                    let versions = scopes.entry(Some(&gateway.region).filter(|_| !is_alarm)).or_default();
+                    let versions = scopes.entry((!is_alarm).then_some(&gateway.region)).or_default();
                     versions.entry(digest).or_default().push(&gateway.node);
                 }
             }

@@ -138,7 +138,10 @@ impl Cluster {
 
     /// Checks the rules that a gateway uses after a step.
     pub(super) fn judge_rules(&mut self, m: usize) {
-        let Some(node) = self.members[m].node.as_ref().filter(|_| self.plan.scenario.alarms) else { return };
+        if !self.plan.scenario.alarms {
+            return;
+        }
+        let Some(node) = self.members[m].node.as_ref() else { return };
         let answer = self.oracles.alarms.rules.in_use(node.identity(), node.rules_in_use());
         self.check("N3 rules", answer);
     }

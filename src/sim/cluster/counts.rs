@@ -159,7 +159,10 @@ impl Cluster {
     fn on_death_told(&mut self, by: usize, node: &NodeId) {
         let now = self.queue.now();
         let counting = self.phase == Phase::Faults;
-        let Some(m) = self.member_named(node).filter(|_| counting) else { return };
+        if !counting {
+            return;
+        }
+        let Some(m) = self.member_named(node) else { return };
         let victim = &self.members[m];
         if victim.node.is_none() {
             if self.members[by].born > victim.died || !self.counts_death_at(victim.died) {

@@ -55,7 +55,10 @@ impl Cluster {
 
     /// An operator closes the cluster at a gateway that runs, or opens it again.
     pub(super) fn close_or_open(&mut self, m: usize) -> bool {
-        let Some(node) = self.members[m].node.as_ref().filter(|_| self.plan.scenario.begins_open) else { return false };
+        if !self.plan.scenario.begins_open {
+            return false;
+        }
+        let Some(node) = self.members[m].node.as_ref() else { return false };
         let closed = Closed { links: !node.roster().is_closed(), api: false };
         let id = self.request();
         self.step(m, Event::Asked { request: RequestId(id), command: Command::Close { closed } });
@@ -252,7 +255,10 @@ impl Cluster {
 
     /// Checks that a gateway uses no link of a key that its own roster does not have.
     pub(super) fn judge_access(&mut self, m: usize) {
-        let Some(node) = self.members[m].node.as_ref().filter(|_| self.plan.scenario.closed) else { return };
+        if !self.plan.scenario.closed {
+            return;
+        }
+        let Some(node) = self.members[m].node.as_ref() else { return };
         if let Some(peer) = node.uninvited().first() {
             let used = Err(format!("{} uses a link to {peer}, whose key is not on its roster", self.members[m].id));
             return self.check("access", used);

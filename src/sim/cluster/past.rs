@@ -146,7 +146,10 @@ impl Cluster {
         let at_home = |(member, held): (&Gateway, &Times)| self.oracles.history.lacking_at(&member.id, held);
         let lacking = lacking.or_else(|| self.members.iter().zip(&held).find_map(at_home));
         let undelivered = || self.oracles.history.undelivered(&self.target.has).map(|why| ("delivered", why));
-        lacking.or_else(|| self.unequal_chain().filter(|_| is_flat)).map(|why| ("history", why)).or_else(undelivered)
+        lacking
+            .or_else(|| if is_flat { self.unequal_chain() } else { None })
+            .map(|why| ("history", why))
+            .or_else(undelivered)
     }
 
     fn region_size_min(&self) -> usize {

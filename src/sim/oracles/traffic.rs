@@ -34,9 +34,11 @@ impl Traffic {
     pub(crate) fn add(&mut self, from: Party<'_>, to: Party<'_>, content: usize) {
         let frame = content as u64 + 4;
         self.of_observers += if from.is_observer { frame } else { 0 };
-        for end in [from, to].iter().filter(|_| from.region != to.region) {
-            self.of_top += if end.leads_top { frame } else { 0 };
-            self.uplinks.entry(end.region.clone()).or_insert((end.is_metered, 0)).1 += bytes_on_the_line(content);
+        if from.region != to.region {
+            for end in [from, to].iter() {
+                self.of_top += if end.leads_top { frame } else { 0 };
+                self.uplinks.entry(end.region.clone()).or_insert((end.is_metered, 0)).1 += bytes_on_the_line(content);
+            }
         }
     }
 

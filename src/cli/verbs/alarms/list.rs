@@ -38,14 +38,16 @@ pub async fn run(cx: &Context) -> Result<(), CliError> {
     } else if people && list.alarms.is_empty() && list.silent.is_empty() {
         say("nothing rings");
     }
-    for silence in list.silences.iter().filter(|_| people) {
-        let SilenceRow { id, alarm, comment, by, .. } = silence;
-        let about = silence.about.iter().map(|about| format!(" about {about:?}"));
-        let scope: String = about.chain(silence.region.iter().map(|region| format!(" in {region}"))).collect();
-        let from = time::date_time(&silence.from);
-        let until = time::date_time(&silence.until);
-        let comment = if comment.is_empty() { String::new() } else { format!(": {comment}") };
-        say(&format!("silence {id}: {alarm:?}{scope} from {from} until {until}, by {by}{comment}"));
+    if people {
+        for silence in list.silences.iter() {
+            let SilenceRow { id, alarm, comment, by, .. } = silence;
+            let about = silence.about.iter().map(|about| format!(" about {about:?}"));
+            let scope: String = about.chain(silence.region.iter().map(|region| format!(" in {region}"))).collect();
+            let from = time::date_time(&silence.from);
+            let until = time::date_time(&silence.until);
+            let comment = if comment.is_empty() { String::new() } else { format!(": {comment}") };
+            say(&format!("silence {id}: {alarm:?}{scope} from {from} until {until}, by {by}{comment}"));
+        }
     }
     if list.omitted > 0 {
         say(&format!("{} more things are wrong", list.omitted));

@@ -208,7 +208,8 @@ impl<'a> Past<'a> {
         let every = by_minutes.then(|| Span(MINUTE).to_string());
         let past = PastArgs { begin: Some(time(period.start).into()), until: Some(time(period.end)), every };
         let patterns: BTreeSet<Option<&str>> = self.rules.iter().map(|rule| rule.rule().sensor.as_deref()).collect();
-        let pattern = patterns.first().copied().flatten().filter(|_| patterns.len() == 1).unwrap_or("**");
+        let only = if patterns.len() == 1 { patterns.first().copied().flatten() } else { None };
+        let pattern = only.unwrap_or("**");
         let mut pages = Pages::new(self.client, pattern, &past, time(period.start));
         while let Some(page) = pages.next().await? {
             for mut record in page.rows.into_iter().filter_map(Record::of) {

@@ -110,7 +110,7 @@ impl<'a> Trial<'a> {
                 until: None,
                 sight: alarm.sight.clone(),
             });
-            rang.until = alarm.over.filter(|_| alarm.state == State::Over);
+            rang.until = if alarm.state == State::Over { alarm.over } else { None };
         }
     }
 

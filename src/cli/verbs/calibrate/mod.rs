@@ -340,7 +340,7 @@ fn fit_group(
         records: &sensors.iter().map(|(name, series)| record_of(name, series)).collect::<Vec<_>>(),
         reference: truth.as_deref(),
         unit,
-        turn: Measure::of(Some(Kind::Direction), unit).turn.filter(|_| group.kind == "direction"),
+        turn: if group.kind == "direction" { Measure::of(Some(Kind::Direction), unit).turn } else { None },
     });
     report.mean =
         fitted.mean.map(|mean| Errors { raw: mean.raw, cross_validated: mean.corrected, unit: group.unit.clone() });

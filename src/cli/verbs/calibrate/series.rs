@@ -89,9 +89,8 @@ struct Sum {
 impl Spans {
     fn take(&mut self, period: &Period, row: HistoryRow, first_only: bool) {
         let drifts = row.count.is_none() && row.note.as_deref().is_some_and(|note| note.starts_with("drift:"));
-        let (Some(value), Ok(time)) =
-            (row.value.filter(|_| row.quality == "good" || drifts), row.time.parse::<Timestamp>())
-        else {
+        let usable = if row.quality == "good" || drifts { row.value } else { None };
+        let (Some(value), Ok(time)) = (usable, row.time.parse::<Timestamp>()) else {
             return;
         };
         let key = (format!("{}:{}", row.node, row.channel), time.as_millisecond().div_euclid(period.every_ms));

@@ -70,7 +70,7 @@ pub fn run(cx: &Context, args: RecoverArgs) -> Result<(), CliError> {
             .iter()
             .find(|node| node.dir.join("data").join("store.redb").exists())
             // A file needs no disk that is whole.
-            .or_else(|| cluster.nodes.first().filter(|_| Path::new(&args.from).is_file()))
+            .or_else(|| if Path::new(&args.from).is_file() { cluster.nodes.first() } else { None })
             .ok_or_else(|| CliError::failed("no node of this cluster has a store left"))?,
     };
     for region in contents.iter().flat_map(|contents| &contents.regions) {

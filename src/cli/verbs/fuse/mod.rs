@@ -265,7 +265,9 @@ pub fn notes(row: &EstimateRow) -> String {
         "insufficient" => notes.push(nothing(row).to_owned()),
         _ => {}
     }
-    notes.extend(row.derived.clone().filter(|_| row.value.is_some()));
+    if row.value.is_some() {
+        notes.extend(row.derived.clone());
+    }
     match &row.from {
         Some(from) if row.reference => notes.push(format!("reference: {}:{}", from.node, from.channel)),
         Some(from) if row.used > 1 => {
@@ -381,7 +383,7 @@ fn parts<'a>() -> [Column<Part<'a>>; 9] {
             {
                 return mark.clone();
             }
-            let off = part.value.zip(of.value).map(|(value, of)| value - of).filter(|_| of.derived.is_none());
+            let off = if of.derived.is_none() { part.value.zip(of.value).map(|(value, of)| value - of) } else { None };
             match part.reason.as_deref() {
                 Some(why) => reason(why, off, of),
                 None if of.reference && part.weight == 0.0 => "not needed beside the reference".to_owned(),

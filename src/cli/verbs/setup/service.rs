@@ -63,7 +63,10 @@ impl Service {
             }
         }
         let runs_another = is_another(&self.shows("MainPID").await?);
-        if let Some(api) = api.filter(|_| runs_another && !changed) {
+        if runs_another
+            && !changed
+            && let Some(api) = api
+        {
             await_turn(api).await?;
         }
         let verb = if changed || runs_another { "restart" } else { "start" };

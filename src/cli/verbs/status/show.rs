@@ -139,7 +139,7 @@ fn tree(status: &Status, wide: bool) -> String {
             0 => String::new(),
             count => format!(", observers {count}"),
         };
-        let label = region.label.as_deref().filter(|_| wide).map(|label| format!(" ({})", printable(label)));
+        let label = if wide { region.label.as_deref().map(|label| format!(" ({})", printable(label))) } else { None };
         let _ = writeln!(
             text,
             "\x1b[1m{}\x1b[0m{}  {leader}, {checkpoint}, voters {}/{}{observers}",

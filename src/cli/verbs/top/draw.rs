@@ -144,7 +144,7 @@ impl Top {
     fn draw_readings(&mut self, frame: &mut Frame<'_>, area: Rect) {
         let mut shown = self.readings.shown();
         // Those of the chosen gateway first.
-        let chosen = self.gateways_at.selected().filter(|_| self.focus == Focus::Gateways);
+        let chosen = if self.focus == Focus::Gateways { self.gateways_at.selected() } else { None };
         let chosen = chosen.and_then(|i| self.status.nodes.get(i)).map(|node| node.id.as_str());
         shown.sort_by_key(|shown| Some(shown.row.node.as_str()) != chosen);
         let lives: BTreeMap<&str, &str> =

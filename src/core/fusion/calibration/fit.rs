@@ -119,7 +119,7 @@ pub fn fit(table: &Table<'_>) -> Fit {
     let validated = mean(|l| &l.validated);
     let residual = mean(|l| &l.residual);
     let mean = rms(&raw).zip(rms(&validated)).map(|(raw, corrected)| Errors { raw, corrected });
-    let mean = mean.filter(|_| table.reference.is_some());
+    let mean = if table.reference.is_some() { mean } else { None };
     // A distance from a mean of n that includes the sensor itself is too small by the root of (n - 1) / n.
     let unbiased = (sound.len() as f64 / (sound.len() as f64 - 1.0).max(1.0)).sqrt();
     let scatter = |line: &Line| {
@@ -252,7 +252,10 @@ impl Table<'_> {
             let at = |row: usize| {
                 let values = sensors.iter().zip(offsets).filter_map(|(raw, offset)| Some(raw[row]? - (*offset)?));
                 let values: Vec<f64> = values.collect();
-                let first = *values.first().filter(|_| values.len() > 1)?;
+                if values.len() <= 1 {
+                    return None;
+                }
+                let first = *values.first()?;
                 let apart: Vec<f64> = values.iter().map(|value| shortest(value - first, self.turn)).collect();
                 Some(first + of(&apart)?)
             };
@@ -275,8 +278,9 @@ impl Table<'_> {
         let mut sorted: Vec<f64> = scatters.iter().flatten().copied().collect();
         sorted.sort_unstable_by(f64::total_cmp);
         let usual = sorted.get(sorted.len() / 2).copied().unwrap_or(0.0);
-        let follows =
-            |(offset, scatter): (&Option<f64>, &Option<f64>)| offset.filter(|_| *scatter <= Some(ERRATIC * usual));
+        let follows = |(offset, scatter): (&Option<f64>, &Option<f64>)| {
+            if *scatter <= Some(ERRATIC * usual) { offset } else { None }
+        };
         let offsets: Column = offsets.iter().zip(&scatters).map(follows).collect();
         let of_calibrated = offsets.iter().enumerate().filter_map(|(sensor, offset)| record(sensor).and(*offset));
         let all = || level_of(&offsets.iter().flatten().copied().collect::<Vec<_>>());

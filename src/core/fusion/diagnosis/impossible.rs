@@ -54,8 +54,20 @@ fn nothing_measured(value: f64, nature: Nature, leapt: bool) -> Option<&'static 
         Nature::Humidity => register(value).or(missing(value).filter(|_| !HUMIDITY.contains(&value))),
         // 999 hPa and 65535 lx are true values; a sudden 65535 ppm is none.
         Nature::Steady => register(value).filter(|_| leapt).or(missing(value).filter(|_| value <= -888.0)),
-        Nature::Ambient | Nature::Leaps { signed: false } => register(value).or(missing(value)).filter(|_| value < 0.0),
-        Nature::Leaps { signed: true } => register(value).filter(|_| value.abs() > 1e9),
+        Nature::Ambient | Nature::Leaps { signed: false } => {
+            if value < 0.0 {
+                register(value).or(missing(value))
+            } else {
+                None
+            }
+        }
+        Nature::Leaps { signed: true } => {
+            if value.abs() > 1e9 {
+                register(value)
+            } else {
+                None
+            }
+        }
         Nature::Direction { .. } => None,
     }
 }

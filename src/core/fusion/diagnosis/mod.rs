@@ -362,7 +362,7 @@ impl Diagnosis {
         }
         let Some(passed) = self.pace.next(heard.time, heard.arrived, heard.value == self.last) else {
             let leapt = Reason::Leapt { from: self.leaps.level(), to: heard.value };
-            return Some(leapt).filter(|_| self.leaps.doubts(heard.value));
+            return self.leaps.doubts(heard.value).then_some(leapt);
         };
         self.seen = self.seen.saturating_add(1);
         let at = heard.arrived;
@@ -377,7 +377,9 @@ impl Diagnosis {
         self.least = self.least.min(value as f32);
         self.greatest = self.greatest.max(value as f32);
         // What was kept back does not compare with what the peers say now.
-        if let Some(peers) = peers.filter(|_| passed.live) {
+        if passed.live
+            && let Some(peers) = peers
+        {
             let baseline = self.track(value, peers, limits);
             self.learn_beside(value, peers, baseline, limits);
         }

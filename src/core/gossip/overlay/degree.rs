@@ -216,7 +216,10 @@ impl Overlay {
             let spare = !self.is_small() && self.count(false).0 >= self.params.gossip.overlay_degree;
             let near = self.members.near().len();
             let is_its_turn = near <= SWAPPING || cx.rng.below(near) < SWAPPING;
-            if let Some(link) = cx.rng.pick(&picks).filter(|_| spare && is_its_turn) {
+            if let Some(link) = cx.rng.pick(&picks)
+                && spare
+                && is_its_turn
+            {
                 self.ask_back(cx, *link);
             }
         }

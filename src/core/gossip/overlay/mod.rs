@@ -248,7 +248,8 @@ impl Overlay {
     /// the same, since the port of a dying process may be closed last. So it is dialed again.
     pub fn on_disconnected(&mut self, now: Mono, link: LinkId) {
         let used = self.links.get(link).is_some();
-        if let Some((node, tries)) = self.dials.on_disconnected(link).filter(|_| !used)
+        if let Some((node, tries)) = self.dials.on_disconnected(link)
+            && !used
             && let Some(wait) = AGAIN_AFTER.get(tries)
         {
             self.lost.push(Lost { node, due: now + *wait, tries: tries + 1 });

@@ -456,7 +456,7 @@ impl Push {
             Offer::From { link, repaired } => (Some(link), Mark { repaired, ..Mark::default() }),
         };
         // What has overtaken the tree is on its way to the parent anyway (P14).
-        let parent = self.origins[number as usize].parent.filter(|_| mark.repaired);
+        let parent = if mark.repaired { self.origins[number as usize].parent } else { None };
         // An objection to a suspicion must arrive in time (L3), so system channels wait for no pause (P15).
         let is_urgent = from.is_none() || has_priority(&key.channel);
         for (link, lane) in &mut self.lanes {

@@ -26,7 +26,7 @@ impl Push {
         let partner = partner.or_else(|| self.lanes.keys().next().copied());
         // Only few links lead to other regions, so everybody is asked.
         orphans.iter().for_each(|number| self.look_for_parent(now, *number, was_foreign, None));
-        partner.filter(|_| !orphans.is_empty())
+        if orphans.is_empty() { None } else { partner }
     }
 
     /// Lasting links within the region to neighbours that do not depend on us for an origin: neither end sends it to

@@ -74,9 +74,12 @@ impl Timekeeper {
 
     /// The wall clock for stamps: our own, or the median of the neighbours' if ours is wrong.
     pub(super) fn trusted(&self, now: Now) -> Wall {
-        match self.median(now).filter(|_| self.is_off(now)) {
-            Some(offset) => Wall::from_millis(now.wall.as_millis().saturating_add_signed(offset)),
-            None => now.wall,
+        if let Some(offset) = self.median(now)
+            && self.is_off(now)
+        {
+            Wall::from_millis(now.wall.as_millis().saturating_add_signed(offset))
+        } else {
+            now.wall
         }
     }
 

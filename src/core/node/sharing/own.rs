@@ -295,7 +295,9 @@ impl Sharing {
         let other = own.filter(|(key, entry)| !key.channel.is_system() && entry.scope != scope);
         let other: Vec<(Channel, Entry)> = other.map(|(key, entry)| (key.channel.clone(), entry.clone())).collect();
         for (channel, entry) in other {
-            if let Some(reading) = entry.value.reading().filter(|_| scope == Scope::Region) {
+            if scope == Scope::Region
+                && let Some(reading) = entry.value.reading()
+            {
                 let quality = Quality::Bad;
                 let note = Some("stays in its region".to_owned());
                 let kept = Reading { value: None, quality, note, ..Reading::new(0.0, reading.time) };

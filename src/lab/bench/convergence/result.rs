@@ -288,7 +288,7 @@ impl Run {
 
     /// The same figures, which were measured at `rate` since that of the setting could not be kept.
     pub fn lowered_to(self, rate: f64) -> Self {
-        Self { kept_schedule: false, lowered_rate: Some(rate).filter(|_| self.kept_schedule), ..self }
+        Self { kept_schedule: false, lowered_rate: self.kept_schedule.then_some(rate), ..self }
     }
 
     /// The setting with the rate that was used.

@@ -110,7 +110,9 @@ pub fn notes(report: &Report) -> Vec<String> {
         }
     }
     for run in &report.runs {
-        if let Some((own, others)) = run.own_region.zip(run.other_regions).filter(|_| run.complaint().is_none()) {
+        if run.complaint().is_none()
+            && let Some((own, others)) = run.own_region.zip(run.other_regions)
+        {
             notes.push(format!(
                 "{}: own region p50 {} p99 {}, other regions p50 {} p99 {}",
                 run.as_run(),

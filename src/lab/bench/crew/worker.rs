@@ -218,13 +218,17 @@ impl Worker {
                 keyring.set(roster.clone());
                 opened.recovered.roster = (**roster).clone();
             }
-            let history = plan.dir.as_deref().filter(|_| self.history).map(|dir| {
-                let me = Voter { node: params.node.clone(), store: opened.identity.id };
-                let room = history::room(Some(dir), history::SIZE_MAX);
-                let (history, found) = History::open(Some(dir), &me, room, Depth::Disk);
-                opened.recovered.history = Some(found);
-                history
-            });
+            let history = if self.history {
+                plan.dir.as_deref().map(|dir| {
+                    let me = Voter { node: params.node.clone(), store: opened.identity.id };
+                    let room = history::room(Some(dir), history::SIZE_MAX);
+                    let (history, found) = History::open(Some(dir), &me, room, Depth::Disk);
+                    opened.recovered.history = Some(found);
+                    history
+                })
+            } else {
+                None
+            };
             let held = SharedHeld::default();
             let observer: runner::Observer = Box::new({
                 let held = held.clone();

@@ -370,7 +370,7 @@ fn peers(plan: &Plan, nodes: &[Node], spread: f64, terms: &Terms, progress: &Pro
         let at = Wall::from_millis(1_000_000_000_000);
         for (i, peers) in all.iter_mut().enumerate() {
             let fused = fuse(&members(nodes, i, window, plan, spread, at), terms, at);
-            let known = fused.value.zip(fused.sigma).filter(|_| fused.used >= 3);
+            let known = if fused.used >= 3 { fused.value.zip(fused.sigma) } else { None };
             peers.push(known.map(|(value, sigma)| Peers { value, sigma }));
         }
     }

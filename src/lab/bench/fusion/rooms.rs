@@ -177,7 +177,10 @@ impl Played<'_> {
             let sigma = (self.plan.sigma * self.plan.sigma + self.spread * self.spread).sqrt();
             let values: Vec<(f64, f64)> = members.iter().filter_map(|member| Some((member.value?, sigma))).collect();
             let (Some(truth), Some(value), Some(u)) = (truth[window], fused.value, fused.sigma) else { continue };
-            let Some(rivals) = Rivals::of(&values).filter(|_| values.len() > 5) else { continue };
+            if values.len() <= 5 {
+                continue;
+            }
+            let Some(rivals) = Rivals::of(&values) else { continue };
             said.windows += 1;
             said.fused.add(value - truth);
             said.within += u64::from((value - truth).abs() <= 2.0 * u);

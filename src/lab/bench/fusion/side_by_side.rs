@@ -88,8 +88,9 @@ fn records_against_the_peers_keep_the_value_when_one_of_three_leaves() {
             // Each is away in turn, for two hours of six.
             let away =
                 |row: usize| (row >= table.first() && row / table.hour % 6 < 2).then_some(row / table.hour / 6 % 3);
-            let gaps =
-                |i: usize| whole[i].iter().enumerate().map(|(row, v)| v.filter(|_| away(row) != Some(i))).collect();
+            let gaps = |i: usize| {
+                whole[i].iter().enumerate().map(|(row, v)| if away(row) != Some(i) { v } else { None }).collect()
+            };
             let gaps: [Column; 3] = [0, 1, 2].map(gaps);
             let [a, b] = [whole, &gaps].map(|sensors| table.play(sensors, table.records(whole, false), None));
             for row in (1..a.len()).filter(|row| away(*row).is_some() && away(row - 1).is_some()) {

@@ -303,16 +303,21 @@ fn command_doubts(command: &[String], folder: &Path) -> Option<String> {
         });
     }
     let is_shell = matches!(name.rsplit('/').next(), Some("sh" | "bash" | "dash" | "zsh" | "ash" | "busybox"));
-    rest.iter().filter(|_| !is_shell).find_map(|word| {
-        let path = Path::new(word);
-        if matches!(word.as_str(), "|" | ">" | "<" | "&&" | ";") || word.starts_with("~/") || word.starts_with("$") {
-            return Some(format!("has {word:?}, which only a shell knows; write [\"sh\", \"-c\", \"...\"]"));
-        }
-        let is_beside = !word.starts_with('-') && !path.exists() && folder.join(path).is_file();
-        is_beside.then(|| {
-            format!("looks for {word:?} where the gateway is started, not beside this file; write its whole path")
+    if is_shell {
+        None
+    } else {
+        rest.iter().find_map(|word| {
+            let path = Path::new(word);
+            if matches!(word.as_str(), "|" | ">" | "<" | "&&" | ";") || word.starts_with("~/") || word.starts_with("$")
+            {
+                return Some(format!("has {word:?}, which only a shell knows; write [\"sh\", \"-c\", \"...\"]"));
+            }
+            let is_beside = !word.starts_with('-') && !path.exists() && folder.join(path).is_file();
+            is_beside.then(|| {
+                format!("looks for {word:?} where the gateway is started, not beside this file; write its whole path")
+            })
         })
-    })
+    }
 }
 
 /// Where a program is that can be started by this name.

@@ -100,7 +100,9 @@ impl Access {
         let AccessConfig { local, anyone, .. } = config.clone();
         let dir = dir.and_then(|dir| dir.canonicalize().ok());
         // Now, since the disk may be full when the owner needs it.
-        dir.iter().filter(|_| keyring.is_closed()).for_each(|dir| prepare_owner(dir));
+        if keyring.is_closed() {
+            dir.iter().for_each(|dir| prepare_owner(dir));
+        }
         Self {
             node,
             keyring,
@@ -254,7 +256,7 @@ impl Caller {
         let refusal = if is_wrong && !self.may_try_again() { Refusal::TooMany } else { refusal };
         let mut answer = refusal.answer(&self.access.node);
         let may_be_owner = self.is_local() && matches!(refusal, Refusal::NoToken(_) | Refusal::NotOwner);
-        if let Some(dir) = self.access.dir.as_ref().filter(|_| may_be_owner) {
+        if may_be_owner && let Some(dir) = self.access.dir.as_ref() {
             prepare_owner(dir);
             answer
                 .headers_mut()

@@ -48,7 +48,10 @@ impl TokenUses {
     pub fn save_if_due(&self, exists: impl Fn(&Hash) -> bool) {
         let mut times = self.times();
         let lags = |(token, used): (&Hash, &Wall)| times.saved.get(token).is_none_or(|saved| *saved + LAG_MAX <= *used);
-        let Some(path) = self.path.as_ref().filter(|_| times.used.iter().any(lags)) else { return };
+        if !times.used.iter().any(lags) {
+            return;
+        }
+        let Some(path) = self.path.as_ref() else { return };
         times.used.retain(|token, _| exists(token));
         times.saved = times.used.clone();
         let text = serde_json::to_vec(&times.saved).expect("times are JSON");

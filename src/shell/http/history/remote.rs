@@ -121,7 +121,8 @@ async fn ask_hosts(api: &Api, asked: &HistoryRequest, guest: NodeId, has_answere
     let name = guest.clone();
     let known = api.node.inspect(move |node, _| (node.hosts_of(&name), info_of(node, &name))).await;
     let (hosts, info) = known.unwrap_or_default();
-    let until = info.filter(|_| has_answered).map_or(asked.until, |info| info.start.wall().min(asked.until));
+    let answering = if has_answered { info } else { None };
+    let until = answering.map_or(asked.until, |info| info.start.wall().min(asked.until));
     let path = path(asked, &asked.pattern.for_node(guest.as_str()), until) + "&here=true";
     let mut answers = Answers::default();
     // This gateway's own part has been read already.

@@ -93,11 +93,14 @@ pub async fn send(api: &Api, node: &NodeId, request: &Request, timeout: Duration
     } else {
         "it runs an older version, which is asked only over HTTP, and only to read".to_owned()
     };
-    match info.api.filter(|_| request.method == Method::GET) {
-        Some(addr) => compat::get_over_http(api, node, &addr, &request.path, timeout)
+    if request.method == Method::GET
+        && let Some(addr) = info.api
+    {
+        compat::get_over_http(api, node, &addr, &request.path, timeout)
             .await
-            .map_err(|more| RemoteError::new(node, format!("{why}; {addr}: {more}"))),
-        None => Err(RemoteError::new(node, why)),
+            .map_err(|more| RemoteError::new(node, format!("{why}; {addr}: {more}")))
+    } else {
+        Err(RemoteError::new(node, why))
     }
 }
 

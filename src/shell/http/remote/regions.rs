@@ -50,9 +50,12 @@ impl Region {
         let keeps = |member: &&MemberView| compat::is_regional(member, params.scope);
         let keeps_readings = view.metered || there.is_empty() || there.iter().any(keeps);
         let staying: Vec<_> = there.iter().filter(|member| member.liveness != Liveness::Left).collect();
-        let only =
-            if staying.len() == 1 { staying.first().copied() } else { there.first().filter(|_| there.len() == 1) };
-        let hosted = only.filter(|_| region.metered).map(|member| member.node.clone());
+        let only = if staying.len() == 1 {
+            staying.first().copied()
+        } else {
+            if there.len() == 1 { there.first() } else { None }
+        };
+        let hosted = if region.metered { only.map(|member| member.node.clone()) } else { None };
         there.retain(|member| member.node != params.node);
         there.sort_by_key(|member| (member.liveness != Liveness::Alive, Some(&member.node) != region.leader.as_ref()));
         let gateways = there.iter().take(TRIES).map(|member| member.node.clone()).collect();
@@ -148,7 +151,9 @@ pub fn follow(
             }
             let Ok(regions) = matching(&api, pattern.as_ref()).await else { return };
             for Region { id, .. } in regions.into_iter().filter(|region| region.keeps_readings) {
-                if let Some(paths) = path(&id, false).zip(path(&id, true)).filter(|_| !followed.contains(&id)) {
+                if !followed.contains(&id)
+                    && let Some(paths) = path(&id, false).zip(path(&id, true))
+                {
                     followed.push(id.clone());
                     tasks.spawn(follow_one(api.clone(), id, paths, out.clone()));
                 }

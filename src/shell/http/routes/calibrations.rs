@@ -115,7 +115,10 @@ async fn contradicting(api: &Api, rules: &Rules) -> Result<BTreeMap<Sensor, Stri
             continue;
         };
         for part in shown.contributions.iter().filter(|part| part.reason.is_none() && part.weight == 0.0) {
-            let Some((value, sigma)) = part.value.zip(part.sigma).filter(|_| estimate.kind.is_amount()) else {
+            if !estimate.kind.is_amount() {
+                continue;
+            }
+            let Some((value, sigma)) = part.value.zip(part.sigma) else {
                 continue;
             };
             let rule = rules.calibration(region, &part.sensor.node, &part.sensor.channel, part.time);

@@ -71,7 +71,7 @@ impl RowWriter {
                 let text = rfc3339(time);
                 // The last minute that a `Timestamp` can hold is not kept, since part of it has no RFC 3339 text.
                 let is_whole = minute < Timestamp::MAX.as_millisecond() as u64 / MINUTE_MS;
-                self.minute = text.as_bytes().first_chunk().filter(|_| is_whole).map(|text| (minute, *text));
+                self.minute = if is_whole { text.as_bytes().first_chunk().map(|text| (minute, *text)) } else { None };
                 into.extend_from_slice(text.as_bytes());
             }
         }

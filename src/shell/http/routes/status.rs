@@ -183,7 +183,7 @@ fn region_status(view: &View, roster: &Roster, region: &RegionView, scope: Scope
     let voters_alive = there().filter(alive).filter(votes).count() as u64;
     // With `scope = "region"` we cannot see the observers of other regions: use their leader's count while one of their
     // voters lives.
-    let told = region.observers.filter(|_| scope == Scope::Region && voters_alive > 0);
+    let told = if scope == Scope::Region && voters_alive > 0 { region.observers } else { None };
     let observers_alive = told.unwrap_or(observers);
     RegionStatus {
         id: region.id.to_string(),
@@ -216,7 +216,10 @@ fn uplink_status((gateway, report): &(NodeId, UplinkReport)) -> UplinkStatus {
 /// An observer among many regions fetches no global checkpoints (H16). Its leader knows what they say of each region.
 async fn add_checkpoints(api: &Api, view: &View, regions: &mut [RegionStatus]) {
     let is_lacking = !view.metered && !view.follows_top;
-    let Some(leader) = view.group.leader.as_ref().filter(|_| is_lacking) else { return };
+    if !is_lacking {
+        return;
+    }
+    let Some(leader) = view.group.leader.as_ref() else { return };
     let Ok(theirs) = remote::json::<Status>(api, leader, "/v1/status", LEADER_TIMEOUT).await else { return };
     for (own, theirs) in regions.iter_mut().zip(theirs.regions).filter(|(own, theirs)| own.id == theirs.id) {
         if own.checkpoint.is_none() {

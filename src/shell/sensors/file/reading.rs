@@ -163,7 +163,7 @@ impl Reading {
     fn room(&mut self, is_past: bool) -> (u64, Option<Piece>) {
         let Some(piece) = self.again.front() else {
             // What was written since then has times of its own, and comes next.
-            let past = self.past.filter(|_| is_past).map(|past| past.end - self.position);
+            let past = if is_past { self.past.map(|past| past.end - self.position) } else { None };
             return (past.map_or(PIECE_BYTES, |rest| rest.min(PAST_BYTES)), None);
         };
         let room = piece.end.saturating_sub(self.position);

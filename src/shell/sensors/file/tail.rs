@@ -144,7 +144,7 @@ impl<'a> Tail<'a> {
                 None => Reading::new(found, 0).await,
             };
             // Of the former file, something may not be on disk yet.
-            let former = former.clone().filter(|_| place.is_some());
+            let former = if place.is_some() { former.clone() } else { None };
             places.push(former.map_or_else(|| reading.place(), |former| FilePosition { id, ..former }));
             self.files.push_back(reading);
         }
@@ -177,7 +177,8 @@ impl<'a> Tail<'a> {
     /// something was read. A node that has nothing new to write would not answer.
     async fn mind_the_disk(&mut self, has_news: bool) {
         let Some(asked) = &mut self.asked else {
-            if let Some(reading) = self.files.front().filter(|_| has_news)
+            if has_news
+                && let Some(reading) = self.files.front()
                 && self.asked_at.elapsed() >= self.places.interval()
             {
                 let id = reading.found.id;
@@ -194,7 +195,10 @@ impl<'a> Tail<'a> {
         };
         let Some(SyncRequest { id, position, offset, .. }) = self.asked.take() else { return };
         let mut places = self.places.of(self.name);
-        let Some(reached) = places.iter().rposition(|place| place.id == id).filter(|_| is_kept) else { return };
+        if !is_kept {
+            return;
+        }
+        let Some(reached) = places.iter().rposition(|place| place.id == id) else { return };
         places.drain(..reached);
         places[0].offset = offset;
         places[0].pieces.retain(|piece| piece.end > position);

@@ -40,7 +40,9 @@ pub async fn run(config: ModbusSource, feed: &Feed) {
         let mut refused = Vec::new();
         let now = feed.now();
         let mut outcome = named.read(&device, now, &mut readings, &mut refused).await;
-        if let Some(models) = models.as_mut().filter(|_| outcome.is_ok()) {
+        if outcome.is_ok()
+            && let Some(models) = models.as_mut()
+        {
             outcome = models.read(&device, feed, &mut readings, &mut refused).await;
         }
         match outcome {
@@ -147,15 +149,17 @@ pub async fn look(config: &ModbusSource) -> Vec<RegisterDump> {
     let is_plain = |register: &&Register| register.bit.is_none() && register.scale_register.is_none();
     let mut all = Vec::new();
     for (ReadRange { table, first, .. }, register, _) in config.read.iter().filter(is_plain).filter_map(want) {
-        for count in [4, 2, 1].into_iter().filter(|_| !table.has_bits()) {
-            match device.read(table, first, count).await {
-                Ok(words) => {
-                    all.push(RegisterDump { register: register.clone(), table, words });
-                    break;
+        if !table.has_bits() {
+            for count in [4, 2, 1].into_iter() {
+                match device.read(table, first, count).await {
+                    Ok(words) => {
+                        all.push(RegisterDump { register: register.clone(), table, words });
+                        break;
+                    }
+                    Err(ReadError::Refused(_)) => {}
+                    // Each further request may take as long.
+                    Err(ReadError::Unanswered(_) | ReadError::Unreachable(_)) => return all,
                 }
-                Err(ReadError::Refused(_)) => {}
-                // Each further request may take as long.
-                Err(ReadError::Unanswered(_) | ReadError::Unreachable(_)) => return all,
             }
         }
     }
@@ -198,7 +202,8 @@ fn words(want: ReadRange, answer: &Answer) -> Result<&[u16], String> {
     let (why, meant) = match answer {
         Ok(words) => return Ok(words),
         Err(ReadError::Refused(why)) => {
-            (why.to_string(), modbus::meant(table, first.into()).filter(|_| why.is_about_address()))
+            let intended = if why.is_about_address() { modbus::meant(table, first.into()) } else { None };
+            (why.to_string(), intended)
         }
         Err(ReadError::Unanswered(why) | ReadError::Unreachable(why)) => (why.clone(), None),
     };

@@ -77,7 +77,7 @@ async fn start_all(
     let all = cluster.nodes.len();
     let progress = Progress::new();
     for (nth, i) in voters.iter().chain(&others).copied().enumerate() {
-        let joined = nth.checked_sub(voters.len()).filter(|_| all > CROWD);
+        let joined = if all > CROWD { nth.checked_sub(voters.len()) } else { None };
         if joined.is_some_and(|joined| joined.is_multiple_of(CROWD)) {
             acquainted(&gateways).await;
         }

@@ -158,7 +158,7 @@ impl Tally {
         let setting = Setting { transport: Transport::Live, nodes, regions, rate, ..Setting::default() };
         let is_heard_abroad = !self.times.other_regions.is_empty();
         let run = Run::of(setting, 0, self.probes, &[Repetition { times: self.times, ..Repetition::default() }]);
-        Run { live: Some(live), other_regions: run.other_regions.filter(|_| is_heard_abroad), ..run }
+        Run { live: Some(live), other_regions: if is_heard_abroad { run.other_regions } else { None }, ..run }
     }
 
     fn region_times(&self) -> Vec<RegionTimes> {

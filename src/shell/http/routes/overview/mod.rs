@@ -115,7 +115,7 @@ pub(super) async fn overview(
         let limits = rooms::limits(&alarms, &room.estimate.subject);
         RoomRow { label, limits, ..rooms::row(room, past, until) }
     };
-    let highest = Some(view.top.as_ref().unwrap_or(&view.group)).filter(|_| at.is_none());
+    let highest = at.is_none().then_some(view.top.as_ref().unwrap_or(&view.group));
     let mut overview = Overview {
         schema: "sensorctl/overview/v1".into(),
         time: rfc3339(until),
@@ -218,7 +218,7 @@ fn region_row(view: &View, region: &RegionView, is_past: bool) -> RegionRow {
         id: region.id.to_string(),
         label: region.label.clone(),
         leader: region.leader.as_ref().map(ToString::to_string),
-        checkpoint: region.checkpoint.as_ref().filter(|_| !is_past).map(|newest| newest.position.index.get()),
+        checkpoint: if is_past { None } else { region.checkpoint.as_ref().map(|newest| newest.position.index.get()) },
         voters: region.voters.len() as u64,
         voters_alive: voters_alive(view, region),
         state: region_state(view, region).to_owned(),

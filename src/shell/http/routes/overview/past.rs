@@ -180,7 +180,7 @@ impl ChartCache {
         let mut points: Vec<Option<Point>> =
             (window.first..=window.last).map(|slot| known?.get(&slot).copied()).collect();
         let is_new = room.newest.is_some_and(|newest| newest >= window.start(window.last));
-        if let Some(last) = points.last_mut().filter(|_| is_new) {
+        if is_new && let Some(last) = points.last_mut() {
             *last = point(room);
         }
         bridge(&mut points);

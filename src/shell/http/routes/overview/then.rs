@@ -71,7 +71,8 @@ pub(super) fn put_back(view: &mut View, at: Wall, now: Wall, events: &[Event]) {
 /// When the newest checkpoint was taken that there was then.
 pub(super) fn saved(api: &Api, view: &View, at: Wall) -> Result<Option<Wall>, Failure> {
     let storage = api.node.storage();
-    let group = &view.top.as_ref().filter(|_| view.follows_top).unwrap_or(&view.group).id;
+    let top = if view.follows_top { view.top.as_ref() } else { None };
+    let group = &top.unwrap_or(&view.group).id;
     let Some(newest) = storage.newest(group)? else { return Ok(None) };
     let positions = storage.positions(group, Index(0), newest.index)?;
     let taken = |at: usize| -> Result<Option<Wall>, Failure> {
