@@ -1,6 +1,6 @@
 //! The commands that run and query gateways.
 //!
-//! `tests/floors.rs` lists the order in which the modules may import each other.
+//! `tests/layers.rs` lists the order in which the modules may import each other.
 
 // Unlike those of `std`, these macros do not panic on a closed pipe.
 #[macro_use(eprint, eprintln, println)]

@@ -1,8 +1,8 @@
 //! The core decides: pure, seeded, without I/O.
 //!
-//! Reading order is floor by floor; imports point down only.
+//! Reading order is layer by layer; imports point down only.
 
-// Floor 0: values.
+// Layer 0: values.
 pub mod time;
 pub mod rng;
 #[doc(hidden)]
@@ -17,7 +17,7 @@ pub mod lookup;
 mod vec_map;
 #[doc(hidden)]
 pub mod lateness;
-// Floor 1: data, no protocol.
+// Layer 1: data, no protocol.
 pub mod voters;
 pub mod roster;
 pub mod state;
@@ -27,7 +27,7 @@ pub mod ledger;
 pub mod system;
 pub mod replica;
 pub mod series;
-// Floor 2: vocabulary.
+// Layer 2: vocabulary.
 pub mod message;
 pub mod hard_state;
 pub mod keeping;
@@ -43,7 +43,7 @@ pub mod params;
 pub mod cx;
 pub mod view;
 pub mod writes;
-// Floor 3: machines, which never know each other.
+// Layer 3: machines, which never know each other.
 pub mod consensus;
 pub mod archive;
 pub mod access;
@@ -55,9 +55,9 @@ mod alerting;
 pub mod queries;
 #[doc(hidden)]
 pub mod probes;
-// Floor 4: what spans regions.
+// Layer 4: what spans regions.
 pub mod hierarchy;
-// Floor 5: the whole.
+// Layer 5: the whole.
 pub mod node;
-// Above all floors: the paths of released versions.
+// Above all layers: the paths of released versions.
 pub mod released;

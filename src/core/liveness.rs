@@ -47,7 +47,7 @@ pub enum Fact {
 /// A neighbour whose link broke is suspected if no new link stands after this time.
 const REDIAL_GRACE: Duration = Duration::from_secs(1);
 /// Longest wait before a suspicion, for a node that was wrong several times (L7).
-const DOUBT_DELAY_MAX: Duration = Duration::from_secs(60);
+const SUSPICION_DELAY_MAX: Duration = Duration::from_secs(60);
 /// Longer than a peer waits for signs of life on the older of two links (T9).
 const HURRIED_FOR: Duration = Duration::from_secs(3);
 
@@ -107,7 +107,7 @@ impl Default for Trouble {
 impl Trouble {
     /// When the peer of a broken link is suspected.
     fn broken_at(&self) -> Mono {
-        self.broken.map_or(Mono::NEVER, |at| at + doubt_delay(self.refuted))
+        self.broken.map_or(Mono::NEVER, |at| at + suspicion_delay(self.refuted))
     }
 
     /// When our working link to a member counts more than the suspicions of others (L5).
@@ -317,7 +317,7 @@ impl Liveness {
             let stood = now.since(watched.up);
             let trouble = self.trouble(now, &watched.node);
             trouble.broken = Some(now);
-            if stood >= DOUBT_DELAY_MAX {
+            if stood >= SUSPICION_DELAY_MAX {
                 trouble.refuted = 0;
             }
         }
@@ -348,7 +348,7 @@ impl Liveness {
     }
 
     /// The same for a member whose own neighbours are to speak first (L10). It is suspected later, unless they have done so.
-    pub(crate) fn on_dial_failed_abroad(&mut self, now: Mono, node: &NodeId, since: Mono) {
+    pub(crate) fn on_remote_dial_failed(&mut self, now: Mono, node: &NodeId, since: Mono) {
         if !self.is_linked(node) && self.member(now, node).told <= since {
             self.trouble(now, node).broken.get_or_insert(now);
             self.schedule(node);
@@ -365,7 +365,7 @@ impl Liveness {
         let refused = why == SuspicionCause::Refused;
         let trouble = self.trouble(now, node);
         // The machine of a living process does not refuse connections, so there is no need to wait.
-        let wait = if refused || trouble.refuted == 0 { Duration::ZERO } else { doubt_delay(trouble.refuted) };
+        let wait = if refused || trouble.refuted == 0 { Duration::ZERO } else { suspicion_delay(trouble.refuted) };
         let waited = trouble.broken.is_none_or(|at| at + wait <= now);
         let news = trouble.doubts.get(own).is_none_or(|doubt| doubt.of < known || (refused && !doubt.refused));
         if !waited || !news {
@@ -611,8 +611,8 @@ impl Liveness {
 }
 
 /// Time before the next suspicion of a member that has objected `refuted` times in a row (L7).
-fn doubt_delay(refuted: u32) -> Duration {
-    (REDIAL_GRACE * 2u32.saturating_pow(refuted.min(16))).min(DOUBT_DELAY_MAX)
+fn suspicion_delay(refuted: u32) -> Duration {
+    (REDIAL_GRACE * 2u32.saturating_pow(refuted.min(16))).min(SUSPICION_DELAY_MAX)
 }
 
 #[cfg(test)]

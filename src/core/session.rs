@@ -288,7 +288,7 @@ impl Sessions {
         for (link, hello) in early {
             self.on_hello(cx, link, hello);
         }
-        self.look_for_founders(None);
+        self.find_founders(None);
     }
 
     /// A connection stands.
@@ -377,14 +377,14 @@ impl Sessions {
         state.heard = cx.now.mono;
         let ready = state.state == State::Ready;
         if ready {
-            self.judge_trials(cx, link);
+            self.evaluate_trials(cx, link);
         }
         ready
     }
 
     /// A frame came on the older link of a trial. The second one proves that two living nodes share a name, and the
     /// newer is refused.
-    fn judge_trials(&mut self, cx: &mut Cx<'_>, older: LinkId) {
+    fn evaluate_trials(&mut self, cx: &mut Cx<'_>, older: LinkId) {
         let now = cx.now.mono;
         let mut losers = Vec::new();
         for on_trial in &self.trials {
@@ -516,7 +516,7 @@ impl Sessions {
                     let standing = self.standing(link, &hello);
                     self.facts.push(Fact::Shown { cluster, by: link, standing });
                 }
-                _ => self.look_for_founders(Some(&hello.node)),
+                _ => self.find_founders(Some(&hello.node)),
             }
             return;
         }
@@ -566,7 +566,7 @@ impl Sessions {
 
     /// Tells the node when all first voters have met, if it is one of them. `met` is the node whose HELLO has just
     /// come.
-    fn look_for_founders(&mut self, met: Option<&NodeId>) {
+    fn find_founders(&mut self, met: Option<&NodeId>) {
         if self.cluster.is_some() || self.start.is_none() || (self.awaited.is_some() && met != self.awaited.as_ref()) {
             return;
         }

@@ -99,7 +99,7 @@ pub fn missed<T>(thresholds: &[Threshold], figures: &[Figure<T>], measured: &[Me
             let why = match (&result.complaint, value(figures, name, result.of)) {
                 (Some(why), _) => format!("{threshold} is unknown: {why}"),
                 (None, None) => format!("{threshold} was not measured"),
-                (None, Some(value)) if threshold.is_kept_by(value) => continue,
+                (None, Some(value)) if threshold.is_met_by(value) => continue,
                 (None, Some(_)) => format!("{name} is {}, not {threshold}", shown(figures, name, result.of)),
             };
             let colon = if result.setting.is_empty() { "" } else { ": " };

@@ -58,7 +58,7 @@ impl Threshold {
     }
 
     /// True if this value is within the limit.
-    pub fn is_kept_by(&self, value: f64) -> bool {
+    pub fn is_met_by(&self, value: f64) -> bool {
         match (self.above, self.inclusive) {
             (false, false) => value < self.bound,
             (false, true) => value <= self.bound,
@@ -99,11 +99,11 @@ mod tests {
     fn thresholds_are_read_with_their_units() {
         let threshold: Threshold = "p99<50ms".parse().unwrap();
         assert_eq!(threshold.metric(), "p99");
-        assert!(threshold.is_kept_by(49_999.0) && !threshold.is_kept_by(50_000.0));
+        assert!(threshold.is_met_by(49_999.0) && !threshold.is_met_by(50_000.0));
         let threshold: Threshold = "errors <= 1%".parse().unwrap();
-        assert!(threshold.is_kept_by(0.01) && !threshold.is_kept_by(0.02));
+        assert!(threshold.is_met_by(0.01) && !threshold.is_met_by(0.02));
         let threshold: Threshold = "rate>=1000".parse().unwrap();
-        assert!(threshold.is_kept_by(1000.0) && !threshold.is_kept_by(999.0));
+        assert!(threshold.is_met_by(1000.0) && !threshold.is_met_by(999.0));
     }
 
     #[test]

@@ -95,8 +95,8 @@ struct Following {
     /// True if a gateway or a channel was forgotten since sensors were last looked for in the node.
     forgets: bool,
     /// When sensors were last looked for in the node.
-    looked_at: Mono,
-    asked_at: Mono,
+    checked_at: Mono,
+    requested_at: Mono,
     smoothers: BTreeMap<Subject, Smoother>,
 }
 
@@ -203,7 +203,7 @@ impl Fuser {
             self.stop_when_idle();
             Following::new(rules.clone(), now)
         });
-        following.asked_at = now;
+        following.requested_at = now;
         if !Arc::ptr_eq(&following.rules, &rules) {
             *following =
                 Following { smoothers: std::mem::take(&mut following.smoothers), ..Following::new(rules, now) };
@@ -213,10 +213,10 @@ impl Fuser {
         if following.changes.is_none() {
             self.read_all(following).await?;
         }
-        if following.forgets || now.since(following.looked_at) > PRUNE_INTERVAL {
+        if following.forgets || now.since(following.checked_at) > PRUNE_INTERVAL {
             self.drop_gone(&mut following.groups).await?;
             following.forgets = false;
-            following.looked_at = now;
+            following.checked_at = now;
         }
         self.node.inspect(|_, now| now.wall).await
     }
@@ -265,7 +265,7 @@ impl Fuser {
                 let mut state = state.lock().await;
                 let Some(following) = state.as_mut() else { return };
                 following.drain();
-                if clock.now().mono.since(following.asked_at) > IDLE_MAX {
+                if clock.now().mono.since(following.requested_at) > IDLE_MAX {
                     *state = None;
                     return;
                 }
@@ -283,8 +283,8 @@ impl Following {
             regions: Regions::default(),
             fresh: HashMap::new(),
             forgets: false,
-            looked_at: now,
-            asked_at: now,
+            checked_at: now,
+            requested_at: now,
             smoothers: BTreeMap::new(),
         }
     }

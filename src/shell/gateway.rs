@@ -53,7 +53,7 @@ const BEGINS_WITHIN: Duration = Duration::from_secs(2);
 /// How long its tasks may hold the store after it has stopped.
 const CLOSES_WITHIN: Duration = Duration::from_secs(10);
 /// Time between looks at it.
-const LOOK: Duration = Duration::from_millis(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// Why a gateway did not start. Nothing runs.
 #[derive(Debug, thiserror::Error)]
@@ -346,7 +346,7 @@ impl Gateway {
         let mut storage = self.node.storage().clone();
         drop(self);
         let closes = async move {
-            let mut looks = tokio::time::interval(LOOK);
+            let mut looks = tokio::time::interval(POLL_INTERVAL);
             while let Err(held) = storage.close() {
                 storage = held;
                 looks.tick().await;
@@ -368,7 +368,7 @@ async fn api_port(addr: &str) -> Result<TcpListener, ListenError> {
 /// is answered all the same.
 pub async fn begun(node: NodeHandle) {
     let begins = async {
-        let mut looks = tokio::time::interval(LOOK);
+        let mut looks = tokio::time::interval(POLL_INTERVAL);
         while !node.inspect(|node, _| node.start().is_some()).await.unwrap_or(true) {
             looks.tick().await;
         }

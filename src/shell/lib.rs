@@ -1,6 +1,6 @@
 //! A gateway around the runtime: configuration, sensors, outputs and the HTTP API.
 //!
-//! The modules are listed by layer, from the bottom. A module imports only lower layers; `tests/floors.rs` checks that.
+//! The modules are listed by layer, from the bottom. A module imports only lower layers; `tests/layers.rs` checks that.
 
 // Helpers.
 pub mod text;

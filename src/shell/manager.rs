@@ -22,7 +22,7 @@ use crate::status::reasons;
 use sensorctl_runtime::runner::NodeHandle;
 
 /// Time between looks at a gateway that is not ready yet.
-const LOOK: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Whoever wants to know how this process stands, if anybody does.
 #[derive(Clone)]
@@ -51,7 +51,7 @@ impl Manager {
         if self.0.is_none() {
             return;
         }
-        let mut looks = tokio::time::interval(LOOK);
+        let mut looks = tokio::time::interval(POLL_INTERVAL);
         let mut told = String::new();
         loop {
             looks.tick().await;

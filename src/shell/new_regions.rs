@@ -17,7 +17,7 @@ use sensorctl_core::view::{Liveness, MemberView, RegionView};
 use sensorctl_runtime::runner::{AskError, NodeHandle};
 
 /// Time between two looks for such gateways.
-const LOOK: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a change may take to be committed.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -26,7 +26,7 @@ pub async fn run(node: NodeHandle) {
     // The name of a removed region is not used again.
     let mut removed = BTreeSet::new();
     let mut stranded = Vec::new();
-    let mut looks = tokio::time::interval(LOOK);
+    let mut looks = tokio::time::interval(POLL_INTERVAL);
     looks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         looks.tick().await;

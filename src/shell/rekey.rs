@@ -19,7 +19,7 @@ use sensorctl_runtime::access::{Identity, IdentityError, Keyring};
 use sensorctl_runtime::runner::NodeHandle;
 
 /// Time between looks for a link.
-const LOOK: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// How long the disk may take.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -45,7 +45,7 @@ pub fn identity(dir: &Path, roster: &Roster) -> Result<(Identity, Option<OldKey>
 /// Removes the old key as soon as another gateway has accepted the new one. A gateway that is alone needs nobody for it.
 pub async fn finish(node: NodeHandle, keyring: Arc<Keyring>, old: OldKey) {
     let me = node.params().node.clone();
-    let mut ticks = tokio::time::interval(LOOK);
+    let mut ticks = tokio::time::interval(POLL_INTERVAL);
     loop {
         ticks.tick().await;
         // It has stopped, and goes on at its next start.

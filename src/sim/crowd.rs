@@ -113,7 +113,7 @@ fn place(addr: &str) -> Option<usize> {
 }
 
 /// An event of the simulation.
-enum CrowdEvent {
+enum ScaleEvent {
     Start { node: usize },
     Wake { node: usize },
     Dial { from: usize, to: usize },
@@ -157,7 +157,7 @@ pub struct Crowd {
     plan: Plan,
     members: Vec<Gateway>,
     conns: Vec<Conn>,
-    queue: Queue<CrowdEvent>,
+    queue: Queue<ScaleEvent>,
     rng: Rng,
     fx: Vec<Effect>,
     channel: Channel,
@@ -198,7 +198,7 @@ impl Crowd {
             plan,
         };
         for node in 0..crowd.plan.nodes {
-            crowd.queue.at(node as u64 * apart_us, CrowdEvent::Start { node });
+            crowd.queue.at(node as u64 * apart_us, ScaleEvent::Start { node });
         }
         crowd
     }
@@ -233,7 +233,7 @@ impl Crowd {
 
     /// Lets a gateway write an update at a later time. The value of the reading is the number of the update.
     pub fn write_at(&mut self, at_us: u64, node: usize, update: Reading) {
-        self.queue.at(at_us, CrowdEvent::Write { node, update: Box::new(update) });
+        self.queue.at(at_us, ScaleEvent::Write { node, update: Box::new(update) });
     }
 
     /// Hands a gateway a command of a client.
@@ -286,42 +286,42 @@ impl Crowd {
         Now { mono: Mono::from_micros(self.now()), wall: Self::wall_at(self.now()) }
     }
 
-    fn happen(&mut self, event: CrowdEvent) {
+    fn happen(&mut self, event: ScaleEvent) {
         match event {
-            CrowdEvent::Start { node } => self.start(node),
-            CrowdEvent::Wake { node } => {
+            ScaleEvent::Start { node } => self.start(node),
+            ScaleEvent::Wake { node } => {
                 if self.members[node].wake_at <= self.now() {
                     self.members[node].wake_at = u64::MAX;
                     self.step(node, Event::Wake);
                 }
             }
-            CrowdEvent::Dial { from, to } => self.connect(from, to),
-            CrowdEvent::Accept { conn, dialed } => {
+            ScaleEvent::Dial { from, to } => self.connect(from, to),
+            ScaleEvent::Accept { conn, dialed } => {
                 let [(from, near), (to, far)] = self.conns[conn].ends;
                 self.step(to, Event::LinkUp { link: far, dialed: None, key: None });
                 self.step(from, Event::LinkUp { link: near, dialed: Some(dialed), key: None });
             }
-            CrowdEvent::Deliver { conn, side, message } => {
+            ScaleEvent::Deliver { conn, side, message } => {
                 let (node, link) = self.conns[conn].ends[1 - side];
                 if self.conns[conn].open {
                     self.show(node, Activity::Received(&message));
                     self.step(node, Event::Received { link, message });
                 }
             }
-            CrowdEvent::Down { conn, side } => {
+            ScaleEvent::Down { conn, side } => {
                 let (node, link) = self.conns[conn].ends[side];
                 self.step(node, Event::LinkDown { link });
             }
-            CrowdEvent::Ready { node, link } => self.step(node, Event::LinkReady { link }),
-            CrowdEvent::Persisted { node, seq } => self.step(node, Event::Persisted { seq }),
-            CrowdEvent::Loaded { node, content, hash } => {
+            ScaleEvent::Ready { node, link } => self.step(node, Event::LinkReady { link }),
+            ScaleEvent::Persisted { node, seq } => self.step(node, Event::Persisted { seq }),
+            ScaleEvent::Loaded { node, content, hash } => {
                 let member = &self.members[node];
                 let held = if content == Content::Document { &member.documents } else { &member.bodies };
                 let bytes = held.get(&hash).cloned();
                 self.step(node, Event::Loaded { content, hash, bytes });
             }
-            CrowdEvent::Computed { node, done } => self.step(node, Event::Computed { done }),
-            CrowdEvent::Write { node, update } => {
+            ScaleEvent::Computed { node, done } => self.step(node, Event::Computed { done }),
+            ScaleEvent::Write { node, update } => {
                 self.step(node, Event::Sensed { readings: vec![(self.channel.clone(), *update)] });
             }
         }
@@ -350,7 +350,7 @@ impl Crowd {
         };
         let ends = [end(from, 0), end(to, 1)];
         self.conns.push(Conn { ends, least_us, last: [0; 2], open: true });
-        self.queue.after(least_us, CrowdEvent::Accept { conn, dialed: addr(to) });
+        self.queue.after(least_us, ScaleEvent::Accept { conn, dialed: addr(to) });
     }
 
     fn step(&mut self, node: usize, event: Event) {
@@ -366,7 +366,7 @@ impl Crowd {
         self.fx = fx;
         if deadline < self.members[node].wake_at {
             self.members[node].wake_at = deadline;
-            self.queue.at(deadline, CrowdEvent::Wake { node });
+            self.queue.at(deadline, ScaleEvent::Wake { node });
         }
     }
 
@@ -379,23 +379,23 @@ impl Crowd {
     fn perform(&mut self, node: usize, effect: Effect) {
         match effect {
             Effect::Dial { addr: to } => match place(&to).filter(|to| *to < self.plan.nodes) {
-                Some(to) => self.queue.after(self.plan.links.near_us, CrowdEvent::Dial { from: node, to }),
+                Some(to) => self.queue.after(self.plan.links.near_us, ScaleEvent::Dial { from: node, to }),
                 None => debug_assert!(false, "no gateway has the address {to}"),
             },
             Effect::Send { link, message, notify } => self.send(node, link, message, notify),
             Effect::Hangup { link } => self.hang_up(node, link),
             Effect::Persist { seq, records } => {
                 records.into_iter().for_each(|record| keep(&mut self.members[node], record));
-                self.queue.after(self.plan.disk_us, CrowdEvent::Persisted { node, seq });
+                self.queue.after(self.plan.disk_us, ScaleEvent::Persisted { node, seq });
             }
             Effect::Load { content, hash } => {
-                self.queue.after(self.plan.disk_us, CrowdEvent::Loaded { node, content, hash })
+                self.queue.after(self.plan.disk_us, ScaleEvent::Loaded { node, content, hash })
             }
             // Its gateways keep no history.
             Effect::Keep { .. } | Effect::ReadBlock { .. } | Effect::SumUp { .. } => {}
             Effect::Compute { work } => {
                 let done = Box::new(work.run());
-                self.queue.after(0, CrowdEvent::Computed { node, done });
+                self.queue.after(0, ScaleEvent::Computed { node, done });
             }
             Effect::Changed { key, entry } => {
                 self.show(node, Activity::Changed(&key, &entry));
@@ -427,9 +427,9 @@ impl Crowd {
         let last = &mut self.conns[conn].last[side];
         let arrives = (self.queue.now() + delay).max(*last);
         *last = arrives;
-        self.queue.at(arrives, CrowdEvent::Deliver { conn, side, message: Box::new(message) });
+        self.queue.at(arrives, ScaleEvent::Deliver { conn, side, message: Box::new(message) });
         if notify {
-            self.queue.after(0, CrowdEvent::Ready { node, link });
+            self.queue.after(0, ScaleEvent::Ready { node, link });
         }
     }
 
@@ -437,8 +437,8 @@ impl Crowd {
         let (conn, side) = self.members[node].links[link.0 as usize - 1];
         if std::mem::replace(&mut self.conns[conn].open, false) {
             let there = (self.now() + self.conns[conn].least_us).max(self.conns[conn].last[side]);
-            self.queue.after(0, CrowdEvent::Down { conn, side });
-            self.queue.at(there, CrowdEvent::Down { conn, side: 1 - side });
+            self.queue.after(0, ScaleEvent::Down { conn, side });
+            self.queue.at(there, ScaleEvent::Down { conn, side: 1 - side });
         }
     }
 }

@@ -36,7 +36,7 @@ pub const DEFAULT_API: &str = "127.0.0.1:7501";
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Addresses that are named when none of them answers.
-const FAILURES_SHOWN: usize = 5;
+const FAILURES_LISTED: usize = 5;
 
 /// The gateways to ask.
 #[derive(Clone, Debug)]
@@ -221,8 +221,8 @@ impl Client {
             Some(name) => format!("`sensorctl cluster status --name {name}` shows its processes"),
             None => "is it running? Say --node HOST:PORT to ask another, or `sensorctl cluster start`".to_owned(),
         };
-        let more = failures.len().saturating_sub(FAILURES_SHOWN);
-        failures.truncate(FAILURES_SHOWN);
+        let more = failures.len().saturating_sub(FAILURES_LISTED);
+        failures.truncate(FAILURES_LISTED);
         if more > 0 {
             failures.push(format!("and {more} more that do not answer"));
         }

@@ -19,7 +19,7 @@ use std::process::Child;
 /// How long nodes may take to leave before they are killed.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time between looks at processes that are to end.
-const LOOK: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Start times are told in seconds, and rounded by either side.
 const START_SLACK_S: u64 = 2;
 
@@ -114,7 +114,7 @@ pub fn signal(node: &LocalNode, signal: Signal) -> bool {
 /// Waits until none of these nodes runs any more; false if one still does at the end of `timeout`.
 pub async fn ended(nodes: &[&LocalNode], timeout: Duration) -> bool {
     let look = async {
-        let mut ticks = tokio::time::interval(LOOK);
+        let mut ticks = tokio::time::interval(POLL_INTERVAL);
         while nodes.iter().any(|node| Processes::running(node).is_some()) {
             ticks.tick().await;
         }

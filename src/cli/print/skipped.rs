@@ -6,14 +6,14 @@ use crate::print::output::printable;
 use sensorctl_shell::api::model::SkippedInput;
 
 /// Names in one line. `-o json` has all.
-const NAMED_MAX: usize = 8;
+const LISTED_MAX: usize = 8;
 
 /// One line for each reason.
 pub fn lines(source: &str, skipped: &[SkippedInput]) -> Vec<String> {
     let mut by_reason: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     skipped.iter().for_each(|input| by_reason.entry(&input.why).or_default().push(&input.what));
     let line = |(why, names): (&str, Vec<&str>)| {
-        let (named, others) = names.split_at(names.len().min(NAMED_MAX));
+        let (named, others) = names.split_at(names.len().min(LISTED_MAX));
         let more = if others.is_empty() { String::new() } else { format!(" and {} more", others.len()) };
         printable(&format!("{source} skips {}{more}: {why}", named.join(", "))).to_string()
     };

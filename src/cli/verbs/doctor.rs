@@ -104,8 +104,8 @@ async fn access(client: &Client, status: &Status) -> Vec<Finding> {
     let tokens = client.get::<Tokens>("/v1/tokens", TIMEOUT).await.into_iter().flat_map(|listed| listed.tokens);
     let tokens = tokens.filter(|row| row.by_removed).map(|row| format!("{} of {}", row.name, row.by));
     let warning = |check, mut names: Vec<String>, what: &str, remedy: &str| {
-        if names.len() > NAMED_MAX {
-            let more = names.split_off(NAMED_MAX).len();
+        if names.len() > LISTED_MAX {
+            let more = names.split_off(LISTED_MAX).len();
             names.push(format!("{more} more"));
         }
         let what = format!("{what} {}; {remedy}", names.join(", "));
@@ -130,7 +130,7 @@ async fn access(client: &Client, status: &Status) -> Vec<Finding> {
 }
 
 /// Sensors that are named; `sensors` and `fuse --explain` name all.
-const NAMED_MAX: usize = 8;
+const LISTED_MAX: usize = 8;
 
 /// Which sensors are faulty, or contradict those that measure the same thing.
 fn sensors(status: &Status, fused: &Estimates) -> Finding {
@@ -142,10 +142,12 @@ fn sensors(status: &Status, fused: &Estimates) -> Finding {
     let doubted: BTreeMap<String, String> = rejected.chain(faulty).collect();
     let mut what = match doubted.len() {
         0 => "no sensor is faulty, and none contradicts its neighbours".to_owned(),
-        _ => doubted.iter().take(NAMED_MAX).map(|(name, why)| format!("{name} ({why})")).collect::<Vec<_>>().join(", "),
+        _ => {
+            doubted.iter().take(LISTED_MAX).map(|(name, why)| format!("{name} ({why})")).collect::<Vec<_>>().join(", ")
+        }
     };
-    if doubted.len() > NAMED_MAX {
-        what += &format!(" and {} more", doubted.len() - NAMED_MAX);
+    if doubted.len() > LISTED_MAX {
+        what += &format!(" and {} more", doubted.len() - LISTED_MAX);
     }
     Finding { warning: false, check: "sensors", ok: doubted.is_empty(), what }
 }

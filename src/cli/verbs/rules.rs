@@ -29,7 +29,7 @@ const TIMEOUT: Duration = Duration::from_secs(45);
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a change waits for all running gateways to use it, and how often it looks.
 const SPREAD_TIMEOUT: Duration = Duration::from_secs(15);
-const LOOK_INTERVAL: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Args)]
 pub struct RulesArgs {
@@ -125,7 +125,7 @@ async fn change(client: &Client, method: Method, body: &(impl Serialize + Sync))
     let end = Instant::now() + ELECTION_TIMEOUT;
     loop {
         match client.command(method.clone(), PATH, Some(body), TIMEOUT).await {
-            Err(error) if error.message == no_leader && Instant::now() < end => sleep(LOOK_INTERVAL).await,
+            Err(error) if error.message == no_leader && Instant::now() < end => sleep(POLL_INTERVAL).await,
             outcome => return outcome,
         }
     }
@@ -197,11 +197,11 @@ fn parse(agreed: &AgreedRules) -> Result<Vec<Table>, CliError> {
 }
 
 fn print_kept(kept: &[String]) {
-    const NAMED_MAX: usize = 6;
+    const LISTED_MAX: usize = 6;
     if kept.is_empty() {
         return;
     }
-    let (named, others) = kept.split_at(kept.len().min(NAMED_MAX));
+    let (named, others) = kept.split_at(kept.len().min(LISTED_MAX));
     let more = if others.is_empty() { String::new() } else { format!(" and {} more", others.len()) };
     say(&format!("kept what commands or the page have saved: {}{more}. --prune removes it", named.join(", ")));
 }
@@ -246,6 +246,6 @@ async fn wait_until_in_use(client: &Client, applied: &RulesApplied) -> Result<()
                 CliError::unreachable(why).hint("they catch up by themselves; `sensorctl status` shows why not yet")
             );
         }
-        sleep(LOOK_INTERVAL).await;
+        sleep(POLL_INTERVAL).await;
     }
 }

@@ -19,7 +19,7 @@ const TIMEOUT: Duration = Duration::from_secs(15);
 /// How long all gateways may take to follow.
 const EVERYWHERE_WITHIN: Duration = Duration::from_secs(15);
 /// Time between looks.
-const LOOK: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Args)]
 pub struct SecureArgs {
@@ -208,7 +208,7 @@ async fn everywhere(client: &Client, status: &Status, is_so: impl Fn(&AccessStat
             missing.remove(id);
         }
         if !missing.is_empty() {
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
     if !missing.is_empty() {

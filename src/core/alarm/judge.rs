@@ -23,7 +23,7 @@ const RESERVED_PER_RULE: usize = 4;
 pub const KEPT: Duration = Duration::from_secs(2 * 3600);
 
 /// One that has ended without a good value is kept this long in any case, so that the events of all gateways say how.
-const ENDING_SHOWN: Duration = Duration::from_secs(10);
+const ENDING_LISTED_FOR: Duration = Duration::from_secs(10);
 
 /// All alarms of a region, as its gateways have agreed on them.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -235,7 +235,7 @@ impl Alarm {
         let Some(ended) = self.news_at.or(self.over) else { return false };
         let mut unsent = self.told.iter().filter(|(_, delivery)| delivery.news < self.news);
         unsent.any(|(to, _)| receivers.contains(to) || now < ended + KEPT)
-            || (self.ended.is_some() && now < ended + ENDING_SHOWN)
+            || (self.ended.is_some() && now < ended + ENDING_LISTED_FOR)
     }
 
     pub(super) fn tell(&mut self, now: Wall) {

@@ -14,7 +14,7 @@ use crate::time::Wall;
 /// A notification that has waited this long counts as undelivered, also if no attempt has failed.
 const OVERDUE_AFTER: Duration = Duration::from_secs(60);
 /// Characters of a receiver's reason that each alarm of a document keeps.
-const FAILED_CHARS_SHOWN: usize = 100;
+const ALARM_ERROR_CHARS_MAX: usize = 100;
 
 impl Alarms {
     /// Names a gateway for each message that is to be sent. Only those that are `there` can send, the first of them that
@@ -155,7 +155,8 @@ impl<'a> Senders<'a> {
             let working = current.filter(|sender| sender.failure.is_none() && sender.is_off_hours == is_off_hours);
             if let Some(sender) = working.or(senders.first()) {
                 delivery.by = Some(sender.node.clone());
-                delivery.failed = sender.failure.map(|failure| failure.why.chars().take(FAILED_CHARS_SHOWN).collect());
+                delivery.failed =
+                    sender.failure.map(|failure| failure.why.chars().take(ALARM_ERROR_CHARS_MAX).collect());
             }
         }
     }

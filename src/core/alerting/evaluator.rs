@@ -17,7 +17,7 @@ use crate::alerting::{Fact, Inputs, Leadership};
 use crate::cx::Cx;
 use crate::effect::Effect;
 use crate::id::{Channel, NodeId};
-use crate::ledger::rules_report::{self, FLAWS_MAX, Flaws, RulesReport};
+use crate::ledger::rules_report::{self, RuleWarnings, RulesReport, WARNINGS_MAX};
 use crate::state::entry::{Entry, Key};
 use crate::system;
 use crate::time::{Mono, Now, Wall};
@@ -39,7 +39,7 @@ const EXPIRED_RETAINED: Duration = Duration::from_secs(60);
 pub(super) struct Evaluator {
     /// The alarms since this gateway leads.
     leading: Option<Alarms>,
-    flaws: Option<Flaws>,
+    flaws: Option<RuleWarnings>,
     unconfirmed: Option<Unconfirmed>,
     leaderless_since: Option<Mono>,
     resumable_since: Option<Mono>,
@@ -71,7 +71,7 @@ pub(super) struct Unconfirmed {
     /// What this gateway has sent since the last evaluation.
     sent: Vec<Mark>,
     /// The receivers that its alarms cannot reach, if there are any.
-    flaws: Option<Flaws>,
+    flaws: Option<RuleWarnings>,
 }
 
 impl Unconfirmed {
@@ -110,7 +110,7 @@ impl Unconfirmed {
         let mut deliveries = self.alarms.undelivered(now);
         deliveries.retain(|receiver, _| self.alarms.alarms.iter().filter_map(|it| it.told.get(*receiver)).any(is_ours));
         let undelivered = listed(deliveries);
-        self.flaws = (!undelivered.is_empty()).then(|| Flaws { undelivered, ..Flaws::default() });
+        self.flaws = (!undelivered.is_empty()).then(|| RuleWarnings { undelivered, ..RuleWarnings::default() });
     }
 
     /// A minority may lack the very sensors for which an agreed alarm fires, so a part of a group does not resolve that.
@@ -142,7 +142,7 @@ impl Evaluator {
         self.unconfirmed.as_ref()
     }
 
-    pub fn flaws(&self) -> Option<&Flaws> {
+    pub fn flaws(&self) -> Option<&RuleWarnings> {
         self.flaws.as_ref().or_else(|| self.unconfirmed.as_ref()?.flaws.as_ref())
     }
 
@@ -431,7 +431,7 @@ fn step_unconfirmed(
 
 /// The undelivered receivers, each with a rule, that fit into a report.
 fn listed(undelivered: BTreeMap<&String, &String>) -> BTreeMap<String, String> {
-    undelivered.into_iter().take(FLAWS_MAX).map(|(receiver, rule)| (receiver.clone(), rule.clone())).collect()
+    undelivered.into_iter().take(WARNINGS_MAX).map(|(receiver, rule)| (receiver.clone(), rule.clone())).collect()
 }
 
 fn step(alarms: &mut Alarms, inputs: &Inputs<'_>, presence: &Presence, looked: Looked) {
@@ -508,11 +508,11 @@ fn receipts(inputs: &Inputs<'_>) -> Marks {
 }
 
 /// The rules that match nothing, and those with a receiver that no living gateway has.
-fn flaws(inputs: &Inputs<'_>, alarms: &Alarms, looked: &Looked) -> Flaws {
+fn flaws(inputs: &Inputs<'_>, alarms: &Alarms, looked: &Looked) -> RuleWarnings {
     let matched: BTreeSet<usize> = looked.found.keys().map(|(at, _)| *at).collect();
     let reached: BTreeSet<&String> = senders(inputs, alarms).iter().flat_map(|node| &alarms.said[node].sends).collect();
-    let mut flaws = Flaws::default();
-    for (_, rule) in looked.rules.iter().enumerate().filter(|(at, _)| !matched.contains(at)).take(FLAWS_MAX) {
+    let mut flaws = RuleWarnings::default();
+    for (_, rule) in looked.rules.iter().enumerate().filter(|(at, _)| !matched.contains(at)).take(WARNINGS_MAX) {
         let list = if inputs.is_for_this_region(rule) { &mut flaws.unmatched_here } else { &mut flaws.unmatched };
         list.insert(rule.rule().name.clone());
     }
@@ -520,7 +520,7 @@ fn flaws(inputs: &Inputs<'_>, alarms: &Alarms, looked: &Looked) -> Flaws {
         let missing = rule.send.iter().chain(&rule.escalate).find(|name| !reached.contains(name)).cloned();
         Some((rule.name.clone(), missing.or_else(|| reached.is_empty().then(String::new))?))
     });
-    flaws.unreachable = unreachable.take(FLAWS_MAX).collect();
+    flaws.unreachable = unreachable.take(WARNINGS_MAX).collect();
     flaws.reports_lost = looked.rules.iter().any(|rule| rule.rule().when == Some(When::Lost));
     flaws
 }

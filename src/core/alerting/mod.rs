@@ -27,7 +27,7 @@ use crate::alarm::judge::Alarms;
 use crate::alarm::post::{AlarmConfig, Notification, ReceiverStates};
 use crate::cx::Cx;
 use crate::id::{Channel, NodeId, RegionId};
-use crate::ledger::rules_report::Flaws;
+use crate::ledger::rules_report::RuleWarnings;
 use crate::reading::Reading;
 use crate::state::entry::{Entry, Key, Value};
 use crate::system;
@@ -210,7 +210,7 @@ impl Alerting {
     }
 
     /// Rules that cannot do their work, while this gateway leads. While nobody does, only undelivered alarms.
-    pub fn flaws(&self) -> Option<&Flaws> {
+    pub fn flaws(&self) -> Option<&RuleWarnings> {
         self.evaluator.flaws()
     }
 

@@ -216,7 +216,7 @@ impl Survey<'_> {
     }
 
     /// Whether a gateway has shown after this time that it runs.
-    fn is_heard_after(&self, node: &NodeId, time: Wall) -> bool {
+    fn is_seen_after(&self, node: &NodeId, time: Wall) -> bool {
         // A time in the future is from a clock that was ahead.
         let time = if time > self.now.wall { self.now.wall - CHALLENGE_AFTER } else { time };
         self.peers.contains_key(node) || self.inputs.replica.newest_of(node).is_some_and(|stamp| stamp.wall() > time)
@@ -236,7 +236,7 @@ impl Survey<'_> {
     fn gateway(&mut self, node: &NodeId, needed: Option<Wall>, region_lost_since: Option<Wall>) -> Status {
         let inputs = self.inputs;
         let lost_since = self.lost_since.get(&About { gateway: Some(node.to_string()), ..About::default() }).copied();
-        let is_heard = needed.is_none_or(|time| self.is_heard_after(node, time))
+        let is_heard = needed.is_none_or(|time| self.is_seen_after(node, time))
             && lost_since.max(region_lost_since).is_none_or(|since| self.is_back(node, since));
         if node == inputs.me() || (is_heard && self.peers.contains_key(node) && inputs.is_alive(node)) {
             return Status::Present;
@@ -267,7 +267,7 @@ impl Survey<'_> {
     fn may_be_connecting(&self, node: &NodeId) -> bool {
         let started = self.inputs.started;
         let is_starting = (started - CONNECT_WITHIN..started + CONNECT_WITHIN).contains(&self.now.wall);
-        is_starting && self.inputs.cluster.is_remote(node) && !self.is_heard_after(node, started)
+        is_starting && self.inputs.cluster.is_remote(node) && !self.is_seen_after(node, started)
     }
 
     /// Surveys the other regions, and their gateways: nobody in a lost region reports those.

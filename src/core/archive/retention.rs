@@ -14,13 +14,13 @@ use crate::time::Wall;
 use crate::vec_map::VecMap;
 
 /// How far back one body an hour is kept, in hours.
-const HOURS_KEPT: usize = 7 * 24;
+const HOURS_RETAINED: usize = 7 * 24;
 const HOUR_MS: u64 = 3_600_000;
 
 /// The bodies on disk, and the reasons to keep them.
 #[derive(Debug)]
 pub(super) struct Retention {
-    newest_kept: usize,
+    newest_retained: usize,
     /// Bodies that are on disk, or whose write has been asked for.
     written: BTreeSet<Hash>,
     /// Bodies of documents that are not committed yet, with the document's index.
@@ -41,11 +41,11 @@ struct Rotation {
 
 impl Rotation {
     /// Adds a body. Returns those that have left `newest` or `hourly`; some of them may still be kept for their hour.
-    fn add(&mut self, at: (Wall, Index), held: HeldBody, newest_kept: usize) -> Vec<HeldBody> {
+    fn add(&mut self, at: (Wall, Index), held: HeldBody, newest_retained: usize) -> Vec<HeldBody> {
         self.newest.insert(at, held);
         // An earlier checkpoint has a later time if the clocks were ahead (C9). Its body is not among the newest.
         let mut leaving: Vec<_> = self.newest.extract_if(at.., |(_, index), _| *index < at.1).collect();
-        while self.newest.len() > newest_kept.max(1) {
+        while self.newest.len() > newest_retained.max(1) {
             leaving.extend(self.newest.pop_first());
         }
         let mut gone = Vec::new();
@@ -54,7 +54,7 @@ impl Rotation {
             self.hourly.entry(taken_at.as_millis() / HOUR_MS).or_insert(old);
             gone.push(old);
         }
-        while self.hourly.len() > HOURS_KEPT {
+        while self.hourly.len() > HOURS_RETAINED {
             gone.extend(self.hourly.pop_first().map(|(_, old)| old));
         }
         gone
@@ -67,9 +67,13 @@ impl Rotation {
 
 impl Retention {
     /// Starts with the bodies on disk. `left` are documents accepted in regions that this node has left.
-    pub(super) fn recover<'a>(newest_kept: usize, held: &[HeldBody], left: impl Iterator<Item = &'a Document>) -> Self {
+    pub(super) fn recover<'a>(
+        newest_retained: usize,
+        held: &[HeldBody],
+        left: impl Iterator<Item = &'a Document>,
+    ) -> Self {
         let mut retention = Self {
-            newest_kept,
+            newest_retained,
             written: held.iter().map(|held| held.hash).collect(),
             tentative: VecMap::new(),
             of_region: Rotation::default(),
@@ -119,13 +123,13 @@ impl Retention {
             self.tentative.remove(&hash);
             gone.push(hash);
         }
-        for old in self.of_region.add((held.taken_at, held.index), held, self.newest_kept) {
+        for old in self.of_region.add((held.taken_at, held.index), held, self.newest_retained) {
             if Some(old.hash) == accepted {
                 self.tentative.insert(old.hash, old.index);
             }
             gone.push(old.hash);
         }
-        (held, self.drop_unless_kept(gone))
+        (held, self.drop_unless_retained(gone))
     }
 
     /// The committed document `global` names the checkpoint `named` of this region. Returns the reason to keep that
@@ -137,8 +141,8 @@ impl Retention {
         let (taken_at, index) = place(named);
         let known = self.find(&hash).copied().unwrap_or(HeldBody { index, taken_at, hash, global: None });
         let held = HeldBody { global: Some(at), ..known };
-        let gone = self.of_globals.add(at, held, self.newest_kept).into_iter().map(|old| old.hash).collect();
-        Some((held, self.drop_unless_kept(gone)))
+        let gone = self.of_globals.add(at, held, self.newest_retained).into_iter().map(|old| old.hash).collect();
+        Some((held, self.drop_unless_retained(gone)))
     }
 
     fn find(&self, hash: &Hash) -> Option<&HeldBody> {
@@ -147,7 +151,7 @@ impl Retention {
     }
 
     /// Of the bodies in `gone`, those that no other reason keeps.
-    fn drop_unless_kept(&mut self, mut gone: Vec<Hash>) -> Vec<Hash> {
+    fn drop_unless_retained(&mut self, mut gone: Vec<Hash>) -> Vec<Hash> {
         gone.sort_unstable();
         gone.dedup();
         gone.retain(|hash| !self.is_kept(hash) && self.written.contains(hash));
@@ -272,7 +276,7 @@ mod tests {
         };
         let held: Vec<HeldBody> = (0..300).map(held).collect();
         let mut retention = Retention::recover(1, &held, std::iter::empty());
-        assert_eq!(commit(&mut retention, &region("eu", 300, 300 * 3600)).len(), 300 - HOURS_KEPT);
+        assert_eq!(commit(&mut retention, &region("eu", 300, 300 * 3600)).len(), 300 - HOURS_RETAINED);
     }
 
     #[test]

@@ -69,7 +69,7 @@ impl Group {
     }
 
     /// True if the question of this campaign may be repeated: after a pre-vote, only once our own vote is on disk.
-    pub(super) fn is_own_vote_told(&self, campaign: &Campaign) -> bool {
+    pub(super) fn is_own_vote_announced(&self, campaign: &Campaign) -> bool {
         campaign.pre || campaign.granted.contains(&self.me)
     }
 
@@ -194,8 +194,8 @@ impl Group {
     }
 
     fn refuse_pre_vote(&self, now: Mono, request: &ElectionRequest) -> Option<Refusal> {
-        let hears =
-            self.leader.is_some() && now.since(self.heard_leader) < self.leader_interval + self.params.election_timeout;
+        let hears = self.leader.is_some()
+            && now.since(self.leader_seen_at) < self.leader_interval + self.params.election_timeout;
         if self.is_leader() || hears {
             return Some(Refusal::HearsLeader);
         }
@@ -313,7 +313,7 @@ impl Group {
             let leader = self.leader.clone();
             cx.notice(Notice::BecameFollower { group, term, leader });
         }
-        self.heard_leader = cx.now.mono;
+        self.leader_seen_at = cx.now.mono;
         self.rearm_election(cx);
         true
     }
@@ -419,7 +419,7 @@ impl Group {
             group: self.id.clone(),
             term,
             leader: self.leader.clone(),
-            silent_for: cx.now.mono.since(self.heard_leader),
+            silent_for: cx.now.mono.since(self.leader_seen_at),
             pre,
         });
     }

@@ -45,7 +45,7 @@ impl Group {
 
     /// Puts off the election if the leader's next round is not overdue yet. Returns true if it has.
     pub(super) fn wait_for_idle_leader(&mut self, cx: &mut Cx<'_>) -> bool {
-        let expected = self.heard_leader + self.leader_interval + self.election_delay;
+        let expected = self.leader_seen_at + self.leader_interval + self.election_delay;
         let least = self.params.election_timeout;
         let most = self.params.election_timeout_max();
         let waits = !self.leader_interval.is_zero() && self.leader.is_some() && cx.now.mono < expected + least;

@@ -88,7 +88,7 @@ pub struct Group {
     durable_commit: Option<Position>,
     part: Part,
     leader: Option<NodeId>,
-    heard_leader: Mono,
+    leader_seen_at: Mono,
     election_due: Mono,
     /// The write that made the present term and vote durable.
     term_write: PersistSeq,
@@ -234,7 +234,7 @@ impl Group {
             committed,
             part: Part::Follower,
             leader: None,
-            heard_leader: cx.now.mono,
+            leader_seen_at: cx.now.mono,
             election_due: Mono::ZERO,
             term_write: PersistSeq(0),
             accepted_write: PersistSeq(0),
@@ -433,7 +433,7 @@ impl Group {
                 let silent = |voter: &&Voter| **voter != self.me && !campaign.granted.contains(*voter) && wanted(voter);
                 let to: Vec<NodeId> = self.electorate().iter().filter(silent).map(|v| v.node.clone()).collect();
                 let message = self.election_request(campaign);
-                if !to.is_empty() && self.is_own_vote_told(campaign) {
+                if !to.is_empty() && self.is_own_vote_announced(campaign) {
                     self.facts.push(Fact::Ask { to, message });
                 }
             }

@@ -27,7 +27,7 @@ pub const EXACT_MAX: usize = 512;
 pub const ENDS_KEPT: usize = 64;
 /// Faulty sensors that a sketch still names; the others it counts. Of those with the lowest values and of those with the
 /// highest it names as many.
-const NAMED_MAX: usize = 16;
+const LISTED_MAX: usize = 16;
 /// Numbers beyond this measure nothing, and their squares would overflow: such a sensor is faulty.
 pub const NUMBER_MAX: f64 = 1e100;
 /// Most sensors that somebody else's sketch may claim.
@@ -261,7 +261,7 @@ pub struct Extreme {
     pub sensor: Sensor,
 }
 
-/// The sensors at either end of a group, each end from the outermost on; [`NAMED_MAX`] of each at most.
+/// The sensors at either end of a group, each end from the outermost on; [`LISTED_MAX`] of each at most.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Extremes {
     /// Those with the lowest values.
@@ -283,9 +283,9 @@ impl Extremes {
                 order(d.value, e.value).then_with(|| one.sensor.cmp(&other.sensor))
             };
             let mut places: Vec<usize> = (0..voters.len()).collect();
-            if places.len() > NAMED_MAX {
-                places.select_nth_unstable_by(NAMED_MAX, by_value);
-                places.truncate(NAMED_MAX);
+            if places.len() > LISTED_MAX {
+                places.select_nth_unstable_by(LISTED_MAX, by_value);
+                places.truncate(LISTED_MAX);
             }
             places.sort_unstable_by(by_value);
             let named = places.into_iter().map(|at| (&voters[at].0.sensor, &voters[at].1));
@@ -298,7 +298,7 @@ impl Extremes {
         let join = |a: &[Extreme], b: &[Extreme], order: fn(f64, f64) -> std::cmp::Ordering| {
             let mut all = [a, b].concat();
             all.sort_by(|a, b| order(a.value, b.value).then_with(|| a.sensor.cmp(&b.sensor)));
-            all.truncate(NAMED_MAX);
+            all.truncate(LISTED_MAX);
             all
         };
         Self {
@@ -420,8 +420,8 @@ impl Share {
                     return Err("interval ends of a sketch that are too many or out of order");
                 }
                 if sketch.stale.max(sketch.faulty).max(sketch.moments.n) > COUNT_MAX
-                    || sketch.named.len() > NAMED_MAX
-                    || sketch.extremes.lowest.len().max(sketch.extremes.highest.len()) > NAMED_MAX
+                    || sketch.named.len() > LISTED_MAX
+                    || sketch.extremes.lowest.len().max(sketch.extremes.highest.len()) > LISTED_MAX
                 {
                     return Err("a sketch that counts more than there can be");
                 }
@@ -571,7 +571,7 @@ impl Sketch {
         let mut uppers: Vec<f64> = data().map(|d| ends(d).hi).collect();
         keep_smallest(&mut uppers, f64::total_cmp);
         keep_smallest(&mut lowers, |a, b| b.total_cmp(a));
-        let named = sorted.faulty.iter().take(NAMED_MAX).map(|(member, reason)| rejected(member, reason.clone()));
+        let named = sorted.faulty.iter().take(LISTED_MAX).map(|(member, reason)| rejected(member, reason.clone()));
         Self {
             grid: Grid::of(data().map(|d| (d.value, d.sigma))),
             moments: data().fold(Moments::default(), |all, d| all.merge(&Moments::of(d))),
@@ -597,7 +597,7 @@ impl Sketch {
         keep_smallest(&mut lowers, |a, b| b.total_cmp(a));
         let mut named = [self.named.clone(), other.named.clone()].concat();
         named.sort_by(|a, b| (&a.node, &a.channel, &a.reason).cmp(&(&b.node, &b.channel, &b.reason)));
-        named.truncate(NAMED_MAX);
+        named.truncate(LISTED_MAX);
         Self {
             grid: self.grid.merge(&other.grid),
             moments: self.moments.merge(&other.moments),
@@ -697,10 +697,10 @@ mod tests {
         let counts = |change: fn(&mut Sketch)| sketch(change).check().unwrap_err().contains("counts more");
         assert!(counts(|s| s.stale = COUNT_MAX + 1) && counts(|s| s.faulty = COUNT_MAX + 1));
         assert!(counts(|s| s.moments.n = COUNT_MAX + 1));
-        assert!(counts(|s| s.named = vec![rejected(&member(1), "drift".to_owned()); NAMED_MAX + 1]));
+        assert!(counts(|s| s.named = vec![rejected(&member(1), "drift".to_owned()); LISTED_MAX + 1]));
         let most = |s: &mut Sketch| {
             (s.stale, s.faulty, s.moments.n) = (COUNT_MAX, COUNT_MAX, COUNT_MAX);
-            s.named = vec![rejected(&member(1), "drift".to_owned()); NAMED_MAX];
+            s.named = vec![rejected(&member(1), "drift".to_owned()); LISTED_MAX];
         };
         assert!(sketch(most).check().is_ok());
     }
@@ -759,7 +759,7 @@ mod tests {
         let (a, b) = all.split_at(77);
         let (whole, parts) =
             (Sketch::of(&all, &TERMS, NOW), Sketch::of(a, &TERMS, NOW).merge(&Sketch::of(b, &TERMS, NOW)));
-        assert_eq!((whole.stale, whole.faulty, whole.named.len(), whole.lowers.len()), (20, 20, NAMED_MAX, ENDS_KEPT));
+        assert_eq!((whole.stale, whole.faulty, whole.named.len(), whole.lowers.len()), (20, 20, LISTED_MAX, ENDS_KEPT));
         assert_eq!((&parts.lowers, &parts.uppers, &parts.named), (&whole.lowers, &whole.uppers, &whole.named));
         assert_eq!((parts.stale, parts.faulty, parts.oldest, parts.newest), (20, 20, whole.oldest, whole.newest));
         assert_eq!((&parts.grid, &parts.extremes), (&whole.grid, &whole.extremes));
@@ -771,7 +771,7 @@ mod tests {
             let sketch = Sketch::of(&(0..n).map(member).collect::<Vec<_>>(), &TERMS, NOW);
             assert_eq!((sketch.lowers.len(), sketch.uppers.len()), (n.min(ENDS_KEPT), n.min(ENDS_KEPT)));
             let (lowest, highest) = (&sketch.extremes.lowest, &sketch.extremes.highest);
-            assert_eq!((lowest.len(), lowest[0].value, highest[0].value), (NAMED_MAX, 20.0, 19.0 + n as f64));
+            assert_eq!((lowest.len(), lowest[0].value, highest[0].value), (LISTED_MAX, 20.0, 19.0 + n as f64));
         }
     }
 

@@ -115,7 +115,7 @@ impl Gossip {
     }
 
     /// Makes the next batch of an uplink due at once.
-    pub(crate) fn hasten_uplink(&mut self, link: LinkId) {
+    pub(crate) fn flush_uplink_soon(&mut self, link: LinkId) {
         self.uplinks.hasten(link);
     }
 }

@@ -482,7 +482,7 @@ impl Gossip {
         footprint.outbox = self.push.waiting();
         footprint.origins = self.push.origins();
         footprint.repairs = self.repair.under_way();
-        (footprint.members, footprint.dials) = self.overlay.count_held();
+        (footprint.members, footprint.dials) = self.overlay.count_stored();
     }
 
     /// When gossip next wants attention.

@@ -49,7 +49,7 @@ const MUCH_SMALLER: u64 = 64;
 /// Bytes of the entries in one chunk, roughly.
 const CHUNK_BYTES: usize = 64 * 1024;
 /// Number of entries that are looked at for one chunk.
-const CHUNK_LOOKS: usize = 20_000;
+const CHUNK_SCAN_MAX: usize = 20_000;
 /// Number of answers that wait for one peer. It has to ask again for others.
 const ANSWERS_MAX: usize = 4;
 /// Every repair with this number goes to a member without a link, so that a region that lost its links to the others is
@@ -560,7 +560,7 @@ impl Answer {
                 let mut reached = None;
                 for (looks, (fingerprint, key, entry)) in replica.stream(self.terms.share, from).enumerate() {
                     let sent = self.terms.allow(entry) && !filter.holds(fingerprint);
-                    if (sent && add(key, entry)) || looks >= CHUNK_LOOKS {
+                    if (sent && add(key, entry)) || looks >= CHUNK_SCAN_MAX {
                         reached = Some(Cursor::after(key));
                         break;
                     }

@@ -14,7 +14,7 @@ const LINK: LinkId = LinkId(1);
 const WALL: Wall = Wall::from_millis(1_700_000_000_000);
 
 /// What is held after a peer of `region` has sent one entry of this scope to a node in eu.
-fn held_of(region: &str, scope: Scope) -> (usize, Vec<Fact>) {
+fn stored_of(region: &str, scope: Scope) -> (usize, Vec<Fact>) {
     let name = |text: &str| NodeId::new(text).unwrap();
     let region = RegionId::new(region).unwrap();
     let params = Params::new("lab", name("gw-1"), RegionId::new("eu").unwrap(), "a:1".into());
@@ -36,11 +36,11 @@ fn held_of(region: &str, scope: Scope) -> (usize, Vec<Fact>) {
 
 #[test]
 fn what_belongs_to_another_region_is_refused() {
-    let (held, facts) = held_of("us", Scope::Region);
+    let (held, facts) = stored_of("us", Scope::Region);
     assert_eq!(held, 0);
     assert!(facts.iter().any(|fact| matches!(fact, Fact::Refused { why: EntryRefusal::Foreign, .. })), "{facts:?}");
-    assert_eq!(held_of("us", Scope::Global).0, 1);
-    assert_eq!(held_of("eu", Scope::Region).0, 1);
+    assert_eq!(stored_of("us", Scope::Global).0, 1);
+    assert_eq!(stored_of("eu", Scope::Region).0, 1);
 }
 
 /// Of ten regions' thirty first voters, met by one of them when their cluster was founded or later: how many links

@@ -319,11 +319,11 @@ impl Hierarchy {
                 None => false,
             },
             ContentMessage::CheckpointBody(_) => {
-                let was_asked = self.returns.contains_key(&(to.clone(), Question::Content));
-                if was_asked {
+                let was_requested = self.returns.contains_key(&(to.clone(), Question::Content));
+                if was_requested {
                     self.answer(to.clone(), message.into());
                 }
-                was_asked
+                was_requested
             }
         }
     }

@@ -16,7 +16,7 @@ const GRACE: Duration = Duration::from_millis(20);
 /// not wait for voters that are dead.
 const MAJORITY_TIMEOUT: Duration = Duration::from_millis(200);
 /// Late answers are passed on for this long.
-const LIFE: Duration = Duration::from_secs(10);
+const LIFETIME: Duration = Duration::from_secs(10);
 /// Largest number of questions under way. Beyond it the oldest is dropped.
 const PASSING_MAX: usize = 1024;
 
@@ -89,13 +89,13 @@ impl Relays {
     pub(super) fn on_deadline(&mut self, now: Mono) {
         for ((asker, seq), passing) in &mut self.passing {
             if passing.due <= now {
-                passing.due = (now + MAJORITY_TIMEOUT).min(passing.asked + LIFE);
+                passing.due = (now + MAJORITY_TIMEOUT).min(passing.asked + LIFETIME);
                 if !passing.answers.is_empty() {
                     self.ready.push((asker.clone(), *seq, std::mem::take(&mut passing.answers)));
                 }
             }
         }
-        self.passing.retain(|_, passing| now < passing.asked + LIFE);
+        self.passing.retain(|_, passing| now < passing.asked + LIFETIME);
     }
 }
 
@@ -153,7 +153,7 @@ mod tests {
         relays.gather(now, &name("asker"), 1, &name("z"), word());
         relays.on_deadline(now + MAJORITY_TIMEOUT);
         assert_eq!(relays.take_ready()[0].2.len(), 1);
-        relays.on_deadline(now + LIFE);
+        relays.on_deadline(now + LIFETIME);
         assert_eq!(relays.deadline(), Mono::NEVER);
     }
 }

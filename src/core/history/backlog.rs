@@ -12,7 +12,7 @@ const REFUSE_BYTES: usize = 12 << 20;
 /// Size of the tail from which readings of local sensors are dropped.
 pub(super) const DROP_BYTES: usize = 16 << 20;
 /// Dropped readings are reported for this long after the last one.
-const DROPS_SHOWN: Duration = Duration::from_secs(24 * 3600);
+const DROPS_REPORTED_FOR: Duration = Duration::from_secs(24 * 3600);
 
 impl History {
     /// True if writers that can wait should do so.
@@ -38,6 +38,6 @@ impl History {
     /// The number of readings of local sensors that were dropped lately.
     pub(crate) fn dropped(&self, now: Mono) -> u64 {
         let (count, last) = self.dropped;
-        if now.since(last) < DROPS_SHOWN { count } else { 0 }
+        if now.since(last) < DROPS_REPORTED_FOR { count } else { 0 }
     }
 }

@@ -21,7 +21,7 @@ impl History {
         !self.ring.has(node) && self.steady.has(node) && self.steady.keepers_of(node).any(|it| *it == self.me.node)
     }
 
-    fn newest_held(&self, chain: &Voter) -> TailPosition {
+    fn newest_stored(&self, chain: &Voter) -> TailPosition {
         let covered = self.heads.get(chain).map(|head| head.covers).unwrap_or_default();
         self.pieces_after(chain, covered).last().map_or(covered, |piece| piece.place)
     }
@@ -34,7 +34,7 @@ impl History {
         let chains: Vec<Voter> =
             self.held().into_iter().filter(|chain| self.keeps_dead(&chain.node)).cloned().collect();
         for chain in chains {
-            let part = Part::After(self.newest_held(&chain));
+            let part = Part::After(self.newest_stored(&chain));
             for to in self.ring.keepers_of(&chain.node).filter(|keeper| **keeper != self.me.node) {
                 let message = HistoryMessage::HistoryFetch(HistoryFetch { chain: chain.clone(), part });
                 self.facts.push(Fact::Send { to: to.clone(), message });
@@ -44,7 +44,7 @@ impl History {
     }
 
     /// Another keeper asks for our copy after this piece. It gets one message of it, and asks again.
-    pub(super) fn on_copy_asked(&mut self, from: &NodeId, chain: Voter, after: TailPosition) {
+    pub(super) fn on_copy_request(&mut self, from: &NodeId, chain: Voter, after: TailPosition) {
         let mut pieces = self.pieces_after(&chain, after);
         let mut bytes = 0;
         pieces.retain(|piece| {
@@ -59,7 +59,7 @@ impl History {
 
     /// Another keeper sends pieces of its copy.
     pub(super) fn on_copy(&mut self, cx: &Cx<'_>, from: &NodeId, chain: &Voter, mut pieces: Vec<Arc<Piece>>) {
-        let newest = self.newest_held(chain);
+        let newest = self.newest_stored(chain);
         pieces.retain(|piece| piece.place > newest);
         if !pieces.is_empty() && self.ring.has(from) && self.keeps_dead(&chain.node) {
             self.extend_copy(chain, pieces);

@@ -166,8 +166,8 @@ impl History {
         let mut pieces = self.pieces_after(chain, after);
         let Some(copy) = self.copies.get(chain) else { return pieces };
         let follows = |piece: &&Arc<Piece>| {
-            let begins_life = piece.place.number == 1 && copy.is_whole;
-            std::mem::replace(&mut after, piece.place).next() == piece.place || begins_life
+            let begins_incarnation = piece.place.number == 1 && copy.is_whole;
+            std::mem::replace(&mut after, piece.place).next() == piece.place || begins_incarnation
         };
         pieces.truncate(pieces.iter().take_while(follows).count());
         pieces
@@ -252,7 +252,7 @@ impl History {
     }
 
     /// A keeper asks for the tail after this piece.
-    pub(super) fn on_tail_asked(&mut self, from: &NodeId, after: TailPosition) {
+    pub(super) fn on_tail_request(&mut self, from: &NodeId, after: TailPosition) {
         let mut pieces = Vec::new();
         let mut bytes = 0;
         for piece in self.tail.iter().filter(|piece| piece.place > after).cloned().collect::<Vec<_>>() {
@@ -296,7 +296,7 @@ impl History {
 
     /// Takes over the copies of stores that are lost, or whose gateway is gone for long: what their blocks lack is ours to
     /// keep. Right after a start it is not known yet who is gone.
-    pub(super) fn judge_copies(&mut self, cx: &mut Cx<'_>, is_lost: impl Fn(&Voter) -> bool) {
+    pub(super) fn review_copies(&mut self, cx: &mut Cx<'_>, is_lost: impl Fn(&Voter) -> bool) {
         let is_young = cx.now.mono.since(*self.started.get_or_insert(cx.now.mono)) < REPLACED_AFTER;
         let is_sure = |chain: &Voter, copy: &Copy| !copy.is_recovered || !is_young || self.steady.has(&chain.node);
         let lost = self.copies.iter().filter(|(chain, copy)| self.has_begun && is_lost(chain) && is_sure(chain, copy));

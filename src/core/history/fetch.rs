@@ -25,7 +25,7 @@ const ANSWER_MAX: Duration = Duration::from_secs(10);
 /// The offset by which a block is asked for without its payload.
 pub(super) const HEADER_ALONE: u64 = u64::MAX;
 /// Questions that may wait for our disk.
-const ASKED_MAX: usize = 64;
+const REQUESTS_MAX: usize = 64;
 
 /// What is fetched, and what others fetch from us.
 #[derive(Debug)]
@@ -282,14 +282,14 @@ impl History {
     }
 
     /// Somebody asks for a chunk.
-    pub(super) fn on_block_asked(&mut self, cx: &mut Cx<'_>, from: &NodeId, chain: Voter, number: u64, offset: u64) {
+    pub(super) fn on_block_request(&mut self, cx: &mut Cx<'_>, from: &NodeId, chain: Voter, number: u64, offset: u64) {
         if let Some((held, of, block)) = &self.fetching.served
             && (held, *of) == (&chain, number)
         {
             let message = chunk(&chain, number, offset, block.as_deref());
             return self.facts.push(Fact::Send { to: from.clone(), message });
         }
-        if self.fetching.asked.len() < ASKED_MAX {
+        if self.fetching.asked.len() < REQUESTS_MAX {
             let is_read = self.fetching.asked.iter().any(|(_, other, of, _)| (other, *of) == (&chain, number));
             self.fetching.asked.push((from.clone(), chain.clone(), number, offset));
             if !is_read {

@@ -19,7 +19,7 @@ impl History {
             self.on_chains(cx, &former, &Chains::default());
         }
         // From the newest piece the host learns which ones it lacks.
-        self.tell_host();
+        self.notify_host();
         true
     }
 
@@ -29,7 +29,7 @@ impl History {
     }
 
     /// Sends the newest piece to the host.
-    pub(super) fn tell_host(&mut self) {
+    pub(super) fn notify_host(&mut self) {
         if let Some((host, piece)) = self.host.clone().zip(self.tail.back().cloned()) {
             self.send_tail(host, self.me.clone(), vec![piece]);
         }

@@ -54,7 +54,7 @@ pub use {gone::is_correction_chain, keepers::keepers_among, writers::Safety};
 /// Readings gather for this long before they go to the keepers.
 const PIECE_INTERVAL: Duration = Duration::from_secs(1);
 /// If no other piece follows, the newest goes to the keepers again after this time.
-const SAID_AGAIN: Duration = Duration::from_secs(10);
+const RESEND_AFTER: Duration = Duration::from_secs(10);
 /// A piece with this many readings goes at once,
 const PIECE_SAMPLES_MAX: usize = 8192;
 /// unless it has fewer than this for each channel: packing a channel costs as much as packing many of its readings.
@@ -267,7 +267,7 @@ impl History {
             self.cut(cx);
         }
         if self.again_due <= cx.now.mono {
-            self.say_last(cx, self.params.keep_interval);
+            self.send_newest(cx, self.params.keep_interval);
         }
         if self.storing.due <= cx.now.mono {
             self.keep_tail(cx);
@@ -287,7 +287,7 @@ impl History {
     /// Makes a piece of the newest samples, and sends it to the keepers.
     fn cut(&mut self, cx: &mut Cx<'_>) {
         if self.cut_unsent(cx) {
-            self.say_last(cx, SAID_AGAIN);
+            self.send_newest(cx, RESEND_AFTER);
         }
     }
 
@@ -319,8 +319,8 @@ impl History {
         self.tail_bytes += piece.samples.len();
         self.tail_samples += series::count(&piece.samples);
         self.tail.push_back(Arc::new(piece));
-        self.tell_host();
-        self.again_due = cx.now.mono + SAID_AGAIN;
+        self.notify_host();
+        self.again_due = cx.now.mono + RESEND_AFTER;
         // The first is written at once, so that no later life takes the same place.
         let keep_after = if self.last.number == 1 { Duration::ZERO } else { self.params.keep_interval };
         self.storing.due = self.storing.due.min(cx.now.mono + keep_after);
@@ -339,7 +339,7 @@ impl History {
 
     /// Sends the newest piece to the keepers. If it was lost on its way and no other follows, they learn of it only when
     /// it comes again.
-    fn say_last(&mut self, cx: &Cx<'_>, again_after: Duration) {
+    fn send_newest(&mut self, cx: &Cx<'_>, again_after: Duration) {
         self.again_due = Mono::NEVER;
         let Some(piece) = self.tail.back().cloned() else { return };
         let keepers: Vec<NodeId> = self.keepers().cloned().collect();
@@ -426,13 +426,13 @@ impl History {
             }
             HistoryMessage::HistoryTail(tail) => self.on_tail(cx, from, tail),
             HistoryMessage::HistoryFetch(HistoryFetch { chain, part: Part::After(after) }) if chain == self.me => {
-                self.on_tail_asked(from, after);
+                self.on_tail_request(from, after);
             }
             HistoryMessage::HistoryFetch(HistoryFetch { chain, part: Part::After(after) }) => {
-                self.on_copy_asked(from, chain, after)
+                self.on_copy_request(from, chain, after)
             }
             HistoryMessage::HistoryFetch(HistoryFetch { chain, part: Part::Block(number, offset) }) => {
-                self.on_block_asked(cx, from, chain, number, offset);
+                self.on_block_request(cx, from, chain, number, offset);
             }
             HistoryMessage::HistoryBlock(chunk) => self.on_block(cx, from, chunk),
             HistoryMessage::HistoryConfirm(confirm) if confirm.chain == self.me => {
@@ -474,11 +474,11 @@ impl History {
         }
         // A new keeper gets the whole tail.
         let new: Vec<NodeId> = self.keepers().filter(|keeper| !before.contains(*keeper)).cloned().collect();
-        new.iter().for_each(|keeper| self.on_tail_asked(keeper, TailPosition::default()));
+        new.iter().for_each(|keeper| self.on_tail_request(keeper, TailPosition::default()));
         self.remind_keepers(cx, !new.is_empty());
         self.guests.retain(|_, until| cx.now.mono < *until);
         let guests: BTreeSet<Voter> = self.guests.keys().cloned().collect();
-        self.judge_copies(cx, |chain| !guests.contains(chain) && is_lost(chain));
+        self.review_copies(cx, |chain| !guests.contains(chain) && is_lost(chain));
         self.catch_up(cx.now.mono);
         self.ask_former(cx.now.mono);
         self.fetch_next(cx);

@@ -117,7 +117,7 @@ impl History {
             }
         }
         for keeper in self.keepers().chain(sender).cloned().collect::<BTreeSet<_>>() {
-            self.on_tail_asked(&keeper, before);
+            self.on_tail_request(&keeper, before);
         }
     }
 

@@ -157,7 +157,7 @@ impl History {
         }
         self.trouble = None;
         if let Some(block) = block {
-            self.on_block_kept(cx, &block);
+            self.on_block_stored(cx, &block);
         }
         self.answer_writers(cx);
     }
@@ -179,7 +179,7 @@ impl History {
         }
     }
 
-    fn on_block_kept(&mut self, cx: &mut Cx<'_>, block: &Block) {
+    fn on_block_stored(&mut self, cx: &mut Cx<'_>, block: &Block) {
         let chain = block.chain();
         let head = block.head();
         self.fetching.on_kept(&chain, head.number);

@@ -18,7 +18,7 @@ pub const SETTINGS: &str = "[fusion]";
 /// Rules of a file that are listed one by one, so that a report fits into a value. Others count among the settings.
 const LISTED_MAX: usize = 200;
 /// Rules that a leader lists as matching nothing, and as reaching nobody.
-pub const FLAWS_MAX: usize = 16;
+pub const WARNINGS_MAX: usize = 16;
 /// Rules that it lists as ringing.
 pub const RINGING_MAX: usize = 128;
 
@@ -38,7 +38,7 @@ pub struct RulesReport {
     pub receivers: ReceiverStates,
     /// From the leader of a region. While there is none, others list their undelivered alarms.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub flaws: Option<Flaws>,
+    pub flaws: Option<RuleWarnings>,
     /// Only from a region's leader: how many alarms ring there, by rule.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub ringing: BTreeMap<String, u64>,
@@ -56,7 +56,7 @@ pub struct RulesReport {
 /// Alarm rules that cannot do their work in a region.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Flaws {
+pub struct RuleWarnings {
     /// Those that match nothing there, and apply in all regions.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub unmatched: BTreeSet<String>,

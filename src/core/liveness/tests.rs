@@ -394,7 +394,7 @@ fn whoever_is_watched_is_counted_and_whoever_is_doubted() {
 
 #[test]
 fn a_link_that_has_stood_for_the_longest_delay_ends_it_and_a_shorter_one_does_not() {
-    for (stood, state) in [(DOUBT_DELAY_MAX, Life::Suspect), (DOUBT_DELAY_MAX - SECONDS(1), Life::Alive)] {
+    for (stood, state) in [(SUSPICION_DELAY_MAX, Life::Suspect), (SUSPICION_DELAY_MAX - SECONDS(1), Life::Alive)] {
         let mut world = World::new();
         world.known("a", 5);
         world.with(|live, cx| live.on_dial_failed(cx, &name("me"), &name("a"), cx.now.mono, false));

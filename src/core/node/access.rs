@@ -19,7 +19,7 @@ use crate::system::NodeInfo;
 use crate::view::Liveness as Life;
 
 /// Gateways that a newcomer is told to contact first.
-const PEERS_TOLD: usize = 5;
+const WELCOME_PEERS_MAX: usize = 5;
 
 impl Node {
     /// Refuses a peer that is not who it says.
@@ -48,7 +48,7 @@ impl Node {
     /// Gives this node the means to sign its entries and to verify those of others. Call it before the first event.
     #[doc(hidden)]
     pub fn set_signer(&mut self, signer: Arc<dyn Signer>) {
-        self.sharing.set_signer(signer);
+        self.replication.set_signer(signer);
     }
 
     /// Takes out of an outpost's message what it has no signature for (G3).
@@ -61,7 +61,7 @@ impl Node {
         };
         let sent = std::mem::take(entries);
         if let Some(from) = self.sessions.name_on(link) {
-            *entries = self.sharing.verified(cx, self.access.roster(), (link, from), sent);
+            *entries = self.replication.verified(cx, self.access.roster(), (link, from), sent);
         }
     }
 
@@ -72,9 +72,9 @@ impl Node {
 
     /// Passes on what has changed of the roster. Returns true if anything has.
     pub(super) fn route_access_facts(&mut self, cx: &mut Cx<'_>) -> bool {
-        self.sharing.set_signing(self.access.has_outposts());
+        self.replication.set_signing(self.access.has_outposts());
         for origin in self.access.take_revoked() {
-            self.sharing.drop_revoked(cx, self.access.roster(), &origin);
+            self.replication.drop_revoked(cx, self.access.roster(), &origin);
         }
         let facts = self.access.take_facts();
         let any = !facts.is_empty();
@@ -111,7 +111,7 @@ impl Node {
 
     /// Lets in a newcomer that has a token. `me` is the key of this node.
     pub(super) fn on_admit(&mut self, cx: &mut Cx<'_>, request: RequestId, newcomer: &Newcomer, me: Hash) {
-        let is_known = |node: &_| *node == self.me.node || self.sharing.info_of(node).is_some();
+        let is_known = |node: &_| *node == self.me.node || self.replication.info_of(node).is_some();
         let roster = self.access.roster();
         let is_founder = self.params.initial_voters.values().flatten().min() == Some(&self.me.node);
         let naming = if is_founder { Naming::Number } else { Naming::Key };
@@ -146,7 +146,8 @@ impl Node {
                 .find(|(_, voters)| voters.iter().any(|voter| voter.node == *node))
                 .map(|(region, _)| region.clone())
         };
-        let known = |node| roster.last_region_of(node).cloned().or_else(|| Some(self.sharing.info_of(node)?.region));
+        let known =
+            |node| roster.last_region_of(node).cloned().or_else(|| Some(self.replication.info_of(node)?.region));
         // A key that is bound to no region came into that of the gateway which let it in.
         known(node).or_else(as_voter).or_else(|| known(&roster.last_line_of(node)?.by))
     }
@@ -165,7 +166,7 @@ impl Node {
                 absent.entry(region.clone()).or_default().push(node.clone());
             }
         }
-        absent.retain(|_, nodes| nodes.iter().all(|node| self.sharing.info_of(node).is_none()));
+        absent.retain(|_, nodes| nodes.iter().all(|node| self.replication.info_of(node).is_none()));
         absent
     }
 
@@ -175,10 +176,11 @@ impl Node {
         roster.merge(changes);
         let newcomer = &place.node;
         let is_dialed = |info: &NodeInfo| info.metered.is_none() || Some(&info.region) == place.region.as_ref();
-        let known = self.sharing.members().filter(|(node, info)| !info.left && *node != newcomer && is_dialed(info));
+        let known =
+            self.replication.members().filter(|(node, info)| !info.left && *node != newcomer && is_dialed(info));
         let own = std::iter::once(self.params.addr.to_string());
         let others = known.map(|(_, info)| info.addr.to_string()).filter(|addr| **addr != *self.params.addr);
-        let peers = own.chain(others).take(PEERS_TOLD).collect();
+        let peers = own.chain(others).take(WELCOME_PEERS_MAX).collect();
         Welcome {
             cluster: self.params.cluster.clone(),
             peers,
@@ -230,13 +232,14 @@ impl Node {
         if closed.links && !roster.is_closed() {
             let Some(group) = self.group() else { return refuse(cx, request, self.not_joined()) };
             let voters = group.voters();
-            let unheard = voters.iter().filter(|voter| self.sharing.info_of(&voter.node).is_none());
+            let unheard = voters.iter().filter(|voter| self.replication.info_of(&voter.node).is_none());
             let unheard: Vec<&str> = unheard.map(|voter| voter.node.as_str()).collect();
             if !unheard.is_empty() {
                 return refuse(cx, request, RefusedCommand::Unheard(unheard.join(", ")));
             }
-            let lives = |node: &NodeId| *node == self.me.node || self.sharing.life_of(node) == Some(Life::Alive);
-            let keyless = self.sharing.members().filter(|(node, info)| info.key.is_none() && !info.left && lives(node));
+            let lives = |node: &NodeId| *node == self.me.node || self.replication.life_of(node) == Some(Life::Alive);
+            let keyless =
+                self.replication.members().filter(|(node, info)| info.key.is_none() && !info.left && lives(node));
             let keyless: Vec<String> = keyless.map(|(node, _)| node.to_string()).collect();
             if !keyless.is_empty() {
                 return refuse(cx, request, RefusedCommand::NoKey(keyless.join(", ")));
@@ -257,7 +260,7 @@ impl Node {
 
     /// The gateways that this one knows and that are not on the roster, with the keys that they have told. All gateways write the same lines.
     fn lines_of_members(&self) -> Vec<Change> {
-        let there = self.sharing.members().filter(|(_, info)| !info.left);
+        let there = self.replication.members().filter(|(_, info)| !info.left);
         let line = |(node, info): (&NodeId, NodeInfo)| {
             let grant = Grant::Gateway(Assignment { node: node.clone(), region: None });
             let key = info.key.filter(|key| !self.access.roster().mentions(key))?;

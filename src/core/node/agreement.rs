@@ -66,7 +66,7 @@ impl Node {
     fn send_wanted(&mut self, cx: &mut Cx<'_>, to: &NodeId, message: AgreementMessage) {
         let message = self.archive.shortened(&self.me.node, to, message.into());
         if self.sessions.link_of(to).is_none() {
-            self.sharing.want_link(cx.now.mono, to);
+            self.replication.want_link(cx.now.mono, to);
         }
         if let Some(link) = self.any_link_of(to) {
             cx.send(link, message);
@@ -151,13 +151,13 @@ impl Node {
     fn make_checkpoint(&mut self, cx: &mut Cx<'_>) {
         let top = self.top_level();
         let rules = self.rules_for_document(false);
-        self.quiet.awaits_change = top == TopLevel::There;
-        self.region.make_checkpoint(cx, &mut self.sharing, top, rules);
+        self.quiet.awaits_change = top == TopLevel::Present;
+        self.region.make_checkpoint(cx, &mut self.replication, top, rules);
     }
 
     fn top_level(&self) -> TopLevel {
         match &self.hierarchy {
-            Some(_) => TopLevel::There,
+            Some(_) => TopLevel::Present,
             None if self.clients.want_top() => TopLevel::Wanted,
             None => TopLevel::None,
         }
@@ -169,7 +169,7 @@ impl Node {
             Done::Checkpoint(made) => {
                 let top = self.top_level();
                 let alarms = self.alarms_to_agree_on();
-                if self.region.on_checkpoint_made(cx, made, &mut self.sharing, &mut self.archive, top, alarms) {
+                if self.region.on_checkpoint_made(cx, made, &mut self.replication, &mut self.archive, top, alarms) {
                     self.make_checkpoint(cx);
                 }
             }
@@ -186,10 +186,10 @@ impl Node {
                     history.on_sealed(cx, sealed);
                 }
             }
-            Done::Looked(looked) => self.on_looked(cx, looked),
+            Done::Looked(looked) => self.on_evaluated(cx, looked),
             Done::Found { held } => {
                 if let Ok(held) = held {
-                    self.clients.on_checkpointed(cx, held, self.sharing.last_stamp());
+                    self.clients.on_checkpointed(cx, held, self.replication.last_stamp());
                     self.want_checkpoint(cx);
                 }
             }
@@ -199,12 +199,12 @@ impl Node {
     /// A body is at hand. Writes may wait for it, if it is that of the newest checkpoint.
     fn on_body_at_hand(&mut self, cx: &mut Cx<'_>, hash: Hash) {
         if let Some(document) = self.region.committed_with(&self.archive, hash) {
-            self.look_for_own(cx, &document);
+            self.find_own_writes(cx, &document);
         }
     }
 
     /// If writes wait for a checkpoint, searches a committed one for the entries of this node.
-    fn look_for_own(&mut self, cx: &mut Cx<'_>, document: &Document) {
+    fn find_own_writes(&mut self, cx: &mut Cx<'_>, document: &Document) {
         if !self.clients.want_checkpoint() {
             return;
         }
@@ -217,14 +217,14 @@ impl Node {
 
     fn on_committed(&mut self, cx: &mut Cx<'_>, position: Position, document: &Document) {
         self.note_committed(cx, &self.region.id(), position, document);
-        self.sharing.flush_own_early(cx);
+        self.replication.flush_own_early(cx);
         self.pin_voters();
-        self.look_for_own(cx, document);
+        self.find_own_writes(cx, document);
         self.answer_voting(cx);
         self.grow_with(cx, document);
-        self.sharing.republish_self(cx, self.region.part());
+        self.replication.republish_self(cx, self.region.part());
         self.use_rules_of(document);
-        self.mind_alarms(cx);
+        self.tick_alarms(cx);
         if self.is_leader() {
             self.keep_pace();
             let region = self.params.region.clone();
@@ -232,10 +232,10 @@ impl Node {
             let taken_at = header.taken_at.time;
             let counts = header.counts;
             let Position { index, hash } = position;
-            let observers = Some(self.region.observers_alive(&self.sharing, cx.now.mono));
+            let observers = Some(self.region.observers_alive(&self.replication, cx.now.mono));
             let checkpoint = CheckpointRef { region, index, hash, taken_at, counts, observers };
             self.announce(cx, checkpoint, document);
-            self.say_region(cx, position.index);
+            self.publish_voters(cx, position.index);
         }
     }
 
@@ -267,10 +267,10 @@ impl Node {
 
     fn on_leadership_changed(&mut self, cx: &mut Cx<'_>) {
         self.alerting.on_leadership_changed();
-        self.mind_rules(cx);
+        self.tick_rules(cx);
         self.quiet.outbox = Outbox::default();
         self.region.on_leadership_changed(cx.now.mono);
-        self.say_leader(cx);
+        self.publish_leader(cx);
         if !self.is_leader() {
             self.answer_voting(cx);
             return self.clients.give_up_growing(cx);
@@ -299,8 +299,8 @@ impl Node {
     pub(super) fn plan_voters(&mut self, cx: &mut Cx<'_>) {
         let roster = self.access.roster();
         self.region.set_non_voters(roster.outposts().chain(roster.removed_names()).cloned().collect());
-        self.region.plan_voters(cx, &self.sharing);
-        self.say_leader(cx);
+        self.region.plan_voters(cx, &self.replication);
+        self.publish_leader(cx);
         self.plan_regions(cx);
     }
 }

@@ -40,7 +40,7 @@ impl Node {
     pub fn alarm_rules(&self) -> Vec<Checked> {
         let said = self.alarms().map(|alarms| alarms.said.clone()).unwrap_or_default();
         let units = self.alarms().map(|alarms| alarms.units.clone()).unwrap_or_default();
-        Alarms { said, units, agreed: self.ruling.alarms.clone(), ..Alarms::default() }.rules()
+        Alarms { said, units, agreed: self.rule_state.alarms.clone(), ..Alarms::default() }.rules()
     }
 
     /// Whether the heartbeat is sent: the region has a leader and a recent checkpoint, every firing alarm reaches its
@@ -89,9 +89,9 @@ impl Node {
     }
 
     /// Does what is due about alarms: called every second, and when a document is committed.
-    pub(super) fn mind_alarms(&mut self, cx: &mut Cx<'_>) {
-        self.mind_rules(cx);
-        self.alerting.on_expired(cx.now.mono, self.sharing.take_expired());
+    pub(super) fn tick_alarms(&mut self, cx: &mut Cx<'_>) {
+        self.tick_rules(cx);
+        self.alerting.on_expired(cx.now.mono, self.replication.take_expired());
         self.with_alerting(cx, |alerting, cx, inputs| alerting.tick(cx, inputs));
     }
 
@@ -108,11 +108,11 @@ impl Node {
         self.with_alerting(cx, |alerting, cx, inputs| alerting.flush(cx.now, inputs));
     }
 
-    pub(super) fn on_looked(&mut self, cx: &mut Cx<'_>, looked: Looked) {
+    pub(super) fn on_evaluated(&mut self, cx: &mut Cx<'_>, looked: Looked) {
         self.with_alerting(cx, |alerting, cx, inputs| alerting.on_evaluated(cx, inputs, looked));
     }
 
-    pub(super) fn on_told(&mut self, cx: &mut Cx<'_>, notification: &Notification, outcome: &Result<(), String>) {
+    pub(super) fn on_notified(&mut self, cx: &mut Cx<'_>, notification: &Notification, outcome: &Result<(), String>) {
         self.alerting.on_sent(cx.now, &self.params.region, notification, outcome);
         self.route_alerting_facts(cx);
     }
@@ -124,19 +124,19 @@ impl Node {
 
     pub(super) fn on_off_hours(&mut self, cx: &mut Cx<'_>, request: RequestId, receivers: BTreeSet<String>) {
         self.alerting.set_off_hours(receivers);
-        self.mind_rules(cx);
+        self.tick_rules(cx);
         reply(cx, request, Reply::Done);
     }
 
     pub(super) fn on_degraded(&mut self, cx: &mut Cx<'_>, request: RequestId, is_degraded: bool) {
         self.alerting.is_degraded = is_degraded;
-        self.mind_rules(cx);
+        self.tick_rules(cx);
         reply(cx, request, Reply::Done);
     }
 
     pub(super) fn on_receiver_works(&mut self, cx: &mut Cx<'_>, request: RequestId, name: &str) {
         self.alerting.on_receiver_works(cx.now, name);
-        self.mind_rules(cx);
+        self.tick_rules(cx);
         reply(cx, request, Reply::Done);
     }
 
@@ -146,7 +146,7 @@ impl Node {
         cx: &mut Cx<'_>,
         call: impl FnOnce(&mut Alerting, &mut Cx<'_>, &Inputs<'_>) -> T,
     ) -> Option<T> {
-        let started = self.sharing.began()?;
+        let started = self.replication.began()?;
         let mut alerting = std::mem::take(&mut self.alerting);
         let none = Alarms::default();
         let committed = self.group().and_then(Group::committed);
@@ -161,8 +161,8 @@ impl Node {
             index: committed.map(|document| document.header().index),
             committed: committed.and_then(alarms_of).unwrap_or(&none),
             accepted: self.group().map(Group::accepted).and_then(alarms_of).unwrap_or(&none),
-            rule_set: &self.ruling.set,
-            agreed_rules: &self.ruling.alarms,
+            rule_set: &self.rule_state.set,
+            agreed_rules: &self.rule_state.alarms,
             fusion: self.fusion_rules(),
             has_other_regions: self.count_regions() > 1,
         };
@@ -181,7 +181,7 @@ impl Node {
     }
 
     fn is_running(&self, node: &NodeId) -> bool {
-        matches!(self.sharing.life_of(node), Some(Liveness::Alive | Liveness::Suspect))
+        matches!(self.replication.life_of(node), Some(Liveness::Alive | Liveness::Suspect))
     }
 
     /// Whether this gateway has no vote, and at least half of the voters are gone. It knows its leader only by a claim, which
@@ -200,16 +200,16 @@ impl Node {
         for fact in self.alerting.take_facts() {
             match (fact, self.region.group_mut()) {
                 (Fact::Publish { channel, value }, _) => {
-                    self.sharing.publish(cx, system::channel(channel), value);
+                    self.replication.publish(cx, system::channel(channel), value);
                     if channel == system::MISSED || channel == system::INCIDENTS {
-                        self.sharing.write_own(cx);
+                        self.replication.write_own(cx);
                     }
                 }
                 (Fact::ShareCheckpoint, _) => self.share_checkpoint(cx),
-                (Fact::Challenge(node), _) => self.sharing.suspect(cx.now.mono, &node),
+                (Fact::Challenge(node), _) => self.replication.suspect(cx.now.mono, &node),
                 (Fact::CheckpointNow, Some(group)) => {
                     group.hasten(cx);
-                    self.hasten_uplink();
+                    self.flush_uplink_soon();
                 }
                 (Fact::CheckpointSoon, Some(group)) => group.quicken(self.params.consensus.checkpoint_interval_min()),
                 (Fact::CheckpointNow | Fact::CheckpointSoon, None) => {}
@@ -232,15 +232,15 @@ impl Node {
 
 impl Cluster for Node {
     fn liveness(&self, node: &NodeId) -> Option<Liveness> {
-        self.sharing.life_of(node)
+        self.replication.life_of(node)
     }
 
     fn is_remote(&self, node: &NodeId) -> bool {
-        if self.sharing.is_abroad(node) {
+        if self.replication.is_remote(node) {
             return true;
         }
         let Some(top) = self.top() else { return false };
-        if *node == self.me.node || self.sharing.life_of(node).is_some() {
+        if *node == self.me.node || self.replication.life_of(node).is_some() {
             return false;
         }
         // The `@node` of a dead gateway expires before its readings do.

@@ -10,7 +10,7 @@ use crate::event::{RefusedCommand, Reply};
 use crate::hlc::Hlc;
 use crate::id::{Channel, Index, NodeId, PersistSeq, RegionId, RequestId};
 use crate::message::gossip::Confirm;
-use crate::node::sharing::{Stamped, TakenBack};
+use crate::node::replication::{Stamped, TakenBack};
 use crate::time::Mono;
 
 /// All peers are asked again to confirm an entry after this time. A peer that got it by repair, or refused it at first

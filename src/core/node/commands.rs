@@ -19,7 +19,7 @@ use crate::view::Liveness as Life;
 type Readings = Vec<(Channel, Reading)>;
 
 impl Node {
-    pub(super) fn on_asked(&mut self, cx: &mut Cx<'_>, request: RequestId, command: Command) {
+    pub(super) fn on_request(&mut self, cx: &mut Cx<'_>, request: RequestId, command: Command) {
         match command {
             Command::Put { mut readings, ack } => {
                 self.correct_times(cx, &mut readings);
@@ -40,7 +40,7 @@ impl Node {
             Command::RecoverRegion { region } => self.on_recover_region(cx, request, region),
             Command::SetReceivers { names } => {
                 Arc::make_mut(&mut self.params).alarms.sends = names;
-                self.mind_alarms(cx);
+                self.tick_alarms(cx);
                 reply(cx, request, Reply::Done);
             }
             Command::Admit { newcomer, me } => self.on_admit(cx, request, &newcomer, me),
@@ -52,7 +52,7 @@ impl Node {
             Command::OffHours { receivers } => self.on_off_hours(cx, request, receivers),
             Command::ReceiverWorks { name } => self.on_receiver_works(cx, request, &name),
             Command::Close { closed } => self.on_close(cx, request, closed),
-            Command::Probe { timeout, awaited } => self.on_probe_asked(cx, request, timeout, awaited),
+            Command::Probe { timeout, awaited } => self.on_probe_request(cx, request, timeout, awaited),
             Command::TakeTurn => self.on_take_turn(cx, request),
             Command::FinishUpgrade => self.on_finish_upgrade(cx, request),
         }
@@ -73,14 +73,14 @@ impl Node {
         }
         let before = self.history.as_ref().map(History::last).unwrap_or_default();
         self.keep_readings(cx, &readings);
-        let Some(stamps) = self.sharing.put(cx, published(readings), matches!(ack, Ack::Peers(_))) else {
+        let Some(stamps) = self.replication.put(cx, published(readings), matches!(ack, Ack::Peers(_))) else {
             return refuse(cx, request, RefusedCommand::DiskBehind);
         };
         self.secure_readings(cx, request, before, ack);
         match ack {
             Ack::Memory | Ack::Peers(0) => reply(cx, request, put(&stamps)),
             Ack::Disk | Ack::Mirrored => {
-                let write = self.sharing.write_own(cx);
+                let write = self.replication.write_own(cx);
                 self.clients.await_disk(request, write, put(&stamps));
             }
             Ack::Peers(wanted) => self.clients.await_peers(cx.now.mono, request, wanted, stamps),
@@ -119,7 +119,7 @@ impl Node {
         let channels = self.clients.confirm_again(cx.now.mono);
         if !channels.is_empty() {
             let links: Vec<LinkId> = self.sessions.peers().iter().filter_map(|p| self.sessions.link_of(p)).collect();
-            links.into_iter().for_each(|link| self.sharing.confirm_with(cx, link, &channels));
+            links.into_iter().for_each(|link| self.replication.confirm_with(cx, link, &channels));
         }
     }
 
@@ -146,7 +146,7 @@ impl Node {
     fn on_forget(&mut self, cx: &mut Cx<'_>, request: RequestId, node: &NodeId) {
         let is_known = self.replica().of_origin(node).next().is_some();
         let votes = self.group().is_some_and(|group| group.voters().of_node(node).is_some());
-        let lives = *node == self.me.node || self.sharing.life_of(node) == Some(Life::Alive);
+        let lives = *node == self.me.node || self.replication.life_of(node) == Some(Life::Alive);
         if !is_known {
             return refuse(cx, request, RefusedCommand::UnknownNode(node.clone()));
         }
@@ -156,7 +156,7 @@ impl Node {
         if lives {
             return refuse(cx, request, RefusedCommand::IsAlive(node.clone()));
         }
-        match self.sharing.publish_forget(cx, node, self.region.part()) {
+        match self.replication.publish_forget(cx, node, self.region.part()) {
             Some(write) => self.clients.await_disk(request, write, Reply::Done),
             None => refuse(cx, request, RefusedCommand::DiskBehind),
         }
@@ -173,7 +173,7 @@ impl Node {
         let Some(entry) = self.replica().get(&key).cloned() else {
             return refuse(cx, request, RefusedCommand::UnknownChannel(key));
         };
-        match self.sharing.publish_forget_channel(cx, &key, &entry) {
+        match self.replication.publish_forget_channel(cx, &key, &entry) {
             Some(write) => self.clients.await_disk(request, write, Reply::Done),
             None => refuse(cx, request, RefusedCommand::DiskBehind),
         }
@@ -187,23 +187,23 @@ impl Node {
         if voting.is_some() && voters.is_some_and(|voters| voters.len() == 1) {
             return refuse(cx, request, RefusedCommand::LastVoter(node));
         }
-        let known = || Some(Voter { node: node.clone(), store: self.sharing.info_of(&node)?.store });
+        let known = || Some(Voter { node: node.clone(), store: self.replication.info_of(&node)?.store });
         let Some(voter) = voting.or_else(known) else { return reply(cx, request, Reply::Done) };
         self.region.take_out(voter);
-        self.say_who_votes(cx, request, node, false, after);
+        self.publish_who_votes(cx, request, node, false, after);
     }
 
     /// Lets a node vote again.
     fn on_allow_voter(&mut self, cx: &mut Cx<'_>, request: RequestId, node: NodeId) {
         let Some(after) = self.led_index(cx, request) else { return };
-        if self.sharing.info_of(&node).is_none() {
+        if self.replication.info_of(&node).is_none() {
             return refuse(cx, request, RefusedCommand::UnknownNode(node));
         }
         if self.access.roster().outposts().any(|outpost| *outpost == node) {
             return refuse(cx, request, RefusedCommand::IsOutpost(node));
         }
         self.region.ask_back(node.clone());
-        self.say_who_votes(cx, request, node, true, after);
+        self.publish_who_votes(cx, request, node, true, after);
     }
 
     /// The index of the last accepted document if this node leads its region. Otherwise answers who does.
@@ -217,7 +217,7 @@ impl Node {
     }
 
     /// Makes a document soon that says which nodes may vote, and answers when it is committed.
-    fn say_who_votes(&mut self, cx: &mut Cx<'_>, request: RequestId, node: NodeId, may: bool, after: Index) {
+    fn publish_who_votes(&mut self, cx: &mut Cx<'_>, request: RequestId, node: NodeId, may: bool, after: Index) {
         self.clients.await_voting(request, node, may, after);
         self.plan_voters(cx);
         if let Some(group) = self.region.group_mut() {
@@ -267,7 +267,7 @@ impl Node {
             return refuse(cx, request, RefusedCommand::IsOutpost(outpost));
         }
         for node in nodes {
-            let info = self.sharing.info_of(node);
+            let info = self.replication.info_of(node);
             is_metered &= info.as_ref().is_some_and(|info| info.metered.is_some());
             match info {
                 Some(info) if info.region == region => voters.insert(Voter { node: node.clone(), store: info.store }),

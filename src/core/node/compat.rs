@@ -16,15 +16,17 @@ impl Node {
     /// Needed for the first and second 0.1.0.
     pub(super) fn would_drop_metered(&self, candidate: &NodeId) -> bool {
         self.top().is_some_and(|top| !top.newest().header().metered.is_empty())
-            && self.sharing.info_of(candidate).is_some_and(|info| !info.supports(Feature::Uplinks))
+            && self.replication.info_of(candidate).is_some_and(|info| !info.supports(Feature::Uplinks))
     }
 
     /// Notes that a new region keeps the cluster from being quiet, if one of its voters does (H12).
     ///
     /// Needed for the first and second 0.1.0.
     pub(super) fn mark_region_if_outdated(&mut self, region: &RegionId, voters: &[NodeId]) {
-        let is_outdated =
-            voters.iter().filter_map(|node| self.sharing.info_of(node)).any(|info| !info.supports(Feature::Uplinks));
+        let is_outdated = voters
+            .iter()
+            .filter_map(|node| self.replication.info_of(node))
+            .any(|info| !info.supports(Feature::Uplinks));
         if is_outdated && let Some(hierarchy) = &mut self.hierarchy {
             hierarchy.regions_mut().set_outdated(region.clone());
         }
@@ -45,7 +47,7 @@ impl Node {
     /// Needed for every 0.1.0.
     pub(super) fn members_without_epochs(&self, region: &RegionId, global: &Document) -> Vec<&str> {
         let mut outdated = Vec::new();
-        for (node, info) in self.sharing.members() {
+        for (node, info) in self.replication.members() {
             let gateway = Voter { node: node.clone(), store: info.store };
             let may_lead_top = info.region != *region && global.header().voters.contains(&gateway);
             if !info.supports(Feature::Epochs) && (self.runs_in(region, &gateway) || may_lead_top) {
@@ -60,7 +62,7 @@ impl Node {
     /// Needed for every 0.1.0.
     pub(super) fn members_without_newest_layout(&self) -> Vec<&str> {
         let outdated =
-            self.sharing.members().filter(|(_, info)| !info.supports(Feature::CompressedStore) && !info.left);
+            self.replication.members().filter(|(_, info)| !info.supports(Feature::CompressedStore) && !info.left);
         outdated.map(|(node, _)| node.as_str()).collect()
     }
 }

@@ -19,15 +19,15 @@ impl Node {
 
     /// Progress goes to disk with the readings: to lose some of it costs duplicates. Where a target or a chain begins is
     /// written at once: to lose that would cost readings.
-    pub(super) fn on_serving(&mut self, cx: &mut Cx<'_>, channel: Channel, serving: Serving) {
+    pub(super) fn on_output_progress(&mut self, cx: &mut Cx<'_>, channel: Channel, serving: Serving) {
         let beginning = |serving: &Serving| {
             (serving.since, serving.readings.len(), serving.acknowledges, serving.state == SenderState::Replaced)
         };
         let begins = self.deliveries.get(&channel).is_none_or(|known| beginning(known) != beginning(&serving));
-        self.sharing.publish(cx, channel.clone(), Value::of(&serving));
+        self.replication.publish(cx, channel.clone(), Value::of(&serving));
         self.deliveries.insert(channel, serving);
         if begins {
-            self.sharing.write_own(cx);
+            self.replication.write_own(cx);
         }
     }
 

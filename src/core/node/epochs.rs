@@ -53,7 +53,7 @@ impl Node {
         if !outdated.is_empty() {
             return Err(RefusedCommand::NotUpgraded(outdated.join(", ")));
         }
-        let gateways = self.sharing.members().map(|(node, info)| Voter { node: node.clone(), store: info.store });
+        let gateways = self.replication.members().map(|(node, info)| Voter { node: node.clone(), store: info.store });
         let candidates = gateways.filter(|gateway| self.runs_in(region, gateway) && !self.is_outpost(&gateway.node));
         // A voter that is left holds the most.
         let voter = candidates.min_by_key(|candidate| !voters.contains(candidate));
@@ -74,10 +74,10 @@ impl Node {
 
     pub(super) fn runs_in(&self, region: &RegionId, gateway: &Voter) -> bool {
         let is_running = gateway.node == self.me.node
-            || matches!(self.sharing.life_of(&gateway.node), Some(Liveness::Alive | Liveness::Suspect));
+            || matches!(self.replication.life_of(&gateway.node), Some(Liveness::Alive | Liveness::Suspect));
         is_running
             && self
-                .sharing
+                .replication
                 .info_of(&gateway.node)
                 .is_some_and(|info| info.store == gateway.store && info.region == *region)
     }
@@ -86,15 +86,15 @@ impl Node {
     pub(super) fn announce_candidate(&mut self, cx: &mut Cx<'_>) {
         if self.params.scope == Scope::Global
             || !self.is_site(&self.params.region)
-            || self.sharing.converged().is_none()
+            || self.replication.converged().is_none()
         {
             return;
         }
         let voters: Vec<Voter> = self.group().map(|group| group.voters().iter().cloned().collect()).unwrap_or_default();
         let needs_top = !self.has_majority(&self.params.region, &voters);
-        if needs_top != self.sharing.needs_top {
-            self.sharing.needs_top = needs_top;
-            self.sharing.republish_self(cx, self.region.part());
+        if needs_top != self.replication.needs_top {
+            self.replication.needs_top = needs_top;
+            self.replication.republish_self(cx, self.region.part());
         }
     }
 

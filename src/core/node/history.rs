@@ -86,7 +86,7 @@ impl Node {
 
     /// Writes the samples of a correction over those of the same times.
     pub(super) fn on_correct(&mut self, cx: &mut Cx<'_>, request: RequestId, samples: Vec<(Channel, Vec<Sample>)>) {
-        let history = if self.sharing.start().is_some() { self.history.as_mut() } else { None };
+        let history = if self.replication.start().is_some() { self.history.as_mut() } else { None };
         let Some(history) = history else {
             return refuse(cx, request, RefusedCommand::NotStored("this gateway keeps no history now".to_owned()));
         };
@@ -101,7 +101,7 @@ impl Node {
         self.secure_readings(cx, request, before, Ack::Mirrored);
         self.clients.acknowledge(cx, request, Reply::Done);
         // The new stamp tells all gateways that what they have computed from the past is outdated.
-        self.say_chains(cx);
+        self.publish_chains(cx);
     }
 
     pub(super) fn on_correct_gone(
@@ -135,24 +135,24 @@ impl Node {
                     }
                     Some(link) => cx.send(link, message),
                     // What is lost with the link is asked for again.
-                    None => self.sharing.want_link(cx.now.mono, &to),
+                    None => self.replication.want_link(cx.now.mono, &to),
                 },
                 Fact::Grown => has_grown = true,
                 Fact::Secured { request, outcome } => self.clients.on_secured(cx, request, outcome),
             }
         }
         if has_grown {
-            self.say_chains(cx);
+            self.publish_chains(cx);
         }
         any
     }
 
     /// Tells the others which chains we hold. Whoever says nothing of the kind keeps no history.
-    pub(super) fn say_chains(&mut self, cx: &mut Cx<'_>) {
+    pub(super) fn publish_chains(&mut self, cx: &mut Cx<'_>) {
         if let Some(history) = &self.history {
-            self.sharing.publish(cx, system::channel(system::HISTORY), Value::of(&history.chains()));
+            self.replication.publish(cx, system::channel(system::HISTORY), Value::of(&history.chains()));
         }
-        self.tell_host_of_chains(cx);
+        self.send_chains_to_host(cx);
     }
 
     /// Works out anew who keeps whose history.
@@ -160,15 +160,16 @@ impl Node {
         let rules = self.fusion_rules().clone();
         let Some(history) = &mut self.history else { return };
         history.follow(rules, &self.params.region);
-        let sharing = &self.sharing;
-        let keeping: BTreeSet<&NodeId> = sharing.replica().of_channel(system::HISTORY).map(|(node, _)| node).collect();
+        let replication = &self.replication;
+        let keeping: BTreeSet<&NodeId> =
+            replication.replica().of_channel(system::HISTORY).map(|(node, _)| node).collect();
         let mut alive = BTreeSet::new();
         let mut steady = BTreeSet::new();
         let mut stores = BTreeSet::new();
-        let mut confirming = sharing.confirming();
+        let mut confirming = replication.confirming();
         let voters = self.region.group().map(|group| group.voters().iter().map(|voter| voter.node.clone()).collect());
         let mut unheard: BTreeSet<NodeId> = voters.unwrap_or_default();
-        for member in sharing.members_of_region(cx.now.mono) {
+        for member in replication.members_of_region(cx.now.mono) {
             unheard.remove(&member.voter.node);
             let is_there = member.alive || member.since < REPLACED_AFTER;
             if is_there {
@@ -177,7 +178,7 @@ impl Node {
                 confirming.remove(&member.voter.node);
             }
             if keeping.contains(&member.voter.node) {
-                if member.alive && sharing.life_of(&member.voter.node) != Some(Liveness::Dead) {
+                if member.alive && replication.life_of(&member.voter.node) != Some(Liveness::Dead) {
                     alive.insert(member.voter.node.clone());
                 }
                 if is_there {

@@ -25,7 +25,7 @@ impl Node {
 
     /// Sends the time to all neighbours that follow it, if that is due.
     pub(super) fn share_hub_time(&mut self, cx: &mut Cx<'_>) {
-        if !self.has_hub_time() || !self.sharing.hub_clock().take_due(cx.now) {
+        if !self.has_hub_time() || !self.replication.hub_clock().take_due(cx.now) {
             return;
         }
         for node in self.sessions.peers() {
@@ -36,7 +36,7 @@ impl Node {
     }
 
     fn has_hub_time(&mut self) -> bool {
-        !self.is_site(&self.params.region) || self.sharing.hub_clock().is_linked()
+        !self.is_site(&self.params.region) || self.replication.hub_clock().is_linked()
     }
 
     /// A hub sends its time to sites. A gateway there passes it on within its site.
@@ -55,7 +55,7 @@ impl Node {
             return;
         }
         let is_of_hub = !self.is_site(&peer.region);
-        self.sharing.on_hub_time(cx, peer.node, time, is_of_hub);
+        self.replication.on_hub_time(cx, peer.node, time, is_of_hub);
         self.take_back_future(cx);
         self.share_hub_time(cx);
     }
@@ -63,7 +63,7 @@ impl Node {
     /// Gives readings the hub's time if a wrong clock of this machine has timed them just now. They would be stale at once.
     #[inline]
     pub(super) fn correct_times(&mut self, cx: &Cx<'_>, readings: &mut [(Channel, Reading)]) {
-        if cx.now.wall == cx.raw_wall || !self.sharing.hub_clock().is_known() {
+        if cx.now.wall == cx.raw_wall || !self.replication.hub_clock().is_known() {
             return;
         }
         let just_now = cx.raw_wall - self.params.clock_skew_max / 2..=cx.raw_wall + FAST_MAX;

@@ -52,7 +52,7 @@ struct JoiningGroup {
 impl Node {
     /// Continues in the groups of which the store has a state.
     pub(super) fn resume(&mut self, cx: &mut Cx<'_>, hard: Vec<(GroupId, HardState)>, documents: &[Document]) {
-        self.sharing.on_joined();
+        self.replication.on_joined();
         if hard.iter().any(|(_, hard)| hard.committed.is_some()) {
             self.sessions.on_committed();
         }
@@ -82,7 +82,7 @@ impl Node {
             }
             session::Fact::Outdone { theirs } => self.let_go(cx, theirs),
             session::Fact::ClockOffset { node, offset_ms } => self.on_clock_offset(cx, node, offset_ms),
-            session::Fact::SelfDialed(addr) => self.sharing.on_self_dialed(&addr),
+            session::Fact::SelfDialed(addr) => self.replication.on_self_dialed(&addr),
         }
     }
 
@@ -183,7 +183,7 @@ impl Node {
             self.take_up_group(cx, group, HardState::new(cluster), std::slice::from_ref(&genesis));
         }
         cx.notice(Notice::Joined { cluster, founded });
-        self.sharing.on_joined();
+        self.replication.on_joined();
         self.sessions.join(cx, cluster);
         self.pin_voters();
     }
@@ -273,7 +273,7 @@ impl Node {
                 hierarchy.yield_to_first_regions();
             }
             self.hierarchy = Some(hierarchy);
-            self.tell_top(cx);
+            self.replay_region_entries(cx);
         } else {
             let params = self.params.consensus.clone();
             self.region.take_up(Group::recover(cx, id, me, params, hard, accepted, committed));

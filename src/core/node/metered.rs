@@ -44,7 +44,7 @@ pub(super) struct Metered {
 
 impl Node {
     /// Decides whether our region is metered now (M1).
-    pub(super) fn mind_metering(&mut self, cx: &mut Cx<'_>) {
+    pub(super) fn tick_metering(&mut self, cx: &mut Cx<'_>) {
         let region = &self.params.region;
         let top = self.top();
         // Until the loss of its vote is committed, the top may need the region.
@@ -55,7 +55,7 @@ impl Node {
         };
         let is_listed = header.is_some_and(|header| header.metered.contains_key(region));
         let is_metered = self.params.uplink.metered && (is_listed || (!self.metered.is_hub_outdated && is_new()));
-        self.sharing.set_metered(cx, is_metered, self.region.part());
+        self.replication.set_metered(cx, is_metered, self.region.part());
         // A site keeps no global ledger (H16), and none of its neighbours could fill a gap in it.
         match is_metered.then(|| self.archive.drop_gaps(&GroupId::Top)).flatten() {
             Some(Some(floor)) => drop(self.ledger_top.insert(GroupId::Top, floor)),
@@ -68,22 +68,22 @@ impl Node {
     pub(super) fn on_error_of_hub(&mut self, cx: &mut Cx<'_>, link: LinkId, code: ErrorCode) {
         if code == ErrorCode::UnknownType && self.own_uplink() == Some(link) {
             self.metered.is_hub_outdated = true;
-            self.sharing.gossip_mut().want_uplink(cx, false, Vec::new());
-            self.mind_metering(cx);
+            self.replication.gossip_mut().want_uplink(cx, false, Vec::new());
+            self.tick_metering(cx);
         }
     }
 
     fn own_uplink(&self) -> Option<LinkId> {
-        self.sharing.gossip().uplink_of(&self.params.region)
+        self.replication.gossip().uplink_of(&self.params.region)
     }
 
     /// Does what is due about uplinks: called every second, and when a link of a metered gateway comes or goes.
-    pub(super) fn mind_uplink(&mut self, cx: &mut Cx<'_>) {
-        self.mind_metering(cx);
-        if self.sharing.is_metered() {
+    pub(super) fn tick_uplink(&mut self, cx: &mut Cx<'_>) {
+        self.tick_metering(cx);
+        if self.replication.is_metered() {
             let is_wanted = self.wants_uplink(cx.now.mono) && !self.has_uplink_to_site();
             let hubs = self.hubs();
-            self.sharing.gossip_mut().want_uplink(cx, is_wanted, hubs);
+            self.replication.gossip_mut().want_uplink(cx, is_wanted, hubs);
         }
         if self.params.uplink.metered {
             self.report_uplink(cx);
@@ -97,7 +97,7 @@ impl Node {
         let me = &self.me.node;
         let reports = self.replica().of_channel(system::UPLINK).filter(|(node, _)| *node != me);
         let mut others =
-            reports.filter(|(node, entry)| !self.sharing.is_abroad(node) && self.hub_by(node, entry).is_some());
+            reports.filter(|(node, entry)| !self.replication.is_remote(node) && self.hub_by(node, entry).is_some());
         let other = others.next().map(|(node, _)| node.clone());
         drop(others);
         // An outpost passes nothing on, so it dials only to find its region.
@@ -122,12 +122,12 @@ impl Node {
 
     /// The hub that a living gateway has a link to, by its report.
     fn hub_by(&self, node: &NodeId, entry: &Entry) -> Option<(NodeId, Hlc)> {
-        let lives = *node == self.me.node || self.sharing.life_of(node) == Some(Liveness::Alive);
+        let lives = *node == self.me.node || self.replication.life_of(node) == Some(Liveness::Alive);
         if !lives {
             return None;
         }
         let report = entry.value.read::<UplinkReport>().ok()?;
-        if self.sharing.info_of(node).is_some_and(|info| info.start == report.start) { report.hub } else { None }
+        if self.replication.info_of(node).is_some_and(|info| info.start == report.start) { report.hub } else { None }
     }
 
     /// The gateways that a metered region may dial: the voters of the first regions.
@@ -156,28 +156,29 @@ impl Node {
         if said != report.hub || (report.hub.is_some() && self.metered.report_due <= cx.now.mono) {
             self.metered.report_due =
                 cx.now.mono + Duration::from_secs(report.seconds).clamp(REPORT_AGAIN[0], REPORT_AGAIN[1]);
-            self.sharing.publish(cx, key.channel, Value::of(&report));
+            self.replication.publish(cx, key.channel, Value::of(&report));
         }
     }
 
     fn own_report(&self, now: Mono) -> UplinkReport {
         let hub = self.own_uplink().and_then(|link| self.sessions.peer_on(link)).map(|peer| (peer.node, peer.start));
         let (bytes, time) = self.metered.traffic.total(now);
-        UplinkReport { start: self.sharing.start().unwrap_or_default(), hub, bytes, seconds: time.as_secs() }
+        UplinkReport { start: self.replication.start().unwrap_or_default(), hub, bytes, seconds: time.as_secs() }
     }
 
     /// For each metered region that has an uplink now, the gateway at its end and what that reports.
     pub(super) fn uplinks(&self, now: Mono) -> BTreeMap<RegionId, (NodeId, UplinkReport)> {
         let is_there = |(hub, start): (NodeId, _)| {
-            let lives = hub == self.me.node || self.sharing.life_of(&hub) == Some(Liveness::Alive);
-            self.sharing.is_metered() || (lives && self.sharing.info_of(&hub).is_some_and(|info| info.start == start))
+            let lives = hub == self.me.node || self.replication.life_of(&hub) == Some(Liveness::Alive);
+            self.replication.is_metered()
+                || (lives && self.replication.info_of(&hub).is_some_and(|info| info.start == start))
         };
         let uplink = |(node, entry): (&NodeId, &Entry)| {
             let report = if *node == self.me.node { self.own_report(now) } else { entry.value.read().ok()? };
             if !self.hub_by(node, entry).is_some_and(is_there) {
                 return None;
             }
-            let region = self.sharing.info_of(node)?.region;
+            let region = self.replication.info_of(node)?.region;
             Some((region, (node.clone(), report)))
         };
         self.replica().of_channel(system::UPLINK).filter_map(uplink).collect()
@@ -190,7 +191,7 @@ impl Node {
         if hierarchy.regions().wants_metering(region) {
             return true;
         }
-        let infos = voters.iter().filter_map(|voter| self.sharing.info_of(&voter.node));
+        let infos = voters.iter().filter_map(|voter| self.replication.info_of(&voter.node));
         let reported = infos.map(|info| info.metered.is_some()).max();
         // Their entries expire when they are silent for long.
         let roster = self.access.roster();
@@ -226,25 +227,25 @@ impl Node {
             }
         }
         if !overdue.is_empty() {
-            let members = self.sharing.members().filter(|(_, info)| overdue.contains(&info.region));
+            let members = self.replication.members().filter(|(_, info)| overdue.contains(&info.region));
             let members: Vec<NodeId> = members.map(|(node, _)| node.clone()).collect();
-            members.iter().for_each(|node| self.sharing.suspect(now, node));
+            members.iter().for_each(|node| self.replication.suspect(now, node));
         }
     }
 
     /// Lets the hub keep our history while we are alone in the region (M6).
     fn choose_host(&mut self, cx: &mut Cx<'_>) {
-        let is_alone = self.sharing.members_at_home().all(|(node, info)| *node == self.me.node || info.left);
+        let is_alone = self.replication.members_at_home().all(|(node, info)| *node == self.me.node || info.left);
         let host =
             if is_alone { self.own_uplink().and_then(|link| self.sessions.name_on(link)).cloned() } else { None };
         if self.history.as_mut().is_some_and(|history| history.set_host(cx, host)) {
-            self.tell_host_of_chains(cx);
-            self.hasten_uplink();
+            self.send_chains_to_host(cx);
+            self.flush_uplink_soon();
         }
     }
 
     /// Tells the host which blocks there are to fetch.
-    pub(super) fn tell_host_of_chains(&mut self, cx: &mut Cx<'_>) {
+    pub(super) fn send_chains_to_host(&mut self, cx: &mut Cx<'_>) {
         let hosted = self.history.as_ref().filter(|history| history.host().is_some());
         if let Some((history, link)) = hosted.zip(self.own_uplink()) {
             self.send_chains(cx, link, history.chains_of(&self.me.node));
@@ -258,20 +259,20 @@ impl Node {
 
     /// Sends a message. On an uplink it goes with the next batch, which is due at once if it `is_urgent`.
     pub(super) fn send_or_batch(&mut self, cx: &mut Cx<'_>, link: LinkId, message: Message, is_urgent: bool) {
-        let gossip = self.sharing.gossip_mut();
+        let gossip = self.replication.gossip_mut();
         if !gossip.is_uplink(link) {
             return cx.send(link, message);
         }
         gossip.send_later(link, message);
         if is_urgent {
-            gossip.hasten_uplink(link);
+            gossip.flush_uplink_soon(link);
         }
     }
 
     /// Sends what our region has collected for its hub now, if the uplink ends here.
-    pub(super) fn hasten_uplink(&mut self) {
+    pub(super) fn flush_uplink_soon(&mut self) {
         if let Some(link) = self.own_uplink() {
-            self.sharing.gossip_mut().hasten_uplink(link);
+            self.replication.gossip_mut().flush_uplink_soon(link);
         }
     }
 
@@ -298,11 +299,11 @@ impl Node {
     #[inline(never)]
     pub(super) fn on_uplink_message(&mut self, cx: &mut Cx<'_>, link: LinkId, message: UplinkMessage) {
         match message {
-            UplinkMessage::UplinkSync(sync) => self.sharing.on_uplink_sync(cx, link, sync),
-            _ if !self.sharing.gossip().is_uplink(link) => {}
+            UplinkMessage::UplinkSync(sync) => self.replication.on_uplink_sync(cx, link, sync),
+            _ if !self.replication.gossip().is_uplink(link) => {}
             UplinkMessage::UplinkBatch(batch) => self.on_batch(cx, link, &batch),
             UplinkMessage::UplinkDigest(UplinkDigest { entries, history }) => {
-                entries.into_iter().for_each(|theirs| self.sharing.on_uplink_digest(cx, link, theirs));
+                entries.into_iter().for_each(|theirs| self.replication.on_uplink_digest(cx, link, theirs));
                 history.into_iter().for_each(|chains| self.on_chains_of_site(cx, link, chains));
             }
         }
@@ -322,10 +323,10 @@ impl Node {
                 self.verify_entries(cx, link, &mut message);
             }
             if let GossipMessage::SensorUpdate(update) = message {
-                self.sharing.on_batched(cx, link, update);
+                self.replication.on_batched(cx, link, update);
             }
         }
-        self.sharing.gossip_mut().on_batch_end(link, batch.poll);
+        self.replication.gossip_mut().on_batch_end(link, batch.poll);
     }
 
     /// A site's only gateway, or its host, says how much of that gateway's history it holds.
@@ -333,7 +334,7 @@ impl Node {
         let Some((peer, history)) = self.sender_on(link).zip(self.history.as_mut()) else { return };
         if history.host() == Some(&peer.node) {
             history.on_chains(cx, &peer.node, &chains);
-        } else if !self.sharing.is_metered() && history.on_guest(cx, peer.clone(), chains) {
+        } else if !self.replication.is_metered() && history.on_guest(cx, peer.clone(), chains) {
             let held = history.chains_of(&peer.node);
             self.send_chains(cx, link, held);
         }

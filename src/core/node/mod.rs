@@ -1,7 +1,7 @@
 //! The node: hands each event to the part that handles it, and the facts of one part to the next.
 //!
 //! These parts have a state of their own, which no other file can reach:
-//! - [`sharing`]: the replica, and the entries that this node writes.
+//! - [`replication`]: the replica, and the entries that this node writes.
 //! - [`region`]: the group of its region.
 //! - [`clients`]: requests that wait for an answer.
 //! - [`joining`]: the cluster and groups that it is about to join.
@@ -17,7 +17,7 @@
 mod access;
 mod alarms;
 mod rules;
-mod sharing;
+mod replication;
 mod region;
 mod clients;
 mod joining;
@@ -80,8 +80,8 @@ use joining::Joining;
 use metered::Metered;
 use quiet::Quiet;
 use region::Region;
-use rules::Ruling;
-use sharing::Sharing;
+use replication::Replication;
+use rules::RuleState;
 use shortage::Shortage;
 use turns::Turns;
 
@@ -98,7 +98,7 @@ pub struct Node {
     writes: Writes,
     access: Access,
     sessions: Sessions,
-    sharing: Sharing,
+    replication: Replication,
     archive: Archive,
     /// The highest known position of each ledger. Missing documents below it are being fetched.
     ledger_top: VecMap<GroupId, Position>,
@@ -110,7 +110,7 @@ pub struct Node {
     joining: Joining,
     clients: Clients,
     alerting: Alerting,
-    ruling: Ruling,
+    rule_state: RuleState,
     turns: Turns,
     shortage: Shortage,
     queries: Queries,
@@ -144,7 +144,7 @@ impl Node {
             writes: Writes::default(),
             access: Access::new(recovered.roster, params.key),
             sessions,
-            sharing: Sharing::new(&params, &me, recovered.clock_mark, recovered.last_seen),
+            replication: Replication::new(&params, &me, recovered.clock_mark, recovered.last_seen),
             archive: Archive::recover(&params.region, kept, documents.clone(), bodies.clone(), &recovered.bodies_held)
                 .thinned_after(params.consensus.documents_kept),
             ledger_top: VecMap::new(),
@@ -155,7 +155,7 @@ impl Node {
             joining: Joining::default(),
             clients: Clients::default(),
             alerting: Alerting::default(),
-            ruling: Ruling::new(&params),
+            rule_state: RuleState::new(&params),
             turns: Turns::default(),
             shortage: Shortage::default(),
             queries: Queries::default(),
@@ -169,15 +169,15 @@ impl Node {
         let mut writes = Writes::default();
         let mut fx = Vec::new();
         let mut cx = Cx { now, raw_wall: now.wall, rng: &mut rng, writes: &mut writes, fx: &mut fx };
-        node.sharing.keeps_history = node.history.is_some();
+        node.replication.keeps_history = node.history.is_some();
         node.recall_deliveries(&recovered.own);
         recovered.own.iter().for_each(|own| node.alerting.recall(&own.channel, &own.value));
-        node.sharing.restore(&cx, recovered.own, bodies);
+        node.replication.restore(&cx, recovered.own, bodies);
         if recovered.cluster.is_some() {
             node.resume(&mut cx, recovered.hard, documents);
         }
         node.recover_rules();
-        node.mind_metering(&mut cx);
+        node.tick_metering(&mut cx);
         node.note_recovered_gaps(&cx, &recovered.ledger, &recovered.thinned);
         node.writes = writes;
         node
@@ -189,7 +189,7 @@ impl Node {
         let mut writes = std::mem::take(&mut self.writes);
         let before = fx.len();
         let mut cx = Cx { now: self.believed(now), raw_wall: now.wall, rng: &mut rng, writes: &mut writes, fx };
-        if self.sharing.drop_what_lies_ahead(&mut cx) {
+        if self.replication.drop_what_lies_ahead(&mut cx) {
             self.region.take_back_readings();
         }
         self.dispatch(&mut cx, event);
@@ -201,11 +201,11 @@ impl Node {
         for effect in &cx.fx[before..] {
             if let Effect::Send { link, message, .. } = effect {
                 self.probes.on_sent(now.mono, *link, message);
-                self.sharing.on_sent(now.mono, *link);
+                self.replication.on_sent(now.mono, *link);
                 self.on_sent_metered(now.mono, *link, message);
             } else if let Effect::Changed { key, entry } = effect {
                 self.alerting.on_changed(now.mono, key, entry);
-                self.quicken_for(key);
+                self.checkpoint_sooner_for(key);
             }
         }
         self.rng = rng;
@@ -218,7 +218,7 @@ impl Node {
             Event::Behind { by } => self.on_behind(cx, by),
             Event::LinkUp { link, dialed, key } => {
                 if let Some(addr) = &dialed {
-                    self.sharing.on_connected(link, addr);
+                    self.replication.on_connected(link, addr);
                 }
                 if self.access.on_link_up(link, key) {
                     self.sessions.on_link_up(cx, link, dialed)
@@ -231,11 +231,11 @@ impl Node {
                 self.access.on_link_down(link);
                 self.queries.on_link_down(link);
                 self.sessions.on_link_down(cx, link);
-                self.sharing.on_disconnected(cx.now.mono, link);
+                self.replication.on_disconnected(cx.now.mono, link);
             }
-            Event::DialFailed { addr, refused } => self.sharing.on_dial_failed(cx, &addr, refused),
+            Event::DialFailed { addr, refused } => self.replication.on_dial_failed(cx, &addr, refused),
             Event::LinkReady { link } => {
-                self.sharing.on_link_ready(cx, link);
+                self.replication.on_link_ready(cx, link);
                 self.queries.on_link_ready(cx, link);
             }
             Event::Received { link, message } => {
@@ -265,15 +265,15 @@ impl Node {
                 }
             }
             Event::Computed { done } => self.on_computed(cx, *done),
-            Event::Told { letter, outcome } => self.on_told(cx, &letter, &outcome),
+            Event::Told { letter, outcome } => self.on_notified(cx, &letter, &outcome),
             Event::Sensed { mut readings } => {
                 self.correct_times(cx, &mut readings);
                 self.keep_sensed(cx, &readings);
-                self.sharing.on_sensed(cx, readings);
+                self.replication.on_sensed(cx, readings);
             }
-            Event::Ailing { reasons } => self.sharing.say_health(cx, reasons),
-            Event::Serving { channel, serving } => self.on_serving(cx, channel, serving),
-            Event::Asked { request, command } => self.on_asked(cx, request, command),
+            Event::Ailing { reasons } => self.replication.publish_health(cx, reasons),
+            Event::Serving { channel, serving } => self.on_output_progress(cx, channel, serving),
+            Event::Asked { request, command } => self.on_request(cx, request, command),
             Event::Query { message } => self.on_own_query(cx, *message),
             Event::Leave => self.on_leave(cx),
         }
@@ -310,7 +310,7 @@ impl Node {
         let parts = [
             self.sessions.deadline(),
             self.access.deadline(),
-            self.sharing.deadline(),
+            self.replication.deadline(),
             self.archive.deadline(),
             self.region.deadline(),
             self.hierarchy.as_ref().map_or(Mono::NEVER, Hierarchy::deadline),
@@ -323,7 +323,7 @@ impl Node {
 
     #[inline(never)]
     fn on_deadline(&mut self, cx: &mut Cx<'_>) {
-        self.sharing.keep_time(cx);
+        self.replication.keep_time(cx);
         self.sessions.on_deadline(cx);
         self.access.on_deadline(cx.now.mono);
         if let Some(group) = self.region.group_mut() {
@@ -335,7 +335,7 @@ impl Node {
         if self.archive.deadline() <= cx.now.mono {
             self.archive.on_deadline(cx, &self.sessions.peers());
         }
-        self.sharing.on_deadline(cx, self.region.part());
+        self.replication.on_deadline(cx, self.region.part());
         self.confirm_again(cx);
         self.answer_probes(cx);
         if let Some(history) = self.history.as_mut().filter(|history| history.deadline() <= cx.now.mono) {
@@ -353,11 +353,11 @@ impl Node {
             self.follow_epochs(cx);
             self.announce_candidate(cx);
             self.share_hub_time(cx);
-            self.mind_top(cx);
-            self.mind_uplink(cx);
+            self.tick_top(cx);
+            self.tick_uplink(cx);
             self.pin_voters();
-            self.mind_alarms(cx);
-            self.mind_turns(cx);
+            self.tick_alarms(cx);
+            self.tick_restart_leases(cx);
             self.check_shared_tree(cx);
         }
         if self.leave_due <= cx.now.mono {
@@ -369,15 +369,15 @@ impl Node {
     #[inline(never)]
     fn on_persisted(&mut self, cx: &mut Cx<'_>, seq: PersistSeq) {
         cx.writes.on_persisted(seq);
-        if let Some(start) = self.sharing.on_persisted(cx, self.region.part()) {
+        if let Some(start) = self.replication.on_persisted(cx, self.region.part()) {
             self.sessions.begin(cx, start);
             if let Some(history) = &mut self.history {
                 history.begin(start);
             }
-            self.say_chains(cx);
-            self.mind_rules(cx);
+            self.publish_chains(cx);
+            self.tick_rules(cx);
         }
-        self.sharing.publish_unstamped(cx);
+        self.replication.publish_unstamped(cx);
         self.finish_joining(cx);
         if let Some(group) = self.region.group_mut() {
             group.on_persisted(cx);
@@ -397,7 +397,7 @@ impl Node {
         match message {
             Message::Session(SessionMessage::Hello(hello)) => {
                 if is_in_use {
-                    self.sharing.on_greeted_again(cx.now.mono, link);
+                    self.replication.on_greeted_again(cx.now.mono, link);
                 }
                 self.on_hello(cx, link, hello);
             }
@@ -420,7 +420,7 @@ impl Node {
                     self.verify_entries(cx, link, &mut message);
                 }
                 self.probes.on_gossip(&message);
-                self.sharing.on_message(cx, link, message);
+                self.replication.on_message(cx, link, message);
             }
             Message::Agreement(message) if self.is_heard(cx, link, is_in_use, kind) => {
                 self.on_agreement_message(cx, link, message);
@@ -473,7 +473,7 @@ impl Node {
     fn is_heard(&mut self, cx: &mut Cx<'_>, link: LinkId, is_in_use: bool, kind: &str) -> bool {
         let is_heard = self.speaker_on(cx, link, kind).is_some() && is_in_use;
         if is_heard {
-            self.sharing.on_frame(cx, link);
+            self.replication.on_frame(cx, link);
         }
         is_heard
     }
@@ -486,7 +486,7 @@ impl Node {
         if let Some(hierarchy) = &mut self.hierarchy {
             hierarchy.group_mut(cx, self.region.lead()).leave(cx);
         }
-        self.sharing.leave(cx, self.region.part());
+        self.replication.leave(cx, self.region.part());
         if let Some(history) = &mut self.history {
             history.keep_tail(cx);
         }
@@ -505,12 +505,12 @@ impl Node {
 
     /// The stamp of its start, once it may issue stamps.
     pub fn start(&self) -> Option<Hlc> {
-        self.sharing.start()
+        self.replication.start()
     }
 
     /// `now` with the wall clock that this node believes.
     pub fn believed(&self, now: Now) -> Now {
-        self.sharing.believed(now)
+        self.replication.believed(now)
     }
 
     /// Its identity as a voter.
@@ -520,12 +520,12 @@ impl Node {
 
     /// Its replica.
     pub fn replica(&self) -> &Replica {
-        self.sharing.replica()
+        self.replication.replica()
     }
 
     /// The newest summary of each region. In a quiet cluster only the top's leader has them (H13).
     pub fn summaries(&self) -> Vec<Summary> {
-        self.sharing.summaries(self.quiet.inbox.summaries().cloned())
+        self.replication.summaries(self.quiet.inbox.summaries().cloned())
     }
 
     /// The group of its region, once it takes part in that.

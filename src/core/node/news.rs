@@ -34,11 +34,11 @@ impl Node {
     pub(super) fn announce(&mut self, cx: &mut Cx<'_>, checkpoint: CheckpointRef, document: &Document) {
         let summary = self.region.take_summary(checkpoint.index, checkpoint.taken_at.wall());
         let entry = (system::channel(system::CHECKPOINT), Value::of(&checkpoint));
-        if !self.is_quiet() && !self.sharing.is_metered() {
+        if !self.is_quiet() && !self.replication.is_metered() {
             self.note_checkpoint(&checkpoint);
-            return self.sharing.publish_together(cx, [entry].into_iter().chain(summary).collect());
+            return self.replication.publish_together(cx, [entry].into_iter().chain(summary).collect());
         }
-        self.sharing.publish_scoped(cx, entry.0, entry.1, Scope::Region);
+        self.replication.publish_scoped(cx, entry.0, entry.1, Scope::Region);
         let header = document.header();
         let substance = (header.body, header.rules.as_ref().map_or(0, |set| set.number), checkpoint.observers);
         self.quiet.outbox.on_committed(checkpoint, substance, summary.map(|(_, summary)| summary));
@@ -58,14 +58,14 @@ impl Node {
         let taken_at = header.taken_at.time;
         let counts = header.counts;
         let checkpoint = CheckpointRef { region, index, hash: document.hash(), taken_at, counts, observers: None };
-        self.sharing.publish_scoped(cx, system::channel(system::CHECKPOINT), Value::of(&checkpoint), Scope::Region);
+        self.replication.publish_scoped(cx, system::channel(system::CHECKPOINT), Value::of(&checkpoint), Scope::Region);
     }
 
     /// Sends the region's news to the top's leader, if they are due.
     pub(super) fn send_news(&mut self, cx: &mut Cx<'_>) {
-        let is_metered = self.sharing.is_metered();
+        let is_metered = self.replication.is_metered();
         let sends = self.is_leader() && (is_metered || self.is_quiet());
-        let is_gone = |node: &NodeId| self.sharing.life_of(node).is_some_and(|life| life != Liveness::Alive);
+        let is_gone = |node: &NodeId| self.replication.life_of(node).is_some_and(|life| life != Liveness::Alive);
         let Some(leader) = sends.then(|| self.top_claim()).flatten().filter(|leader| !is_gone(&leader.node)) else {
             return;
         };
@@ -153,7 +153,7 @@ impl Node {
 
     fn has_living_leader(&self, region: &RegionId) -> bool {
         let leader = self.hierarchy.as_ref().and_then(|hierarchy| hierarchy.regions().leader(region));
-        let lives = |node| matches!(self.sharing.life_of(node), Some(Liveness::Alive | Liveness::Suspect));
+        let lives = |node| matches!(self.replication.life_of(node), Some(Liveness::Alive | Liveness::Suspect));
         leader.is_some_and(|claim| claim.node == self.me.node || lives(&claim.node))
     }
 
@@ -189,12 +189,12 @@ impl Node {
         if self.may_wait(cx, &regions, rules.set.as_ref().map_or(0, |set| set.number)) {
             return;
         }
-        let stamp = self.sharing.issue(cx);
-        let time = self.sharing.checkpoint_time(cx, stamp, parent.header().taken_at.time);
+        let stamp = self.replication.issue(cx);
+        let time = self.replication.checkpoint_time(cx, stamp, parent.header().taken_at.time);
         let counts = hierarchy::total(&regions);
         let taken_at = Stamp { time, node: self.me.node.clone() };
         let present = parent.header().all_regions().map(|(region, _)| region.clone()).collect();
-        let fused = self.sharing.fuse_regions(self.summaries(), &present, &regions, &rules.fusion, time.wall());
+        let fused = self.replication.fuse_regions(self.summaries(), &present, &regions, &rules.fusion, time.wall());
         let snapshot = Snapshot { taken_at, counts, contents: Contents::Regions { regions, fused }, rules: rules.set };
         self.quiet.proposed = Some(cx.now.mono);
         let Some(hierarchy) = &mut self.hierarchy else { return };

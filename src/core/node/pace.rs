@@ -19,7 +19,7 @@ impl Node {
         if self.is_leader() {
             self.on_waiting(&waiting);
         } else {
-            self.sharing.publish(cx, system::channel(system::WAITING), Value::of(&waiting));
+            self.replication.publish(cx, system::channel(system::WAITING), Value::of(&waiting));
         }
     }
 
@@ -35,10 +35,10 @@ impl Node {
 
     /// An entry has changed. Other regions are to learn soon of new readings of ours, and of gateways that come or go.
     #[inline]
-    pub(super) fn quicken_for(&mut self, key: &Key) {
+    pub(super) fn checkpoint_sooner_for(&mut self, key: &Key) {
         let is_news =
             || !key.channel.is_system() || key.channel.as_str() == system::NODE || system::is_forget(&key.channel);
-        if self.quiet.awaits_change && is_news() && !self.sharing.is_abroad(&key.origin) {
+        if self.quiet.awaits_change && is_news() && !self.replication.is_remote(&key.origin) {
             self.on_region_changed();
         }
     }
@@ -56,10 +56,10 @@ impl Node {
     /// A checkpoint of the region that this node leads is committed: the next one is due when the least patient gateway
     /// wants it.
     pub(super) fn keep_pace(&mut self) {
-        let members = self.sharing.members_at_home().filter(|(_, info)| !info.left);
+        let members = self.replication.members_at_home().filter(|(_, info)| !info.left);
         let patience = members.map(|(_, info)| compat::checkpoint_interval(&info)).min();
         // An older version takes a region for stale that is silent for long.
-        let has_news = !self.quiet.awaits_change || !(self.is_quiet() || self.sharing.is_metered());
+        let has_news = !self.quiet.awaits_change || !(self.is_quiet() || self.replication.is_metered());
         let others = (self.hierarchy.is_some() && has_news).then(|| self.params.consensus.checkpoint_interval_min());
         if let Some(interval) = patience.into_iter().chain(others).min()
             && let Some(group) = self.region.group_mut()

@@ -14,7 +14,7 @@ use crate::state::entry::{Key, Value};
 use crate::system::{self, Feature, Probe};
 
 impl Node {
-    pub(super) fn on_probe_asked(
+    pub(super) fn on_probe_request(
         &mut self,
         cx: &mut Cx<'_>,
         request: RequestId,
@@ -34,9 +34,9 @@ impl Node {
 
     /// Publishes `@probe`, with the scope of this gateway's readings (E1).
     fn write_probe(&mut self, cx: &mut Cx<'_>, timeout: Duration) -> Result<Hlc, RefusedCommand> {
-        let before = self.sharing.issue(cx).ok_or(RefusedCommand::DiskBehind)?;
+        let before = self.replication.issue(cx).ok_or(RefusedCommand::DiskBehind)?;
         let key = Key::new(self.me.node.clone(), system::channel(system::PROBE));
-        self.sharing.publish(cx, key.channel.clone(), Value::of(&Probe { timeout_ms: timeout.as_millis() as u64 }));
+        self.replication.publish(cx, key.channel.clone(), Value::of(&Probe { timeout_ms: timeout.as_millis() as u64 }));
         let stamp = self.replica().get(&key).map(|entry| entry.stamp);
         stamp.filter(|stamp| *stamp > before).ok_or(RefusedCommand::DiskBehind)
     }
@@ -46,7 +46,7 @@ impl Node {
         let timeout = Duration::from_millis(probe.timeout_ms).min(TIMEOUT_MAX);
         // The entry stays until it expires, and nobody waits for the answer of a gateway that gets it much later (E5).
         let is_current = cx.now.wall <= stamp.wall() + timeout + self.params.clock_skew_max * 2;
-        let takes_answers = self.sharing.info_of(from).is_none_or(|info| info.supports(Feature::Probes));
+        let takes_answers = self.replication.info_of(from).is_none_or(|info| info.supports(Feature::Probes));
         if is_current
             && takes_answers
             && let Some(link) = self.sessions.link_of(from)

@@ -82,29 +82,29 @@ impl Node {
 
     /// The link that most probably leads to a gateway, of those to peers that are neither on the `route` nor to be avoided.
     pub(super) fn next_hop(&self, to: &NodeId, route: &[NodeId], avoid: &[NodeId]) -> Option<LinkId> {
-        let region = self.sharing.info_of(to).map(|info| info.region);
+        let region = self.replication.info_of(to).map(|info| info.region);
         // An uplink carries only what is for the other side.
-        let site = if self.sharing.is_metered() { Some(&self.params.region) } else { region.as_ref() };
+        let site = if self.replication.is_metered() { Some(&self.params.region) } else { region.as_ref() };
         let crosses = region.as_ref() != Some(&self.params.region);
-        let uplink = if crosses { site.and_then(|site| self.sharing.gossip().uplink_of(site)) } else { None };
+        let uplink = if crosses { site.and_then(|site| self.replication.gossip().uplink_of(site)) } else { None };
         let is_open = |peer: &NodeId| {
             !route.contains(peer)
                 && !avoid.contains(peer)
                 && (peer == to || !self.is_outpost(peer))
-                && self.sharing.info_of(peer).is_some_and(|info| info.supports(Feature::Queries))
+                && self.replication.info_of(peer).is_some_and(|info| info.supports(Feature::Queries))
         };
         let is_usable = |link: &LinkId| {
             self.sessions.name_on(*link).is_some_and(is_open)
-                && (Some(*link) == uplink || !self.sharing.gossip().is_uplink(*link))
+                && (Some(*link) == uplink || !self.replication.gossip().is_uplink(*link))
         };
         // A gateway's entries come over its parent in the tree of push, so that link leads to it, also behind NAT.
         let towards = |node: &NodeId| {
-            self.sessions.link_of(node).filter(is_usable).or_else(|| self.sharing.parent_of(node).filter(is_usable))
+            self.sessions.link_of(node).filter(is_usable).or_else(|| self.replication.parent_of(node).filter(is_usable))
         };
         let by_uplink = || uplink.filter(is_usable).or_else(|| towards(&self.uplink_end(site.filter(|_| crosses)?)?));
         self.sessions.link_of(to).filter(is_usable).or_else(by_uplink).or_else(|| towards(to)).or_else(|| {
             let peers = self.sessions.peers();
-            let is_there = |peer: &&NodeId| self.sharing.info_of(peer).map(|info| info.region) == region;
+            let is_there = |peer: &&NodeId| self.replication.info_of(peer).map(|info| info.region) == region;
             let regions = self.hierarchy.as_ref().map(|hierarchy| hierarchy.regions());
             let their_leader = regions.zip(region.as_ref()).and_then(|(regions, region)| regions.leader(region));
             // A leader has links to all voters of its region, and the top-level leader to all regions.

@@ -63,19 +63,19 @@ impl Node {
     #[doc(hidden)]
     pub fn follows_top(&self) -> bool {
         let votes = || self.group().into_iter().chain(self.top()).any(Group::is_voter);
-        !self.sharing.is_metered() && (self.count_regions() <= FEW_REGIONS || votes() || !self.is_quiet())
+        !self.replication.is_metered() && (self.count_regions() <= FEW_REGIONS || votes() || !self.is_quiet())
     }
 
     /// Does what depends on who leads the top: called every second, and whenever that may have changed.
-    pub(super) fn mind_top(&mut self, cx: &mut Cx<'_>) {
+    pub(super) fn tick_top(&mut self, cx: &mut Cx<'_>) {
         let is_quiet = self.is_quiet();
         let lead = self.region.lead();
         let leader = if is_quiet && !self.quiet.is_leader_deposed { self.top().and_then(Group::leader) } else { None };
-        let trusted = leader.filter(|leader| self.sharing.life_of(leader) == Some(Liveness::Alive));
-        let theirs = trusted.and_then(|leader| self.sharing.info_of(leader)?.cross_ms);
+        let trusted = leader.filter(|leader| self.replication.life_of(leader) == Some(Liveness::Alive));
+        let theirs = trusted.and_then(|leader| self.replication.info_of(leader)?.cross_ms);
         let theirs = Duration::from_millis(theirs.map_or(0, |(keepalive, _)| keepalive.into())) * IDLE_KEEPALIVES;
         let own = if is_quiet { self.params.uplink.keepalive_interval * IDLE_KEEPALIVES } else { Duration::ZERO };
-        self.sharing.has_many_regions = is_quiet && self.count_regions() > FEW_REGIONS;
+        self.replication.has_many_regions = is_quiet && self.count_regions() > FEW_REGIONS;
         let Some(hierarchy) = &mut self.hierarchy else { return };
         let top = hierarchy.group_mut(cx, lead);
         top.set_idle_interval(cx.now.mono, own);
@@ -84,19 +84,19 @@ impl Node {
     }
 
     /// Publishes that this node leads its region, unless it has said the same already.
-    pub(super) fn say_leader(&mut self, cx: &mut Cx<'_>) {
+    pub(super) fn publish_leader(&mut self, cx: &mut Cx<'_>) {
         let lead = self.region.lead();
         if !lead.leads {
             self.quiet.claim = None;
             return;
         }
-        let members = self.sharing.members_at_home().map(|(_, info)| info).filter(|info| !info.left);
+        let members = self.replication.members_at_home().map(|(_, info)| info).filter(|info| !info.left);
         let (quiet, metered) = members.fold((true, self.params.uplink.metered), |(quiet, metered), info| {
             (quiet && info.supports(Feature::Uplinks), metered && info.metered.is_some())
         });
         let claim = LeaderClaim { region: self.params.region.clone(), term: lead.term, quiet, metered };
         if self.quiet.claim.as_ref() != Some(&claim) {
-            self.sharing.publish(cx, system::channel(system::LEADER), Value::of(&claim));
+            self.replication.publish(cx, system::channel(system::LEADER), Value::of(&claim));
             self.on_leader_claim(cx, &self.me.node.clone(), &claim);
             self.quiet.claim = Some(claim);
         }
@@ -116,7 +116,7 @@ impl Node {
         if was_quiet && !self.is_quiet() {
             self.checkpoint_for_outdated_region(cx);
         }
-        self.mind_top(cx);
+        self.tick_top(cx);
     }
 
     /// The top's leader, and its term.
@@ -218,8 +218,9 @@ impl Node {
         let Some(top) = self.top() else {
             return;
         };
-        let source =
-            self.source().filter(|source| self.sharing.is_abroad(sender) && self.sessions.link_of(source).is_some());
+        let source = self
+            .source()
+            .filter(|source| self.replication.is_remote(sender) && self.sessions.link_of(source).is_some());
         let source = source.unwrap_or(sender).clone();
         let base = top.newest().clone();
         self.archive.fetch_passed_on(cx, propose.hash, &base, source, propose.leader.clone());

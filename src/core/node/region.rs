@@ -16,8 +16,8 @@ use crate::hierarchy::Lead;
 use crate::hlc::Stamp;
 use crate::id::{Channel, GroupId, Hash, Index, NodeId, RegionId, Term, Voter};
 use crate::ledger::document::Document;
+use crate::node::replication::{Part, Replication};
 use crate::node::rules::DocumentRules;
-use crate::node::sharing::{Part, Sharing};
 use crate::params::Params;
 use crate::state::entry::Value;
 use crate::system;
@@ -53,7 +53,7 @@ pub(super) struct Region {
     /// The chains of sealed readings that this node has named as the region's leader.
     named: Named,
     /// The region's voters, as this node last published them as its leader.
-    said_voters: Option<BTreeSet<Voter>>,
+    published_voters: Option<BTreeSet<Voter>>,
 }
 
 /// What an operator wants of a node.
@@ -90,7 +90,7 @@ impl Region {
             rules: None,
             summary: None,
             named: Named::default(),
-            said_voters: None,
+            published_voters: None,
             params: Arc::clone(params),
             me: me.clone(),
         }
@@ -104,7 +104,7 @@ impl Region {
     /// Leaves the group, since this store no longer belongs to the cluster.
     pub fn let_go(&mut self) {
         self.group = None;
-        self.said_voters = None;
+        self.published_voters = None;
     }
 
     /// The id of the region's group.
@@ -169,15 +169,15 @@ impl Region {
     }
 
     /// The nodes that could vote in the region, and those that must not.
-    fn candidates(&self, sharing: &Sharing, now: Mono) -> (Vec<Member>, BTreeSet<NodeId>) {
+    fn candidates(&self, replication: &Replication, now: Mono) -> (Vec<Member>, BTreeSet<NodeId>) {
         // A voter that has moved to another region no longer votes here.
-        let mut unwanted: BTreeSet<NodeId> = self.removed(sharing).into_iter().map(|voter| voter.node).collect();
+        let mut unwanted: BTreeSet<NodeId> = self.removed(replication).into_iter().map(|voter| voter.node).collect();
         let has_moved =
-            |node: &NodeId| sharing.info_of(node).is_some_and(|it| it.region != self.params.region && !it.left);
+            |node: &NodeId| replication.info_of(node).is_some_and(|it| it.region != self.params.region && !it.left);
         let voters = self.group.as_ref().map(Group::voters);
         unwanted.extend(voters.iter().flat_map(Voters::iter).map(|voter| voter.node.clone()).filter(has_moved));
         unwanted.extend(self.non_voters.iter().cloned());
-        (sharing.members_of_region(now), unwanted)
+        (replication.members_of_region(now), unwanted)
     }
 
     /// These nodes never vote.
@@ -186,8 +186,8 @@ impl Region {
     }
 
     /// Lets the group plan the next change of its voters, if this node leads it.
-    pub fn plan_voters(&mut self, cx: &mut Cx<'_>, sharing: &Sharing) {
-        let (members, unwanted) = self.candidates(sharing, cx.now.mono);
+    pub fn plan_voters(&mut self, cx: &mut Cx<'_>, replication: &Replication) {
+        let (members, unwanted) = self.candidates(replication, cx.now.mono);
         if let Some(group) = &mut self.group {
             group.plan_voters(cx, &members, &unwanted);
         }
@@ -205,7 +205,7 @@ impl Region {
 
     /// The voters that operators have removed, by the accepted document and by what was asked since. A node that is back
     /// on another data directory is not among them.
-    fn removed(&self, sharing: &Sharing) -> BTreeSet<Voter> {
+    fn removed(&self, replication: &Replication) -> BTreeSet<Voter> {
         let said = self.group.as_ref().map(|group| group.accepted().header().removed.clone()).unwrap_or_default();
         let mut removed: BTreeSet<Voter> =
             said.into_iter().filter(|voter| !self.asked.contains_key(&voter.node)).collect();
@@ -213,14 +213,14 @@ impl Region {
             Wish::Out(voter) => Some(voter.clone()),
             Wish::Back => None,
         }));
-        removed.retain(|voter| sharing.info_of(&voter.node).is_none_or(|info| info.store == voter.store));
+        removed.retain(|voter| replication.info_of(&voter.node).is_none_or(|info| info.store == voter.store));
         removed
     }
 
     /// This node has become the region's leader, or is no longer.
     pub fn on_leadership_changed(&mut self, now: Mono) {
         let Some(group) = &self.group else { return };
-        self.said_voters = None;
+        self.published_voters = None;
         self.named = Named::default();
         if !group.is_leader() {
             return self.asked.clear();
@@ -230,26 +230,32 @@ impl Region {
     }
 
     /// Number of living nodes of the region that do not vote.
-    pub fn observers_alive(&self, sharing: &Sharing, now: Mono) -> u64 {
+    pub fn observers_alive(&self, replication: &Replication, now: Mono) -> u64 {
         let voters = self.group.as_ref().map(|group| group.voters());
         let votes = |member: &Member| voters.as_ref().is_some_and(|voters| voters.contains(&member.voter));
-        let members = sharing.members_of_region(now);
+        let members = replication.members_of_region(now);
         members.iter().filter(|member| member.alive && !votes(member)).count() as u64
     }
 
     /// Starts to make a checkpoint from the readings in the replica, unless one is being made. With a top level,
     /// readings of other regions are left out, since those regions have checkpoints of their own.
-    pub fn make_checkpoint(&mut self, cx: &mut Cx<'_>, sharing: &mut Sharing, top: TopLevel, rules: DocumentRules) {
+    pub fn make_checkpoint(
+        &mut self,
+        cx: &mut Cx<'_>,
+        replication: &mut Replication,
+        top: TopLevel,
+        rules: DocumentRules,
+    ) {
         if self.making != Making::Nothing {
             return;
         }
-        let stamp = sharing.issue(cx);
+        let stamp = replication.issue(cx);
         let Some(group) = &self.group else { return };
         let parent = group.accepted().hash();
         let before = group.accepted().header().taken_at.time;
-        let taken_at = sharing.checkpoint_time(cx, stamp, before);
-        let is_left_out = |origin: &NodeId| top == TopLevel::There && sharing.is_abroad(origin);
-        let held = sharing.replica().iter().filter(|(key, _)| !key.channel.is_system() && !is_left_out(key.origin));
+        let taken_at = replication.checkpoint_time(cx, stamp, before);
+        let is_left_out = |origin: &NodeId| top == TopLevel::Present && replication.is_remote(origin);
+        let held = replication.replica().iter().filter(|(key, _)| !key.channel.is_system() && !is_left_out(key.origin));
         let readings = Readings {
             parent,
             index: group.next_index(),
@@ -257,7 +263,7 @@ impl Region {
             entries: held.map(|(key, entry)| (key.to_key(), entry.clone())).collect(),
             region: self.params.region.clone(),
             rules: self.params.estimates.then(|| (*rules.fusion).clone()),
-            summarized: sharing.has_other_regions(),
+            summarized: replication.has_other_regions(),
         };
         self.making = Making::Readings;
         self.rules = Some(rules);
@@ -277,15 +283,15 @@ impl Region {
         &mut self,
         cx: &mut Cx<'_>,
         made: Made,
-        sharing: &mut Sharing,
+        replication: &mut Replication,
         archive: &mut Archive,
         top: TopLevel,
         alarms: Option<Box<Alarms>>,
     ) -> bool {
         let rules = self.rules.take().and_then(|rules| rules.set);
-        let removed = self.removed(sharing);
+        let removed = self.removed(replication);
         let is_true = std::mem::take(&mut self.making) == Making::Readings;
-        let (members, unwanted) = self.candidates(sharing, cx.now.mono);
+        let (members, unwanted) = self.candidates(replication, cx.now.mono);
         let Some(group) = self.group.as_mut().filter(|group| group.is_settled()) else { return false };
         if group.accepted().hash() != made.parent || !is_true {
             return true;
@@ -297,7 +303,7 @@ impl Region {
         let taken_at = Stamp { time: made.taken_at, node: self.me.node.clone() };
         let founds_top = top == TopLevel::Wanted;
         let anchor = group.accepted().next_anchor(group.id(), group.hard().accepted.index);
-        let history = self.named.next(anchor, made.taken_at.wall(), naming::newest(sharing.chains_of_region()));
+        let history = self.named.next(anchor, made.taken_at.wall(), naming::newest(replication.chains_of_region()));
         let contents = Contents::Readings { body: hash, fused: made.fused, founds_top, removed, history, alarms };
         group.propose(cx, archive, Snapshot { taken_at, counts: made.counts, contents, rules });
         false
@@ -311,13 +317,13 @@ impl Region {
     }
 
     /// The voters by the newest committed document, if they are to be published.
-    pub fn voters_to_say(&mut self, index: Index) -> Option<RegionVoters> {
+    pub fn voters_to_publish(&mut self, index: Index) -> Option<RegionVoters> {
         let group = self.group.as_ref()?;
         let voters: BTreeSet<Voter> = group.voters_at(group.committed()?).iter().cloned().collect();
-        if self.said_voters.as_ref() == Some(&voters) {
+        if self.published_voters.as_ref() == Some(&voters) {
             return None;
         }
-        self.said_voters = Some(voters.clone());
+        self.published_voters = Some(voters.clone());
         Some(RegionVoters { region: self.params.region.clone(), index, voters })
     }
 
@@ -336,5 +342,5 @@ pub(super) enum TopLevel {
     /// It has none, and an operator wants one.
     Wanted,
     /// It has one.
-    There,
+    Present,
 }

@@ -27,7 +27,7 @@ use crate::system;
 
 /// The rules of this node.
 #[derive(Debug)]
-pub(super) struct Ruling {
+pub(super) struct RuleState {
     /// The set in use.
     pub set: Arc<RuleSet>,
     /// Its fusion rules with those of the file, and the gateways that they were made for.
@@ -52,7 +52,7 @@ pub(super) struct DocumentRules {
     pub fusion: Arc<Rules>,
 }
 
-impl Ruling {
+impl RuleState {
     /// The rules of the file alone.
     pub fn new(params: &Params) -> Self {
         let set = Arc::<RuleSet>::default();
@@ -73,19 +73,19 @@ impl Node {
     /// The fusion rules in effect: the agreed ones, and those of the file. A change makes a new `Arc`.
     #[doc(hidden)]
     pub fn fusion_rules(&self) -> &Arc<Rules> {
-        &self.ruling.fusion
+        &self.rule_state.fusion
     }
 
     /// The agreed rules in effect.
     #[doc(hidden)]
     pub fn rules_in_use(&self) -> &Arc<RuleSet> {
-        &self.ruling.set
+        &self.rule_state.set
     }
 
     /// The newest agreed rules that this node knows of. They are in effect a moment later.
     #[doc(hidden)]
     pub fn newest_rules(&self) -> &Arc<RuleSet> {
-        &self.ruling.newest
+        &self.rule_state.newest
     }
 
     /// Takes the rules of the documents on disk, at a start.
@@ -104,15 +104,15 @@ impl Node {
 
     /// A document of the region or the top is committed.
     pub(super) fn note_rules(&mut self, document: &Document) {
-        if let Some(set) = document.header().rules.as_ref().filter(|set| set.number > self.ruling.newest.number) {
-            self.ruling.newest = set.clone();
+        if let Some(set) = document.header().rules.as_ref().filter(|set| set.number > self.rule_state.newest.number) {
+            self.rule_state.newest = set.clone();
         }
     }
 
     /// A document of the region is committed, and on disk (N3).
     pub(super) fn use_rules_of(&mut self, document: &Document) {
         self.note_rules(document);
-        if let Some(set) = document.header().rules.clone().filter(|set| set.number > self.ruling.set.number) {
+        if let Some(set) = document.header().rules.clone().filter(|set| set.number > self.rule_state.set.number) {
             self.use_rules(set);
         }
     }
@@ -120,31 +120,31 @@ impl Node {
     fn use_rules(&mut self, set: Arc<RuleSet>) {
         let members = self.members_for(&set);
         let Some((fusion, alarms)) = self.compile(&set, &members) else { return };
-        let ruling = &mut self.ruling;
+        let rule_state = &mut self.rule_state;
         let params = &self.params;
-        ruling.file = rules_report::digests(&params.fusion, &params.alarms.rules, &set, &params.region);
-        if fusion != *ruling.fusion {
-            ruling.fusion = Arc::new(fusion);
+        rule_state.file = rules_report::digests(&params.fusion, &params.alarms.rules, &set, &params.region);
+        if fusion != *rule_state.fusion {
+            rule_state.fusion = Arc::new(fusion);
         }
-        ruling.refused.take_if(|(number, _)| *number <= set.number);
-        ruling.set = set;
-        ruling.members = members;
-        ruling.alarms = alarms;
+        rule_state.refused.take_if(|(number, _)| *number <= set.number);
+        rule_state.set = set;
+        rule_state.members = members;
+        rule_state.alarms = alarms;
     }
 
     /// The fusion rules and alarms of a set. If it cannot be used, notes why.
     fn compile(&mut self, set: &RuleSet, members: &[(NodeId, RegionId)]) -> Option<(Rules, Vec<Rule>)> {
-        if self.ruling.refused.as_ref().is_some_and(|(number, _)| *number == set.number) {
+        if self.rule_state.refused.as_ref().is_some_and(|(number, _)| *number == set.number) {
             return None;
         }
         let fusion = set.fusion(&self.params.fusion, members);
         let both = fusion.and_then(|fusion| Ok((fusion, set.alarms(&self.params.region)?)));
-        both.map_err(|why| self.ruling.refused = Some((set.number, why.chars().take(300).collect()))).ok()
+        both.map_err(|why| self.rule_state.refused = Some((set.number, why.chars().take(300).collect()))).ok()
     }
 
     fn members_for(&self, set: &RuleSet) -> Vec<(NodeId, RegionId)> {
         if set.needs_members() {
-            self.sharing.members().map(|(node, info)| (node.clone(), info.region)).collect()
+            self.replication.members().map(|(node, info)| (node.clone(), info.region)).collect()
         } else {
             Vec::new()
         }
@@ -160,12 +160,12 @@ impl Node {
         let group = if is_top { self.top() } else { self.group() };
         let decides = group.map(Group::id) == self.deciding_group().map(Group::id);
         let accepted = group.and_then(|group| group.accepted().header().rules.clone());
-        let pending = if decides { self.ruling.pending.as_ref().map(|(_, set)| set.clone()) } else { None };
-        let known = [pending, Some(self.ruling.newest.clone()), accepted.clone()];
+        let pending = if decides { self.rule_state.pending.as_ref().map(|(_, set)| set.clone()) } else { None };
+        let known = [pending, Some(self.rule_state.newest.clone()), accepted.clone()];
         // Of two with one number the last is taken, which is the committed one.
         let set = known.into_iter().flatten().max_by_key(|set| set.number).filter(|set| set.number > 0);
-        let in_use = self.ruling.fusion.clone();
-        let Some(newer) = set.clone().filter(|set| set.number != self.ruling.set.number) else {
+        let in_use = self.rule_state.fusion.clone();
+        let Some(newer) = set.clone().filter(|set| set.number != self.rule_state.set.number) else {
             return DocumentRules { set, fusion: in_use };
         };
         match self.compile(&newer, &self.members_for(&newer)) {
@@ -184,30 +184,30 @@ impl Node {
             };
         };
         let accepted = group.accepted().header().rules.as_ref().map_or(0, |set| set.number);
-        if self.ruling.pending.is_some() || set.number != accepted.max(self.ruling.newest.number) + 1 {
+        if self.rule_state.pending.is_some() || set.number != accepted.max(self.rule_state.newest.number) + 1 {
             return refuse(cx, request, RefusedCommand::RulesChanged);
         }
         if let Err(why) = set.fusion(&self.params.fusion, &self.members_for(&set)).and(set.alarms(&self.params.region))
         {
             return refuse(cx, request, RefusedCommand::Rules(why));
         }
-        self.ruling.pending = Some((request, set));
-        self.mind_rules(cx);
+        self.rule_state.pending = Some((request, set));
+        self.tick_rules(cx);
     }
 
     /// Does what is due about rules: called every second, and when a document is committed or a leader changes.
-    pub(super) fn mind_rules(&mut self, cx: &mut Cx<'_>) {
+    pub(super) fn tick_rules(&mut self, cx: &mut Cx<'_>) {
         self.answer_pending(cx);
-        if self.ruling.set.needs_members() && self.members_for(&self.ruling.set) != self.ruling.members {
-            self.use_rules(self.ruling.set.clone());
+        if self.rule_state.set.needs_members() && self.members_for(&self.rule_state.set) != self.rule_state.members {
+            self.use_rules(self.rule_state.set.clone());
         }
-        let ruling = &self.ruling;
+        let rule_state = &self.rule_state;
         let is_behind = |group: &Group, number: u64| {
-            let is_usable = ruling.refused.as_ref().is_none_or(|(refused, _)| *refused != number);
+            let is_usable = rule_state.refused.as_ref().is_none_or(|(refused, _)| *refused != number);
             is_usable && group.accepted().header().rules.as_ref().map_or(0, |set| set.number) < number
         };
-        let wanted = ruling.pending.as_ref().map_or(ruling.newest.number, |(_, set)| set.number);
-        let of_region = if self.hierarchy.is_some() { ruling.newest.number } else { wanted };
+        let wanted = rule_state.pending.as_ref().map_or(rule_state.newest.number, |(_, set)| set.number);
+        let of_region = if self.hierarchy.is_some() { rule_state.newest.number } else { wanted };
         if let Some(group) = self.region.group_mut().filter(|group| is_behind(group, of_region)) {
             group.hasten(cx);
         }
@@ -218,28 +218,28 @@ impl Node {
     }
 
     fn answer_pending(&mut self, cx: &mut Cx<'_>) {
-        let Some((request, set)) = self.ruling.pending.clone() else { return };
-        if self.ruling.newest == set {
+        let Some((request, set)) = self.rule_state.pending.clone() else { return };
+        if self.rule_state.newest == set {
             reply(cx, request, Reply::Done);
-        } else if self.ruling.newest.number >= set.number {
+        } else if self.rule_state.newest.number >= set.number {
             refuse(cx, request, RefusedCommand::RulesChanged);
         } else if self.deciding_group().is_some_and(Group::is_leader) {
             return;
         } else {
             refuse(cx, request, RefusedCommand::Deposed);
         }
-        self.ruling.pending = None;
+        self.rule_state.pending = None;
     }
 
     /// Publishes `@rules` if it has changed, or before it expires (N4).
     fn report_rules(&mut self, cx: &mut Cx<'_>) {
-        if self.sharing.start().is_none() {
+        if self.replication.start().is_none() {
             return;
         }
         let report = RulesReport {
-            number: self.ruling.set.number,
-            refused: self.ruling.refused.as_ref().map(|(_, why)| why.clone()),
-            file: self.ruling.file.clone(),
+            number: self.rule_state.set.number,
+            refused: self.rule_state.refused.as_ref().map(|(_, why)| why.clone()),
+            file: self.rule_state.file.clone(),
             receivers: self.alerting.receiver_states(cx.now.mono),
             flaws: self.alerting.flaws().cloned(),
             ringing: self.ringing_by_rule(),
@@ -253,7 +253,7 @@ impl Node {
             Some(held) => held.value != Value::of(&report) || held.stamp.wall() + self.params.retain / 3 < cx.now.wall,
         };
         if is_due {
-            self.sharing.publish(cx, key.channel, Value::of(&report));
+            self.replication.publish(cx, key.channel, Value::of(&report));
         }
     }
 

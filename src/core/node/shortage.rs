@@ -149,8 +149,8 @@ impl Shortage {
 impl Node {
     /// The node is woken this much too late.
     pub(super) fn on_behind(&mut self, cx: &mut Cx<'_>, by: Duration) {
-        self.sharing.on_behind(by);
-        let tree = self.sharing.shared_tree(cx.now.mono);
+        self.replication.on_behind(by);
+        let tree = self.replication.shared_tree(cx.now.mono);
         self.shortage.measure(cx.now.mono, tree);
         self.shortage.behind.0 = by;
         if tree.root == Some(&self.me.node) {
@@ -161,14 +161,15 @@ impl Node {
     /// Called once a second. The first living voter becomes the root if there is none, and the root decides.
     pub(super) fn check_shared_tree(&mut self, cx: &mut Cx<'_>) {
         let now = cx.now.mono;
-        self.sharing.recall_shared_tree(cx);
+        self.replication.recall_shared_tree(cx);
         self.share_foreign(cx);
-        self.sharing.set_backbone(self.backbone(now));
-        let tree = self.sharing.shared_tree(now);
+        self.replication.set_backbone(self.backbone(now));
+        let tree = self.replication.shared_tree(now);
         if tree.root == Some(&self.me.node) {
             return self.decide_on_shared_tree(cx);
         }
-        let is_there = |node: &NodeId| self.sharing.info_of(node).is_some_and(|info| self.lives_here(node, &info));
+        let is_there =
+            |node: &NodeId| self.replication.info_of(node).is_some_and(|info| self.is_alive_in_region(node, &info));
         let voters = self.region.group().filter(|group| group.is_voter()).map(Group::voters);
         let first = voters.iter().flat_map(|voters| voters.iter()).map(|voter| &voter.node).find(|node| is_there(node));
         let takes_over =
@@ -178,13 +179,13 @@ impl Node {
         self.shortage.hold = None;
         self.shortage.due = Mono::ZERO;
         if takes_over {
-            self.sharing.publish_shared_tree(cx, is_used);
+            self.replication.publish_shared_tree(cx, is_used);
         }
     }
 
     /// The next gateways on the way from this one to the roots of other regions (P18).
     fn backbone(&self, now: Mono) -> BTreeSet<NodeId> {
-        let tree = self.sharing.shared_tree(now);
+        let tree = self.replication.shared_tree(now);
         let (Some(hierarchy), true) = (&self.hierarchy, tree.is_used) else { return BTreeSet::new() };
         if hierarchy.group().is_leader() {
             hierarchy.regions().leaders().cloned().collect()
@@ -200,28 +201,30 @@ impl Node {
     /// Decides whether system entries of other regions travel on the tree, and keeps the tree in repair for them (P20).
     fn share_foreign(&mut self, cx: &mut Cx<'_>) {
         let now = cx.now.mono;
-        let tree = self.sharing.shared_tree(cx.now.mono);
+        let tree = self.replication.shared_tree(cx.now.mono);
         let is_root = tree.root == Some(&self.me.node);
         let is_used = tree.is_used;
         let passed = tree.foreign;
-        let is_there = |root: &NodeId| self.sharing.info_of(root).is_some_and(|info| self.lives_here(root, &info));
-        let shares = self.sharing.has_many_regions
+        let is_there =
+            |root: &NodeId| self.replication.info_of(root).is_some_and(|info| self.is_alive_in_region(root, &info));
+        let shares = self.replication.has_many_regions
             && self.params.scope == Scope::Region
-            && !self.sharing.is_signing()
+            && !self.replication.is_signing()
             && tree.root.is_some_and(is_there);
         let voters = if shares { self.region.group().map(Group::voters) } else { None };
-        self.sharing.share_foreign(voters.iter().flat_map(|it| it.iter()).map(|voter| voter.node.clone()).collect());
+        self.replication
+            .share_foreign(voters.iter().flat_map(|it| it.iter()).map(|voter| voter.node.clone()).collect());
         let (passed_before, due) = self.shortage.refreshed;
         if is_root && !is_used && passed != passed_before && due <= now {
             self.shortage.refreshed = (passed, now + REFRESH);
-            self.sharing.publish_shared_tree(cx, false);
+            self.replication.publish_shared_tree(cx, false);
         }
     }
 
     /// Publishes that the tree is to be used, again and again while that holds, and once when it ends.
     fn decide_on_shared_tree(&mut self, cx: &mut Cx<'_>) {
         let now = cx.now.mono;
-        let tree = self.sharing.shared_tree(now);
+        let tree = self.replication.shared_tree(now);
         let rate = self.shortage.measure(now, tree);
         if tree.is_used && self.shortage.due == Mono::ZERO {
             // It was in use before this node started again, or became the root.
@@ -238,19 +241,19 @@ impl Node {
         // A root that has started again does not know all members at first.
         let is_used = is_needed && self.can_share_a_tree(if tree.is_used { 0 } else { MEMBERS_MIN });
         if is_used || tree.is_used {
-            self.sharing.publish_shared_tree(cx, is_used);
+            self.replication.publish_shared_tree(cx, is_used);
         }
     }
 
     /// True if the region has so many living gateways, and all of them pass marked entries on.
     fn can_share_a_tree(&self, members_min: usize) -> bool {
-        let living = self.sharing.members().filter(|(node, info)| self.lives_here(node, info));
+        let living = self.replication.members().filter(|(node, info)| self.is_alive_in_region(node, info));
         let able: Option<usize> = living.map(|(_, info)| info.supports(Feature::SharedTree).then_some(1)).sum();
         able.is_some_and(|able| able >= members_min)
     }
 
-    fn lives_here(&self, node: &NodeId, info: &NodeInfo) -> bool {
-        info.region == self.params.region && !info.left && self.sharing.life_of(node) != Some(Liveness::Dead)
+    fn is_alive_in_region(&self, node: &NodeId, info: &NodeInfo) -> bool {
+        info.region == self.params.region && !info.left && self.replication.life_of(node) != Some(Liveness::Dead)
     }
 }
 

@@ -26,25 +26,25 @@ impl Node {
         if let Some(history) = &mut self.history {
             history.on_peer_up(&node);
         }
-        self.sharing.on_peer_up(cx, peer, &self.clients.unconfirmed());
+        self.replication.on_peer_up(cx, peer, &self.clients.unconfirmed());
         if let Some(group) = self.region.group_mut() {
             group.on_peer_up(&node);
         }
         if let Some(hierarchy) = &mut self.hierarchy {
             hierarchy.on_peer_up(&node);
         }
-        if self.sharing.is_metered() {
-            self.mind_uplink(cx);
+        if self.replication.is_metered() {
+            self.tick_uplink(cx);
         }
     }
 
     pub(super) fn on_peer_down(&mut self, cx: &mut Cx<'_>, peer: &Peer) {
-        self.sharing.on_peer_down(cx, peer);
+        self.replication.on_peer_down(cx, peer);
         if let Some(history) = &mut self.history {
             history.on_guest_gone(cx, &Voter { node: peer.node.clone(), store: peer.store });
         }
-        if self.sharing.is_metered() {
-            self.mind_uplink(cx);
+        if self.replication.is_metered() {
+            self.tick_uplink(cx);
         }
     }
 
@@ -52,18 +52,18 @@ impl Node {
     fn on_watched(&mut self, cx: &mut Cx<'_>, fact: liveness::Fact) {
         if let (liveness::Fact::Changed { node, .. }, Some(top)) = (&fact, self.top()) {
             if top.leader() == Some(node) {
-                self.mind_top(cx);
+                self.tick_top(cx);
             }
-            if !self.sharing.is_abroad(node) {
+            if !self.replication.is_remote(node) {
                 self.on_region_changed();
             }
         }
-        self.sharing.on_watched(cx, fact, self.region.part());
+        self.replication.on_watched(cx, fact, self.region.part());
     }
 
     /// A gateway has published its `@node` entry.
     fn on_member(&mut self, cx: &mut Cx<'_>, node: &NodeId, info: &NodeInfo, stamp: Hlc) {
-        self.sharing.on_member(cx, node, info, stamp);
+        self.replication.on_member(cx, node, info, stamp);
         if let Some(hierarchy) = &mut self.hierarchy {
             hierarchy.group_mut(cx, self.region.lead()).on_voter_returned(cx.now.mono, node);
         }
@@ -78,22 +78,22 @@ impl Node {
 
     /// Handles the facts of gossip and liveness. Returns true if there were any.
     pub(super) fn route_shared_facts(&mut self, cx: &mut Cx<'_>) -> bool {
-        let (spread, watched) = self.sharing.take_facts();
+        let (spread, watched) = self.replication.take_facts();
         let any = !spread.is_empty() || !watched.is_empty();
         for fact in spread {
             match fact {
                 gossip::Fact::Accepted { from, key, entry, meaning } => {
                     self.on_accepted(cx, &from, key, entry, meaning)
                 }
-                gossip::Fact::Refused { from, key, why } => self.sharing.note_refusal(cx, from, key, why),
+                gossip::Fact::Refused { from, key, why } => self.replication.note_refusal(cx, from, key, why),
                 gossip::Fact::Confirmed { by, confirm } => self.clients.on_confirm(cx, &by, &confirm),
                 gossip::Fact::OwnOrigin { key, entry } => {
                     let is_history = key.channel.as_str() == system::HISTORY;
                     self.alerting.recall(&key.channel, &entry.value);
-                    self.sharing.on_own_origin(cx, key, entry, self.region.part());
+                    self.replication.on_own_origin(cx, key, entry, self.region.part());
                     // After our clock was set back, others give us back what we said before that: say it anew.
                     if is_history {
-                        self.say_chains(cx);
+                        self.publish_chains(cx);
                     }
                 }
                 gossip::Fact::ClockOffset { node, offset_ms } => self.on_clock_offset(cx, node, offset_ms),
@@ -104,7 +104,7 @@ impl Node {
         }
         watched.into_iter().for_each(|fact| self.on_watched(cx, fact));
         if any {
-            self.sharing.on_settled();
+            self.replication.on_settled();
         }
         any
     }
@@ -125,7 +125,7 @@ impl Node {
             Meaning::Node(info) => self.on_member(cx, &key.origin, info, entry.stamp),
             Meaning::Leader(claim) => {
                 self.region.on_claim(&key.origin, claim.clone());
-                self.on_region_said(cx, from, &key.origin, &meaning);
+                self.on_region_entry(cx, from, &key.origin, &meaning);
                 if self.is_leader() {
                     self.pin_voters();
                 }
@@ -133,13 +133,13 @@ impl Node {
             // The neighbour that sent the entry is asked for the document, and not the leader (H10).
             Meaning::Checkpoint(checkpoint) => {
                 self.on_checkpoint_ref(cx, from, checkpoint);
-                self.on_region_said(cx, from, &key.origin, &meaning);
+                self.on_region_entry(cx, from, &key.origin, &meaning);
             }
-            Meaning::Voters(_) | Meaning::Top(_) => self.on_region_said(cx, from, &key.origin, &meaning),
+            Meaning::Voters(_) | Meaning::Top(_) => self.on_region_entry(cx, from, &key.origin, &meaning),
             Meaning::Waiting(waiting) => self.on_waiting(waiting),
-            Meaning::SharedTree(tree) => self.sharing.on_shared_tree(cx, &key.origin, entry.stamp, tree),
+            Meaning::SharedTree(tree) => self.replication.on_shared_tree(cx, &key.origin, entry.stamp, tree),
             Meaning::History(chains) => {
-                if !self.sharing.is_abroad(&key.origin)
+                if !self.replication.is_remote(&key.origin)
                     && let Some(history) = self.history.as_mut()
                 {
                     history.on_chains(cx, &key.origin, chains);
@@ -147,10 +147,10 @@ impl Node {
             }
             Meaning::Probe(probe) => self.on_probe(cx, from, &key.origin, entry.stamp, probe),
             Meaning::Upgrade(upgrade) => finish_upgrade(cx, upgrade),
-            Meaning::Forget(node, forget) => self.sharing.forget(cx, node, forget.up_to, self.region.part()),
-            Meaning::ForgetChannel(forget) => self.sharing.on_channel_forgotten(cx, forget),
+            Meaning::Forget(node, forget) => self.replication.forget(cx, node, forget.up_to, self.region.part()),
+            Meaning::ForgetChannel(forget) => self.replication.on_channel_forgotten(cx, forget),
             Meaning::Suspect(node, suspicion) => {
-                self.sharing.on_suspicion(cx, &key.origin, entry.stamp, node, suspicion);
+                self.replication.on_suspicion(cx, &key.origin, entry.stamp, node, suspicion);
             }
             Meaning::Reading(_) | Meaning::Summary(_) | Meaning::Health(_) => {}
             // The leader looks for them when it judges.
@@ -166,16 +166,16 @@ impl Node {
     /// back and published again.
     pub(super) fn on_clock_offset(&mut self, cx: &mut Cx<'_>, node: NodeId, offset_ms: i64) {
         let counts = self.counts_clock_of(&node);
-        self.sharing.on_clock_offset(cx, node, offset_ms, counts);
+        self.replication.on_clock_offset(cx, node, offset_ms, counts);
         self.take_back_future(cx);
     }
 
     /// Publishes own entries again whose stamps are ahead of the clock that this node believes now.
     pub(super) fn take_back_future(&mut self, cx: &mut Cx<'_>) {
-        if let Some(taken) = self.sharing.take_back_future(cx) {
+        if let Some(taken) = self.replication.take_back_future(cx) {
             self.region.take_back_readings();
             self.clients.on_taken_back(cx, &taken);
-            self.sharing.publish_taken_back(cx, taken, self.region.part());
+            self.replication.publish_taken_back(cx, taken, self.region.part());
         }
     }
 
@@ -190,6 +190,6 @@ impl Node {
         }
         pinned.extend(self.leaders_to_pin().into_iter().filter(|node| *node != self.me.node));
         pinned.extend(self.history.iter().flat_map(History::keepers).cloned());
-        self.sharing.pin(pinned, votes);
+        self.replication.pin(pinned, votes);
     }
 }

@@ -329,7 +329,7 @@ fn an_entry_that_its_origin_lost_in_a_crash_comes_back_to_it() {
             .nodes
             .get_mut(node)
             .unwrap()
-            .sharing
+            .replication
             .replica_mut()
             .admit(KeyedEntry::new(&key, &lost), world.now.wall);
         assert!(matches!(admitted, crate::replica::Outcome::New { .. }), "{admitted:?}");

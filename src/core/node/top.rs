@@ -42,7 +42,7 @@ impl Node {
         hear(cx, top, &mut self.archive, message);
         if is_of_leader {
             self.quiet.is_leader_deposed = false;
-            self.mind_top(cx);
+            self.tick_top(cx);
         }
     }
 
@@ -88,7 +88,7 @@ impl Node {
             match fact {
                 hierarchy::Fact::Send { to, message } => match self.sessions.link_of(&to) {
                     Some(link) => cx.send(link, self.shortened_for_top(&to, message)),
-                    None => self.sharing.want_link(cx.now.mono, &to),
+                    None => self.replication.want_link(cx.now.mono, &to),
                 },
                 hierarchy::Fact::Group(fact) => self.on_top_fact(cx, fact),
             }
@@ -127,13 +127,13 @@ impl Node {
         if let Some(hierarchy) = &mut self.hierarchy {
             hierarchy.regions_mut().settle_by(|region| document.header().has_region(region));
         }
-        self.mind_metering(cx);
+        self.tick_metering(cx);
         self.publish_top(cx);
         self.follow_epochs(cx);
         self.answer_regions(cx);
         self.seek_region(cx);
         self.note_rules(document);
-        self.mind_rules(cx);
+        self.tick_rules(cx);
     }
 
     fn on_top_leadership(&mut self, cx: &mut Cx<'_>) {
@@ -143,10 +143,10 @@ impl Node {
         }
         (self.quiet.inbox, self.quiet.proposed) = Default::default();
         self.publish_top(cx);
-        self.mind_top(cx);
+        self.tick_top(cx);
         self.pin_voters();
         self.answer_regions(cx);
-        self.mind_rules(cx);
+        self.tick_rules(cx);
     }
 
     /// Answers the requests for regions and for a top level that are done.
@@ -167,12 +167,12 @@ impl Node {
         if let Some(hierarchy) = &mut self.hierarchy {
             hierarchy.regions_mut().claim_top(claim.term, &self.me.node);
         }
-        self.sharing.publish(cx, system::channel(system::TOP), Value::of(&claim));
+        self.replication.publish(cx, system::channel(system::TOP), Value::of(&claim));
     }
 
     /// The leader of a region, or of the top, has published something. Documents are fetched from the neighbour that
     /// sent the entry, so that not every node asks the leader (H10).
-    pub(super) fn on_region_said(&mut self, cx: &mut Cx<'_>, from: &NodeId, origin: &NodeId, meaning: &Meaning) {
+    pub(super) fn on_region_entry(&mut self, cx: &mut Cx<'_>, from: &NodeId, origin: &NodeId, meaning: &Meaning) {
         if let (Meaning::Top(TopClaim { committed: Some((index, hash)), .. }), None) = (meaning, &self.hierarchy) {
             // The cluster has a top level that this node has not joined yet. Its first document may be a region's, and older
             // versions do not start on a store that has such a one without its body.
@@ -196,27 +196,27 @@ impl Node {
                     self.quiet.top = Some(claim.clone());
                 }
                 self.follow_top(cx, claim, from);
-                self.mind_top(cx);
+                self.tick_top(cx);
             }
             _ => {}
         }
     }
 
     /// Publishes the voters of our region after a commit, if this node leads it and they have changed.
-    pub(super) fn say_region(&mut self, cx: &mut Cx<'_>, index: Index) {
+    pub(super) fn publish_voters(&mut self, cx: &mut Cx<'_>, index: Index) {
         let Some(hierarchy) = &mut self.hierarchy else { return };
-        let Some(said) = self.region.voters_to_say(index) else { return };
+        let Some(said) = self.region.voters_to_publish(index) else { return };
         hierarchy.regions_mut().voting(said.clone());
-        self.sharing.publish(cx, system::channel(system::VOTERS), Value::of(&said));
+        self.replication.publish(cx, system::channel(system::VOTERS), Value::of(&said));
     }
 
     /// Lets the top's voters follow those of the regions, if this node leads the top (H9).
     pub(super) fn plan_regions(&mut self, cx: &mut Cx<'_>) {
         let Some(hierarchy) = &mut self.hierarchy else { return };
-        let sharing = &self.sharing;
+        let replication = &self.replication;
         let sessions = &self.sessions;
         let is_unreachable =
-            |node: &NodeId| sharing.life_of(node) == Some(Liveness::Alive) && sessions.link_of(node).is_none();
+            |node: &NodeId| replication.life_of(node) == Some(Liveness::Alive) && sessions.link_of(node).is_none();
         hierarchy.yield_if_unreachable(cx, is_unreachable);
         if hierarchy.group().is_leader() {
             let may_vote = |region: &RegionId| {
@@ -230,9 +230,9 @@ impl Node {
     }
 
     /// Gives a new top level everything that the leaders of regions have published.
-    pub(super) fn tell_top(&mut self, cx: &mut Cx<'_>) {
+    pub(super) fn replay_region_entries(&mut self, cx: &mut Cx<'_>) {
         let said: Vec<(NodeId, Meaning)> = self
-            .sharing
+            .replication
             .replica()
             .iter()
             .filter(|(key, _)| {
@@ -242,9 +242,9 @@ impl Node {
             .collect();
         for (origin, meaning) in said {
             let from = self.within_reach(cx, origin.clone());
-            self.on_region_said(cx, &from, &origin, &meaning);
+            self.on_region_entry(cx, &from, &origin, &meaning);
         }
-        self.mind_metering(cx);
+        self.tick_metering(cx);
         // The top learns of the region's checkpoints from the next one on (H13).
         self.region.group_mut().into_iter().for_each(|group| group.hasten(cx));
     }

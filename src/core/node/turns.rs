@@ -63,19 +63,19 @@ impl Node {
             return reply(cx, request, Reply::Done);
         }
         self.turns.waiting.push((request, cx.now.mono));
-        self.mind_turns(cx);
+        self.tick_restart_leases(cx);
     }
 
     /// Does what is due about turns: called every second.
-    pub(super) fn mind_turns(&mut self, cx: &mut Cx<'_>) {
-        self.mind_own_turn(cx);
+    pub(super) fn tick_restart_leases(&mut self, cx: &mut Cx<'_>) {
+        self.tick_own_restart_lease(cx);
         if !self.is_leader() {
             self.turns.lead = None;
             return;
         }
         self.give_turns(cx);
         // The leader need not wait for news of its own turn.
-        self.mind_own_turn(cx);
+        self.tick_own_restart_lease(cx);
     }
 
     fn turn_of(&self, node: &NodeId) -> Turn {
@@ -94,9 +94,9 @@ impl Node {
         writers.filter(|node| self.turn_of(node).asks.is_some() && is_in_region(node)).cloned().collect()
     }
 
-    fn say_turn(&mut self, cx: &mut Cx<'_>, turn: &Turn) {
+    fn publish_restart_lease(&mut self, cx: &mut Cx<'_>, turn: &Turn) {
         if *turn != self.turn_of(&self.me.node) {
-            self.sharing.publish(cx, system::channel(system::TURN), Value::of(turn));
+            self.replication.publish(cx, system::channel(system::TURN), Value::of(turn));
         }
     }
 
@@ -105,7 +105,7 @@ impl Node {
         self.params.consensus.election_timeout * count
     }
 
-    fn mind_own_turn(&mut self, cx: &mut Cx<'_>) {
+    fn tick_own_restart_lease(&mut self, cx: &mut Cx<'_>) {
         let now = cx.now.mono;
         let own = self.turn_of(&self.me.node);
         let valid = self.timeouts(VALID);
@@ -123,9 +123,10 @@ impl Node {
         }
         if self.turns.waiting.is_empty() {
             // Who has just begun anew is equal to the others first.
-            let is_back = self.sharing.converged().is_none_or(|part| part >= 1.0) && self.sharing.start().is_some();
+            let is_back =
+                self.replication.converged().is_none_or(|part| part >= 1.0) && self.replication.start().is_some();
             if own.asks.is_some() && is_back {
-                self.say_turn(cx, &Turn { asks: None, ..own });
+                self.publish_restart_lease(cx, &Turn { asks: None, ..own });
             }
             return;
         }
@@ -136,19 +137,19 @@ impl Node {
             self.turns.asked.clear();
             self.turns.took = Some(now);
             // A newer number may be under way by now, and this one is what counts.
-            self.say_turn(cx, &Turn { asks: Some(number), ..own });
+            self.publish_restart_lease(cx, &Turn { asks: Some(number), ..own });
             return self.turns.waiting.drain(..).for_each(|(request, _)| reply(cx, request, Reply::Done));
         }
         if self.turns.asked.last().is_none_or(|(_, at)| now >= *at + self.timeouts(RENEWED)) {
             let number = cx.rng.bits() as u32;
             self.turns.asked.push((number, now));
-            self.say_turn(cx, &Turn { asks: Some(number), ..own });
+            self.publish_restart_lease(cx, &Turn { asks: Some(number), ..own });
         }
     }
 
     fn give_turns(&mut self, cx: &mut Cx<'_>) {
         let now = cx.now.mono;
-        let members = self.sharing.members_of_region(now);
+        let members = self.replication.members_of_region(now);
         let requesters = self.turn_requesters();
         let Some(voters) = self.region.group().map(Group::voters) else { return };
         let lead = self.turns.lead.get_or_insert_with(|| Lead { since: now, given: None, missing: BTreeMap::new() });
@@ -193,7 +194,7 @@ impl Node {
             self.turns.lead.as_mut().expect("it is there").given = Some((to, number, now));
         }
         if own.given != next {
-            self.say_turn(cx, &Turn { given: next, ..own });
+            self.publish_restart_lease(cx, &Turn { given: next, ..own });
         }
     }
 }

@@ -18,9 +18,9 @@ impl Node {
             return refuse(cx, request, RefusedCommand::NotUpgraded(outdated.join(", ")));
         }
         let upgrade = Upgrade { finished: LAYOUT };
-        self.sharing.publish(cx, system::channel(system::UPGRADE), Value::of(&upgrade));
+        self.replication.publish(cx, system::channel(system::UPGRADE), Value::of(&upgrade));
         finish_upgrade(cx, &upgrade);
-        let write = self.sharing.write_own(cx);
+        let write = self.replication.write_own(cx);
         self.clients.await_disk(request, write, Reply::Done);
     }
 }

@@ -15,7 +15,7 @@ use crate::view::{CheckpointView, Condition, Footprint, GroupView, Liveness, Mem
 impl Node {
     /// A plain copy of what this node knows, as of now.
     pub fn view(&self, now: Now) -> View {
-        let members: Vec<(&NodeId, NodeInfo)> = self.sharing.members().collect();
+        let members: Vec<(&NodeId, NodeInfo)> = self.replication.members().collect();
         View {
             cluster: self.sessions.cluster(),
             waiting_for: self.sessions.waiting_for(),
@@ -28,26 +28,26 @@ impl Node {
             members: self.member_views(now, members),
             entries: self.replica().len(),
             readings: self.replica().iter().filter(|(key, _)| !key.channel.is_system()).count(),
-            converged: self.sharing.converged(),
+            converged: self.replication.converged(),
             condition: self.condition(now),
             rules: self.newest_rules().number,
             rules_reports: self.rules_reports(),
-            quiet: self.is_quiet() || self.sharing.is_metered(),
+            quiet: self.is_quiet() || self.replication.is_metered(),
             follows_top: self.follows_top(),
-            metered: self.sharing.is_metered(),
+            metered: self.replication.is_metered(),
         }
     }
 
     /// How this node is doing itself.
     pub fn condition(&self, now: Now) -> Condition {
-        let (clock_offset_ms, clock_unused) = self.sharing.clock_offset();
+        let (clock_offset_ms, clock_unused) = self.replication.clock_offset();
         let groups = self.group().into_iter().chain(self.top());
         Condition {
             votes: self.group().is_some_and(Group::is_voter),
             clock_offset_ms,
             clock_unused,
             disk_wait: self.writes.oldest_wait(now.mono),
-            refused_entries: self.sharing.refusals(),
+            refused_entries: self.replication.refusals(),
             refusals: self.sessions.refusals(now.mono),
             // A refusal ends links too, and says why.
             breaking: if self.sessions.refused().is_some() { Vec::new() } else { self.sessions.breaking(now.mono) },
@@ -60,12 +60,12 @@ impl Node {
 
     /// The state of another node; `None` if it is not known.
     pub fn life_of(&self, node: &NodeId) -> Option<Liveness> {
-        self.sharing.life_of(node)
+        self.replication.life_of(node)
     }
 
     /// Number of keys that wait to be sent, on all links.
     pub fn waiting(&self) -> usize {
-        self.sharing.waiting()
+        self.replication.waiting()
     }
 
     /// Number of things of each kind that this node holds in memory.
@@ -78,13 +78,13 @@ impl Node {
             relayed: self.hierarchy.as_ref().map_or(0, |hierarchy| hierarchy.under_way()),
             ..Footprint::default()
         };
-        self.sharing.count(&mut footprint);
+        self.replication.count(&mut footprint);
         self.archive.count(&mut footprint);
         footprint
     }
 
     fn is_down(&self, node: &NodeId) -> bool {
-        *node != self.me.node && matches!(self.sharing.life_of(node), Some(Liveness::Dead | Liveness::Left))
+        *node != self.me.node && matches!(self.replication.life_of(node), Some(Liveness::Dead | Liveness::Left))
     }
 
     /// False if a claim to lead another region cannot be true any more.
@@ -219,7 +219,7 @@ impl Node {
             .into_iter()
             .map(|(node, info)| {
                 let own = *node == self.me.node;
-                let state = self.sharing.life_of(node).unwrap_or(Liveness::Dead);
+                let state = self.replication.life_of(node).unwrap_or(Liveness::Dead);
                 MemberView {
                     voter: votes(node, &info),
                     queries: info.supports(Feature::Queries),
@@ -235,9 +235,9 @@ impl Node {
                     liveness: if own { Liveness::Alive } else { state },
                     entries: self.replica().count_of(node),
                     last_heard: self.sessions.heard(node).map(|heard| now.mono.since(heard)),
-                    clock_offset_ms: self.sharing.clock_offset_of(now, node),
+                    clock_offset_ms: self.replication.clock_offset_of(now, node),
                     holds: self.group().and_then(|group| group.holds(node)),
-                    ails: self.sharing.ailments_of(node),
+                    ails: self.replication.ailments_of(node),
                 }
             })
             .collect()

@@ -5,8 +5,8 @@
 //! Invariants: the sketch always matches the entries. Each change updates it, so that no repair has to go through all of
 //! them. An entry of a forgotten channel is held like any other, and hidden from all who read (S7).
 
-mod shelf;
-mod shelves;
+mod origin_entries;
+mod by_origin;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,8 +16,8 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use crate::hlc::Hlc;
 use crate::id::{Channel, NodeId};
 use crate::lookup::Lookup;
-use crate::replica::shelf::{Item, Shelf, Slot, bits_of};
-use crate::replica::shelves::Shelves;
+use crate::replica::by_origin::ByOrigin;
+use crate::replica::origin_entries::{Item, OriginEntries, Slot, bits_of};
 use crate::state::entry::{Entry, EntryRefusal, Key, KeyRef, KeyedEntry, Scope};
 use crate::state::sketch;
 use crate::state::sketch::{Sketch, Symbol};
@@ -48,7 +48,7 @@ pub enum Share {
 /// The newest entry of every key that this node knows.
 #[derive(Debug)]
 pub struct Replica {
-    shelves: Shelves,
+    by_origin: ByOrigin,
     /// Number of origins that have each system channel. Some channels are looked for every second, and mostly nobody has them.
     system_counts: Lookup<Channel, usize>,
     len: usize,
@@ -108,7 +108,7 @@ impl Replica {
     /// `symbols_max` symbols.
     pub fn new(skew_max: Duration, retain: Duration, symbols_max: usize) -> Self {
         Self {
-            shelves: Shelves::default(),
+            by_origin: ByOrigin::default(),
             system_counts: Lookup::default(),
             len: 0,
             forgotten: BTreeMap::new(),
@@ -131,7 +131,7 @@ impl Replica {
 
     /// The newest entry of a key, forgotten or not: what other nodes are sent and compared with.
     pub fn held(&self, key: &Key) -> Option<&Entry> {
-        Some(&self.shelves.get(&key.origin)?.get(&key.channel)?.entry)
+        Some(&self.by_origin.get(&key.origin)?.get(&key.channel)?.entry)
     }
 
     /// True if an entry is forgotten together with its channel.
@@ -149,43 +149,52 @@ impl Replica {
 
     /// All entries in key order, except forgotten ones.
     pub fn iter(&self) -> impl Iterator<Item = (KeyRef<'_>, &Entry)> {
-        let items = self.shelves.iter().flat_map(|(origin, shelf)| shelf.iter().map(move |item| parts(origin, item)));
+        let items = self
+            .by_origin
+            .iter()
+            .flat_map(|(origin, origin_entries)| origin_entries.iter().map(move |item| parts(origin, item)));
         items.filter(|(key, entry)| !self.hides(*key, entry))
     }
 
     /// Entries of one origin in channel order, except forgotten ones.
     pub fn of_origin(&self, origin: &NodeId) -> impl Iterator<Item = (KeyRef<'_>, &Entry)> {
-        self.held_of(origin).filter(|(key, entry)| !self.hides(*key, entry))
+        self.stored_of(origin).filter(|(key, entry)| !self.hides(*key, entry))
     }
 
     /// Entries of one origin in channel order, forgotten or not.
-    pub(crate) fn held_of(&self, origin: &NodeId) -> impl Iterator<Item = (KeyRef<'_>, &Entry)> {
-        let shelf = self.shelves.get_key_value(origin);
-        shelf.into_iter().flat_map(|(origin, shelf)| shelf.iter().map(move |item| parts(origin, item)))
+    pub(crate) fn stored_of(&self, origin: &NodeId) -> impl Iterator<Item = (KeyRef<'_>, &Entry)> {
+        let origin_entries = self.by_origin.get_key_value(origin);
+        origin_entries
+            .into_iter()
+            .flat_map(|(origin, origin_entries)| origin_entries.iter().map(move |item| parts(origin, item)))
     }
 
     /// Entries of one origin whose channels begin with `prefix`.
     pub(crate) fn of_prefix<'a>(&'a self, origin: &NodeId, prefix: &'a str) -> impl Iterator<Item = &'a Entry> {
-        let items = self.shelves.get(origin).into_iter().flat_map(move |shelf| shelf.from(prefix, false));
+        let items =
+            self.by_origin.get(origin).into_iter().flat_map(move |origin_entries| origin_entries.from(prefix, false));
         items.take_while(move |item| item.channel.as_str().starts_with(prefix)).map(|item| &item.entry)
     }
 
     /// The newest stamp of an origin, also of what is forgotten.
     pub fn newest_of(&self, origin: &NodeId) -> Option<Hlc> {
-        self.shelves.get(origin)?.iter().map(|item| item.entry.stamp).max()
+        self.by_origin.get(origin)?.iter().map(|item| item.entry.stamp).max()
     }
 
     /// The entry of one system channel, of every origin that has one, in the order of origins.
     pub fn of_channel<'a>(&'a self, channel: &'a str) -> impl Iterator<Item = (&'a NodeId, &'a Entry)> {
         let counted = self.system_counts.position(channel).map(|at| &self.system_counts.items()[at]);
         counted.into_iter().flat_map(|(channel, count)| {
-            self.shelves.iter().filter_map(|(origin, shelf)| Some((origin, &shelf.get(channel)?.entry))).take(*count)
+            self.by_origin
+                .iter()
+                .filter_map(|(origin, origin_entries)| Some((origin, &origin_entries.get(channel)?.entry)))
+                .take(*count)
         })
     }
 
     /// Number of entries of one origin.
     pub fn count_of(&self, origin: &NodeId) -> usize {
-        self.shelves.get(origin).map_or(0, |shelf| shelf.len())
+        self.by_origin.get(origin).map_or(0, |origin_entries| origin_entries.len())
     }
 
     /// Number of entries.
@@ -243,10 +252,11 @@ impl Replica {
     fn fingerprints_on(
         &self,
         share: Share,
-        is_wanted: impl Fn(&Shelf) -> bool,
+        is_wanted: impl Fn(&OriginEntries) -> bool,
     ) -> impl Iterator<Item = (u64, KeyRef<'_>, &Entry)> {
-        let shelves = self.shelves.unsorted().iter().filter(move |(_, shelf)| is_wanted(shelf));
-        let items = shelves.flat_map(|(origin, shelf)| shelf.iter().map(move |item| (origin, item)));
+        let by_origin = self.by_origin.unsorted().iter().filter(move |(_, origin_entries)| is_wanted(origin_entries));
+        let items =
+            by_origin.flat_map(|(origin, origin_entries)| origin_entries.iter().map(move |item| (origin, item)));
         let newest = items.filter(move |(_, item)| share.includes(item.entry.scope)).map(|(origin, item)| {
             let (key, entry) = parts(origin, item);
             (item.fingerprint, key, entry)
@@ -261,13 +271,12 @@ impl Replica {
         wanted.iter().for_each(|print| likely[usize::from(*print as u8)] = true);
         let mut found = Vec::new();
         let bits: Vec<u64> = wanted.iter().copied().map(bits_of).collect();
-        self.fingerprints_on(share, |shelf| bits.len() > FILTERED_FOR_MAX || shelf.may_hold(&bits)).for_each(
-            |(print, key, entry)| {
+        self.fingerprints_on(share, |origin_entries| bits.len() > FILTERED_FOR_MAX || origin_entries.may_hold(&bits))
+            .for_each(|(print, key, entry)| {
                 if likely[usize::from(print as u8)] && wanted.binary_search(&print).is_ok() {
                     found.push((key, entry));
                 }
-            },
-        );
+            });
         found.sort_by_key(|(key, _)| *key);
         found
     }
@@ -288,14 +297,14 @@ impl Replica {
     }
 
     fn pass<'a>(&'a self, after: Option<&'a Key>, system: bool) -> impl Iterator<Item = (u64, KeyRef<'a>, &'a Entry)> {
-        self.shelves.from(after.map(|key| &key.origin)).flat_map(move |(origin, shelf)| {
+        self.by_origin.from(after.map(|key| &key.origin)).flat_map(move |(origin, origin_entries)| {
             let (from, beyond) = match after {
                 Some(key) if key.origin == *origin => (key.channel.as_str(), true),
                 _ if system => (system::FIRST, false),
                 _ => ("", false),
             };
             // The system channels stand together.
-            let items = shelf.from(from, beyond).take_while(move |item| !system || item.channel.is_system());
+            let items = origin_entries.from(from, beyond).take_while(move |item| !system || item.channel.is_system());
             items.filter(move |item| item.channel.is_system() == system).map(move |item| {
                 let (key, entry) = parts(origin, item);
                 (item.fingerprint, key, entry)
@@ -324,10 +333,10 @@ impl Replica {
             return Outcome::Refused { key, why: EntryRefusal::Forgotten };
         }
         let mut place = Err((0, 0));
-        if let Some((origin, shelf)) = self.shelves.get_key_value(&key.origin) {
+        if let Some((origin, origin_entries)) = self.by_origin.get_key_value(&key.origin) {
             key.origin = origin.clone();
-            place = shelf.find(&key.channel);
-            if let Some(held) = place.ok().map(|place| shelf.at(place)) {
+            place = origin_entries.find(&key.channel);
+            if let Some(held) = place.ok().map(|place| origin_entries.at(place)) {
                 if !entry.supersedes(&held.entry) {
                     let below = held.entry.scope == Scope::Region && entry.scope == Scope::Global;
                     if below && system::understand(&key.channel, &entry.value).is_ok() {
@@ -416,17 +425,17 @@ impl Replica {
     }
 
     fn drop_where(&mut self, gone: impl Fn(&NodeId, &Entry) -> bool) -> Vec<Key> {
-        let origins: Vec<NodeId> = self.shelves.iter().map(|(origin, _)| origin.clone()).collect();
+        let origins: Vec<NodeId> = self.by_origin.iter().map(|(origin, _)| origin.clone()).collect();
         let dropped = origins.into_iter().flat_map(|origin| self.drop_of(&origin, |entry| gone(&origin, entry)));
         dropped.map(|(key, _)| key).collect()
     }
 
     /// Drops the entries of `origin` that `gone` selects, and returns them.
     pub(crate) fn drop_of(&mut self, origin: &NodeId, gone: impl Fn(&Entry) -> bool) -> Vec<(Key, Entry)> {
-        let Some(shelf) = self.shelves.get_mut(origin) else { return Vec::new() };
-        let items = shelf.extract(|item| gone(&item.entry));
-        if shelf.is_empty() {
-            self.shelves.remove(origin);
+        let Some(origin_entries) = self.by_origin.get_mut(origin) else { return Vec::new() };
+        let items = origin_entries.extract(|item| gone(&item.entry));
+        if origin_entries.is_empty() {
+            self.by_origin.remove(origin);
         }
         self.len -= items.len();
         for item in &items {
@@ -471,7 +480,8 @@ impl Replica {
     }
 
     fn seek_and_put(&mut self, key: Key, entry: Entry) {
-        let place = self.shelves.get(&key.origin).map_or(Err((0, 0)), |shelf| shelf.find(&key.channel));
+        let place =
+            self.by_origin.get(&key.origin).map_or(Err((0, 0)), |origin_entries| origin_entries.find(&key.channel));
         self.put(key, entry, place);
     }
 
@@ -486,11 +496,11 @@ impl Replica {
         let fingerprint = fingerprint(&key.origin, &key.channel, &entry);
         let full = key.clone();
         let item = Item { channel: key.channel, entry, fingerprint };
-        let shelf = match self.shelves.get_mut(&key.origin) {
-            Some(shelf) => shelf,
-            None => self.shelves.add(&key.origin),
+        let origin_entries = match self.by_origin.get_mut(&key.origin) {
+            Some(origin_entries) => origin_entries,
+            None => self.by_origin.add(&key.origin),
         };
-        match shelf.put(place, item) {
+        match origin_entries.put(place, item) {
             // Other regions still hold the old entry, so it stays as the last global one.
             Some(old) if (old.entry.scope, scope) == (Scope::Global, Scope::Region) => {
                 self.last_global.insert(full, (old.fingerprint, old.entry));
@@ -526,7 +536,7 @@ impl Replica {
         for grown in [Scope::Global, Scope::Region] {
             if grown == scope || !self.sketch(grown).is_empty() {
                 let mut sketch = Sketch::default();
-                let items = self.shelves.unsorted().iter().flat_map(|(_, shelf)| shelf.iter());
+                let items = self.by_origin.unsorted().iter().flat_map(|(_, origin_entries)| origin_entries.iter());
                 let items = items.filter(|item| item.entry.scope == grown);
                 let below =
                     self.last_global.values().filter(|_| grown == Scope::Global).map(|(fingerprint, _)| *fingerprint);

@@ -10,7 +10,7 @@ const REPLACES: &str = "replaces the stored ";
 /// Stands for that text in a note that a writer has sent, as in an imported export. It must not make the note longer.
 const CLAIMED: &str = "is said to replace ";
 /// Earlier values that a note names, from the original on.
-const NAMED_MAX: usize = 3;
+const LISTED_MAX: usize = 3;
 
 impl Sample {
     /// The sample of a client's or source's reading, whose note cannot pass for the record of a correction.
@@ -82,7 +82,7 @@ fn current(versions: &[Sample]) -> Sample {
     for version in versions {
         let named = version.replaced().into_iter().flat_map(|values| values.split(", ")).map(str::to_owned);
         for value in named.chain(version.differs_from(last).then(|| version.describe())) {
-            if values.len() < NAMED_MAX && !values.contains(&value) {
+            if values.len() < LISTED_MAX && !values.contains(&value) {
                 values.push(value);
             }
         }

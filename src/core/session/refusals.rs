@@ -7,7 +7,7 @@ use crate::id::{NodeId, StoreId};
 use crate::time::Mono;
 
 /// A refusal counts as present for this long. A lost gateway is dialed again at least every ten seconds.
-const SHOWN_FOR: Duration = Duration::from_secs(45);
+const REPORTED_FOR: Duration = Duration::from_secs(45);
 /// Refusals that are remembered. More are told in the log alone.
 const REMEMBERED_MAX: usize = 16;
 
@@ -27,7 +27,7 @@ impl Refusals {
 
     /// This peer, and we, refuse each other until an operator mends it.
     pub fn note(&mut self, now: Mono, peer: NodeId, why: String) {
-        self.recent.retain(|_, (at, _)| now.since(*at) < SHOWN_FOR);
+        self.recent.retain(|_, (at, _)| now.since(*at) < REPORTED_FOR);
         if self.recent.len() < REMEMBERED_MAX || self.recent.contains_key(&peer) {
             self.recent.insert(peer, (now, why));
         }
@@ -40,7 +40,7 @@ impl Refusals {
 
     /// What was refused lately, and why.
     pub fn recent(&self, now: Mono) -> Vec<String> {
-        let fresh = self.recent.values().filter(|(at, _)| now.since(*at) < SHOWN_FOR);
+        let fresh = self.recent.values().filter(|(at, _)| now.since(*at) < REPORTED_FOR);
         fresh.map(|(_, why)| why.clone()).collect()
     }
 

@@ -89,7 +89,7 @@ fn draw(state: &mut u64) -> f64 {
 fn after(place: i32, drawn: f64) -> i32 {
     let skip = (f64::from(place) + 1.5) * (1.0 / drawn.sqrt() - 1.0);
     // SAFETY: `max` and `min` leave a number that fits. With `as`, the compiler takes one place at a time.
-    let skip: i32 = unsafe { skip.max(0.0).min(PLACES_MAX as f64).to_int_unchecked() };
+    let skip: i32 = unsafe { skip.max(0.0).min(SYMBOLS_MAX as f64).to_int_unchecked() };
     place.wrapping_add(1).wrapping_add(skip)
 }
 
@@ -98,14 +98,14 @@ impl Iterator for SymbolIndices {
 
     fn next(&mut self) -> Option<usize> {
         // Later places are beyond every run of symbols.
-        let place = usize::try_from(self.next).ok().filter(|place| *place < PLACES_MAX)?;
+        let place = usize::try_from(self.next).ok().filter(|place| *place < SYMBOLS_MAX)?;
         self.next = after(self.next, draw(&mut self.state));
         Some(place)
     }
 }
 
 /// Largest number of symbols.
-const PLACES_MAX: usize = 1 << 24;
+const SYMBOLS_MAX: usize = 1 << 24;
 
 /// Number of changes that are collected before they are applied to the symbols.
 const PENDING_MAX: usize = 64;
@@ -244,7 +244,7 @@ fn apply(symbols: &mut [Symbol], changes: &[Change]) {
         added[at] = hashed.symbol;
         states[at] = hashed.places.state;
     }
-    let end = symbols.len().min(PLACES_MAX);
+    let end = symbols.len().min(SYMBOLS_MAX);
     let mut left = changes.len();
     while left > 0 {
         let mut at = 0;
@@ -331,7 +331,7 @@ pub fn distance(ours: &[Symbol], counts: &[i32]) -> u64 {
 
 /// Number of symbols that suffice for a difference of `d` fingerprints in 99 of 100 cases.
 pub fn symbols_for(d: u64) -> usize {
-    usize::try_from(d.saturating_mul(11) / 8 + 2 * d.isqrt() + 16).unwrap_or(usize::MAX).min(PLACES_MAX)
+    usize::try_from(d.saturating_mul(11) / 8 + 2 * d.isqrt() + 16).unwrap_or(usize::MAX).min(SYMBOLS_MAX)
 }
 
 /// The first symbols of a set on the wire. Of some more symbols only the counts are sent, from which the number of

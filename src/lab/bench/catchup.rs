@@ -9,10 +9,10 @@ use rustix::process::Signal;
 use serde::Serialize;
 
 use crate::bench::convergence::held::Times;
-use crate::bench::crew::orders::{FLOOD_TIMEOUT, Flood, Kept, Order, Share, Stream, WorkerMessage, flood_share};
-use crate::bench::crew::plan::Schedule;
-use crate::bench::crew::{Crew, CrewPlan, Hosting};
 use crate::bench::host::Host;
+use crate::bench::pool::orders::{FLOOD_TIMEOUT, Flood, Kept, Order, Share, Stream, WorkerMessage, flood_share};
+use crate::bench::pool::plan::Schedule;
+use crate::bench::pool::{Hosting, PoolPlan, WorkerPool};
 use crate::bench::{Percentiles, bar};
 use crate::figure;
 use crate::figure::{Figure, Measured, number, time};
@@ -209,9 +209,9 @@ pub async fn run(cx: &Context, args: CatchupArgs) -> Result<(), CliError> {
     figure::judge(&args.threshold, FIGURES, &[Measured { setting: String::new(), of: &report, complaint: None }])
 }
 
-async fn filled(args: &CatchupArgs, progress: &ProgressBar) -> Result<Crew, CliError> {
+async fn filled(args: &CatchupArgs, progress: &ProgressBar) -> Result<WorkerPool, CliError> {
     progress.set_message("filling three nodes");
-    let plan = CrewPlan {
+    let plan = PoolPlan {
         nodes: NODES,
         regions: 1,
         place: Hosting::Processes(NODES),
@@ -224,39 +224,39 @@ async fn filled(args: &CatchupArgs, progress: &ProgressBar) -> Result<Crew, CliE
         history: false,
         closed: false,
     };
-    let mut crew = Crew::start(plan).await?;
+    let mut pool = WorkerPool::start(plan).await?;
     let flood = Flood { writer: 0, keys: args.entries, before: 0, batch: 100, payload: 0 };
-    crew.order_all(&Order::Flood { flood }).await?;
-    crew.answers(FLOOD_TIMEOUT, flood_share).await?;
-    Ok(crew)
+    pool.order_all(&Order::Flood { flood }).await?;
+    pool.answers(FLOOD_TIMEOUT, flood_share).await?;
+    Ok(pool)
 }
 
 async fn newcomer(args: &CatchupArgs, progress: &ProgressBar) -> Result<Newcomer, CliError> {
-    let mut crew = filled(args, progress).await?;
+    let mut pool = filled(args, progress).await?;
     progress.set_message("a newcomer joins");
     // The first pushes of an origin teach the others its tree.
-    push(&mut crew, 0).await?;
-    let push_before = push(&mut crew, PUSHES).await?;
-    let place = crew.add().await?;
+    push(&mut pool, 0).await?;
+    let push_before = push(&mut pool, PUSHES).await?;
+    let place = pool.add().await?;
     let schedule = pushes(PUSHES);
     for i in 0..NODES {
-        crew.order(i, &Order::Write { schedule }).await?;
+        pool.order(i, &Order::Write { schedule }).await?;
     }
     let begun = machine_micros();
-    crew.join(place).await?;
+    pool.join(place).await?;
     let flood = Flood { writer: usize::MAX, keys: args.entries, before: 0, batch: 0, payload: 0 };
-    crew.order(place, &Order::Flood { flood }).await?;
+    pool.order(place, &Order::Flood { flood }).await?;
     let mut shares = Vec::new();
     let mut filled = None;
     while shares.len() < NODES || filled.is_none() {
-        match crew.next(FLOOD_TIMEOUT).await?.1 {
+        match pool.next(FLOOD_TIMEOUT).await?.1 {
             WorkerMessage::Wrote(share) => shares.push(share),
             WorkerMessage::Flooded { share } => filled = Some(share),
             _ => {}
         }
     }
-    let kept = kept(&mut crew, place, 0, 0).await?;
-    crew.stop().await;
+    let kept = kept(&mut pool, place, 0, 0).await?;
+    pool.stop().await;
     let held = filled.into_iter().flat_map(|share| share.held_us).map(|(_, at)| at).max().unwrap_or(begun);
     Ok(Newcomer {
         held_us: held.saturating_sub(begun),
@@ -281,11 +281,11 @@ fn pushes(count: u64) -> Schedule {
 }
 
 /// Writes updates on the three old gateways. Returns the times until all three held them.
-async fn push(crew: &mut Crew, count: u64) -> Result<Percentiles, CliError> {
+async fn push(pool: &mut WorkerPool, count: u64) -> Result<Percentiles, CliError> {
     let schedule = pushes(count.max(20));
-    crew.order_all(&Order::Write { schedule }).await?;
+    pool.order_all(&Order::Write { schedule }).await?;
     let wrote = |told| if let WorkerMessage::Wrote(share) = told { Some(share) } else { None };
-    let shares = crew.answers(Duration::from_micros(schedule.takes_us()), wrote).await?;
+    let shares = pool.answers(Duration::from_micros(schedule.takes_us()), wrote).await?;
     percentiles(schedule, &shares)
 }
 
@@ -298,26 +298,26 @@ fn percentiles(schedule: Schedule, shares: &[Share]) -> Result<Percentiles, CliE
 }
 
 async fn pause(args: &CatchupArgs, progress: &ProgressBar) -> Result<Paused, CliError> {
-    let mut crew = filled(args, progress).await?;
+    let mut pool = filled(args, progress).await?;
     let paused = NODES - 1;
     let keys = args.stale.min(args.entries);
-    let before = kept(&mut crew, paused, 0, 0).await?;
-    let rss_before_kib = kept(&mut crew, 0, 0, 0).await?.rss_kib;
+    let before = kept(&mut pool, paused, 0, 0).await?;
+    let rss_before_kib = kept(&mut pool, 0, 0, 0).await?.rss_kib;
     progress.set_message(format!("a node is stopped for {} s", args.pause_s));
-    crew.signal(paused, Signal::STOP)?;
+    pool.signal(paused, Signal::STOP)?;
     let stream = Stream { writer: 0, keys, rate: args.rate, seconds: args.pause_s, value: 2 };
-    crew.order(0, &Order::Stream { stream }).await?;
+    pool.order(0, &Order::Stream { stream }).await?;
     let takes = Duration::from_secs(args.pause_s);
     let streamed = loop {
-        if let WorkerMessage::Streamed { streamed } = crew.next(FLOOD_TIMEOUT + takes).await?.1 {
+        if let WorkerMessage::Streamed { streamed } = pool.next(FLOOD_TIMEOUT + takes).await?.1 {
             break streamed;
         }
     };
     progress.set_message("it catches up");
     let begun = machine_micros();
-    crew.signal(paused, Signal::CONT)?;
-    let after = kept(&mut crew, paused, keys, streamed.newest).await?;
-    crew.stop().await;
+    pool.signal(paused, Signal::CONT)?;
+    let after = kept(&mut pool, paused, keys, streamed.newest).await?;
+    pool.stop().await;
     Ok(Paused {
         seconds: streamed.took_us as f64 / 1e6,
         rate: streamed.written as f64 * 1e6 / streamed.took_us.max(1) as f64,
@@ -332,10 +332,10 @@ async fn pause(args: &CatchupArgs, progress: &ProgressBar) -> Result<Paused, Cli
 }
 
 /// Waits until the gateway of worker `i` holds this value, or a newer one, of `keys` keys. Returns what it holds then.
-async fn kept(crew: &mut Crew, i: usize, keys: u64, value: u64) -> Result<Kept, CliError> {
-    crew.order(i, &Order::Kept { keys, value }).await?;
+async fn kept(pool: &mut WorkerPool, i: usize, keys: u64, value: u64) -> Result<Kept, CliError> {
+    pool.order(i, &Order::Kept { keys, value }).await?;
     loop {
-        if let (from, WorkerMessage::Kept { kept }) = crew.next(FLOOD_TIMEOUT).await?
+        if let (from, WorkerMessage::Kept { kept }) = pool.next(FLOOD_TIMEOUT).await?
             && from == i
         {
             return Ok(kept);

@@ -9,11 +9,11 @@ use rustix::process::Signal;
 use serde::Serialize;
 
 use crate::bench::convergence::List;
-use crate::bench::crew::orders::WorkerMessage;
-use crate::bench::crew::plan::name;
-use crate::bench::crew::{Crew, CrewPlan, Hosting};
 use crate::bench::host::Host;
 use crate::bench::mark::Mark;
+use crate::bench::pool::orders::WorkerMessage;
+use crate::bench::pool::plan::name;
+use crate::bench::pool::{Hosting, PoolPlan, WorkerPool};
 use crate::bench::{Percentiles, bar, histogram, record};
 use crate::figure;
 use crate::figure::{Figure, Measured, time};
@@ -129,7 +129,7 @@ pub async fn run(cx: &Context, args: DeathArgs) -> Result<(), CliError> {
             progress.set_message(format!("{nodes} nodes, one is {}", how.as_str()));
             deaths.push(cluster.measure(*how, args.deaths, &progress).await?);
         }
-        cluster.crew.stop().await;
+        cluster.pool.stop().await;
     }
     progress.finish_and_clear();
     let report = Report { schema: "sensorctl/bench-death/v1", host: Host::here(), deaths };
@@ -144,13 +144,13 @@ pub async fn run(cx: &Context, args: DeathArgs) -> Result<(), CliError> {
 
 /// A cluster in which each gateway is a process.
 struct Cluster {
-    crew: Crew,
+    pool: WorkerPool,
     rng: Rng,
 }
 
 impl Cluster {
     async fn start(nodes: usize, seed: u64) -> Result<Self, CliError> {
-        let plan = CrewPlan {
+        let plan = PoolPlan {
             nodes,
             regions: 1,
             place: Hosting::Processes(nodes),
@@ -163,7 +163,7 @@ impl Cluster {
             history: false,
             closed: false,
         };
-        Ok(Self { crew: Crew::start(plan).await?, rng: Rng::new(seed) })
+        Ok(Self { pool: WorkerPool::start(plan).await?, rng: Rng::new(seed) })
     }
 
     async fn measure(&mut self, how: How, deaths: u32, progress: &ProgressBar) -> Result<Deaths, CliError> {
@@ -177,7 +177,7 @@ impl Cluster {
             record(&mut last, times.into_iter().max().unwrap_or(0));
             progress.inc(1);
         }
-        let nodes = self.crew.plan().nodes;
+        let nodes = self.pool.plan().nodes;
         let times = deaths as usize;
         let gone = (how == How::Killed).then(|| Percentiles::of(&gone));
         Ok(Deaths { nodes, how, times, each: Percentiles::of(&each), last: Percentiles::of(&last), gone })
@@ -187,36 +187,41 @@ impl Cluster {
     async fn death(&mut self, how: How) -> Result<Death, CliError> {
         let quiet = Duration::from_millis(self.rng.below(QUIET_MS) as u64);
         let until = tokio::time::Instant::now() + quiet;
-        while let Ok(heard) = tokio::time::timeout_at(until, self.crew.next(TIMEOUT)).await {
+        while let Ok(heard) = tokio::time::timeout_at(until, self.pool.next(TIMEOUT)).await {
             heard?;
         }
-        let victim = self.rng.below(self.crew.plan().nodes);
+        let victim = self.rng.below(self.pool.plan().nodes);
         let begun = machine_micros();
         match how {
-            How::Killed => self.crew.kill(victim).await?,
-            How::Stopped => self.crew.signal(victim, Signal::STOP)?,
+            How::Killed => self.pool.kill(victim).await?,
+            How::Stopped => self.pool.signal(victim, Signal::STOP)?,
         }
         let gone_us = machine_micros().saturating_sub(begun);
         let died = Mark::Died { node: name(victim) };
-        let seen = self.said_by_all(victim, &died, BTreeMap::new()).await?;
+        let seen = self.reported_by_all(victim, &died, BTreeMap::new()).await?;
         let mut back = BTreeMap::new();
         let alive = Mark::Alive { node: name(victim) };
         match how {
-            How::Killed => self.crew.restart(&[victim], &mut |told| back.extend(said(&told, &alive))).await?,
-            How::Stopped => self.crew.signal(victim, Signal::CONT)?,
+            How::Killed => self.pool.restart(&[victim], &mut |told| back.extend(said(&told, &alive))).await?,
+            How::Stopped => self.pool.signal(victim, Signal::CONT)?,
         }
-        self.said_by_all(victim, &alive, back).await?;
+        self.reported_by_all(victim, &alive, back).await?;
         Ok(Death { times: seen.into_values().map(|at| at.saturating_sub(begun)).collect(), gone_us })
     }
 
     /// Waits until all other gateways have reported `what` about the victim. Returns the time of each report, by the
     /// number of the gateway, in µs of the machine's clock. `have` holds reports that arrived before.
-    async fn said_by_all(&mut self, victim: usize, what: &Mark, have: ReportTimes) -> Result<ReportTimes, CliError> {
-        let others = self.crew.plan().nodes - 1;
+    async fn reported_by_all(
+        &mut self,
+        victim: usize,
+        what: &Mark,
+        have: ReportTimes,
+    ) -> Result<ReportTimes, CliError> {
+        let others = self.pool.plan().nodes - 1;
         let mut all = have;
         let listening = async {
             while all.keys().filter(|place| **place != victim).count() < others {
-                let (_, told) = self.crew.next(TIMEOUT).await?;
+                let (_, told) = self.pool.next(TIMEOUT).await?;
                 if let Some((place, at_us)) = said(&told, what) {
                     all.entry(place).or_insert(at_us);
                 }

@@ -3,7 +3,7 @@
 mod catchup;
 mod checkpoint;
 mod convergence;
-mod crew;
+mod pool;
 mod death;
 mod disk;
 mod failover;
@@ -73,7 +73,7 @@ pub fn run(cx: &Context, args: BenchArgs) -> Result<(), CliError> {
         Benchmark::Reconcile(args) => reconcile::run(cx, &args),
         Benchmark::Catchup(args) => measure(Box::pin(catchup::run(cx, args))),
         Benchmark::Throughput(args) => measure(Box::pin(throughput::run(cx, args))),
-        Benchmark::Worker => crew::worker::run(),
+        Benchmark::Worker => pool::worker::run(),
     }
 }
 

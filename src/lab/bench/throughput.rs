@@ -8,10 +8,10 @@ use indicatif::ProgressBar;
 use serde::Serialize;
 
 use crate::bench::bar;
-use crate::bench::crew::orders::{FLOOD_TIMEOUT, Flood, FloodShare, HotKeyState, Order, WorkerMessage, flood_share};
-use crate::bench::crew::plan::Traffic;
-use crate::bench::crew::{Crew, CrewPlan, Hosting};
 use crate::bench::host::Host;
+use crate::bench::pool::orders::{FLOOD_TIMEOUT, Flood, FloodShare, HotKeyState, Order, WorkerMessage, flood_share};
+use crate::bench::pool::plan::Traffic;
+use crate::bench::pool::{Hosting, PoolPlan, WorkerPool};
 use crate::figure;
 use crate::figure::{Figure, Measured, number, time};
 use crate::threshold::Threshold;
@@ -174,7 +174,7 @@ fn columns<'a>() -> [Column<Line<'a>>; 9] {
 pub async fn run(cx: &Context, args: ThroughputArgs) -> Result<(), CliError> {
     figure::check(&args.threshold, FIGURES)?;
     let nodes = args.nodes as usize;
-    let plan = CrewPlan {
+    let plan = PoolPlan {
         nodes,
         regions: 1,
         place: Hosting::Processes(nodes),
@@ -190,9 +190,9 @@ pub async fn run(cx: &Context, args: ThroughputArgs) -> Result<(), CliError> {
     let host = Host::here();
     let steps = args.repetitions * if args.hot_ms > 0 { 2 } else { 1 };
     let progress = bar(u64::from(steps) + 1, "starting");
-    let mut bench = Bench { crew: Crew::start(plan).await?, before: 0, heated: 0, seen: BTreeMap::new() };
+    let mut bench = Bench { pool: WorkerPool::start(plan).await?, before: 0, heated: 0, seen: BTreeMap::new() };
     let measured = bench.measure(&args, &progress).await;
-    bench.crew.stop().await;
+    bench.pool.stop().await;
     let (floods, hot) = measured?;
     progress.finish_and_clear();
     let report = Report {
@@ -224,7 +224,7 @@ pub async fn run(cx: &Context, args: ThroughputArgs) -> Result<(), CliError> {
 }
 
 struct Bench {
-    crew: Crew,
+    pool: WorkerPool,
     /// Number of floods so far.
     before: u64,
     /// Number of updates of the hot key so far, and for each gateway the number that it has received.
@@ -264,23 +264,23 @@ impl Bench {
         let payload = args.payload as usize;
         let flood = Flood { writer: 0, keys: args.keys, before: self.before, batch, payload };
         self.before += 1;
-        self.crew.order_all(&Order::Flood { flood }).await?;
-        let shares = self.crew.answers(FLOOD_TIMEOUT, flood_share).await?;
+        self.pool.order_all(&Order::Flood { flood }).await?;
+        let shares = self.pool.answers(FLOOD_TIMEOUT, flood_share).await?;
         Ok(Flooded::of(flood, &shares))
     }
 
     async fn heat(&mut self, args: &ThroughputArgs) -> Result<Hot, CliError> {
         let first = self.heated + 1;
-        self.crew.order_all(&Order::Heat { writer: 0, millis: args.hot_ms, first }).await?;
-        let heated = self.crew.answers(FLOOD_TIMEOUT, |told| match told {
+        self.pool.order_all(&Order::Heat { writer: 0, millis: args.hot_ms, first }).await?;
+        let heated = self.pool.answers(FLOOD_TIMEOUT, |told| match told {
             WorkerMessage::Heated { heat } => Some(heat),
             _ => None,
         });
         let heat = heated.await?.into_iter().flatten().next();
         let heat = heat.ok_or_else(|| CliError::failed("nobody has the node that was to be written to"))?;
         self.heated += heat.written;
-        self.crew.order_all(&Order::Cool { value: self.heated }).await?;
-        let cooled = self.crew.answers(FLOOD_TIMEOUT, |told| match told {
+        self.pool.order_all(&Order::Cool { value: self.heated }).await?;
+        let cooled = self.pool.answers(FLOOD_TIMEOUT, |told| match told {
             WorkerMessage::Cooled { heard } => Some(heard),
             _ => None,
         });

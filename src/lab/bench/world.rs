@@ -4,7 +4,7 @@ use clap::Args;
 use serde::Serialize;
 
 use crate::bench::convergence::List;
-use crate::bench::crew::{CrewPlan, Hosting};
+use crate::bench::pool::{Hosting, PoolPlan};
 use sensorctl_sim::crowd::{Links, Plan};
 
 /// Arguments that say where the gateways run, and how long messages and writes take there.
@@ -70,9 +70,9 @@ impl WorldArgs {
 
 /// The same cluster in real processes, which report elections and commits. `top_checkpoint_ms` is the time between
 /// global checkpoints, or `None` for the default.
-pub fn crew(nodes: u32, regions: u32, top_checkpoint_ms: Option<u64>) -> CrewPlan {
+pub fn pool(nodes: u32, regions: u32, top_checkpoint_ms: Option<u64>) -> PoolPlan {
     let all = (nodes * regions) as usize;
-    CrewPlan {
+    PoolPlan {
         nodes: all,
         regions: regions as usize,
         place: Hosting::Processes(all),

@@ -25,9 +25,9 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 /// Time between two operations of one client.
 const PAUSE: (Duration, Duration) = (Duration::from_millis(20), Duration::from_millis(100));
 /// Time between two looks at the ledger of a gateway.
-const LOOK: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Number of checkpoints in such a look.
-const LOOK_ROWS: u64 = 50;
+const QUERY_ROWS: u64 = 50;
 /// After this share of the reads, the client also reads what the checkpoint holds.
 const BODIES_READ: f64 = 0.2;
 /// The clients give their readings times of this long ago. A gateway whose clock is set back would give two the same time.
@@ -105,7 +105,7 @@ impl Clients {
     ///
     /// # Errors
     /// If a gateway does not answer.
-    pub async fn look_at_all(&self) -> Result<(), CliError> {
+    pub async fn query_all(&self) -> Result<(), CliError> {
         let recorder = self.recorder.clone();
         let http = Client::new(no_target());
         let worker = Worker { rng: Rng::new(0), recorder, http, first: self.first };
@@ -123,7 +123,7 @@ impl Clients {
     ///
     /// # Errors
     /// If a gateway does not answer.
-    pub async fn look_at_past(&self, database: Option<&Database>, timeout: Duration) -> Result<(), CliError> {
+    pub async fn query_history(&self, database: Option<&Database>, timeout: Duration) -> Result<(), CliError> {
         let http = Client::new(no_target());
         let began = tokio::time::Instant::now();
         loop {
@@ -142,7 +142,7 @@ impl Clients {
                 seen.into_iter().for_each(|op| self.recorder.op(op));
                 return Ok(());
             }
-            tokio::time::sleep(4 * LOOK).await;
+            tokio::time::sleep(4 * POLL_INTERVAL).await;
         }
     }
 }
@@ -266,12 +266,12 @@ impl Worker {
     }
 
     async fn look(self, node: LocalNode) {
-        let mut ticks = tokio::time::interval(LOOK);
+        let mut ticks = tokio::time::interval(POLL_INTERVAL);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
             ticks.tick().await;
             // This fails while the gateway is down.
-            let _ = self.ledger(&node, LOOK_ROWS).await;
+            let _ = self.ledger(&node, QUERY_ROWS).await;
         }
     }
 

@@ -72,7 +72,7 @@ fn parse_span(text: &str) -> Result<Duration, String> {
 const CALM: (Duration, Duration) = (Duration::from_millis(200), Duration::from_secs(3));
 /// How long the cluster may take to become healthy, before the first fault and after the last.
 const HEALTHY_TIMEOUT: Duration = Duration::from_secs(90);
-const LOOK: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Serialize)]
 struct ChaosReport {
@@ -149,8 +149,8 @@ async fn run_faults(args: &ChaosArgs, cluster: &LocalCluster) -> Result<(ChaosRe
     bar.say("checking all gateways", &recorder);
     let clients = clients.stop().await;
     agree(&client, cluster).await?;
-    clients.look_at_all().await?;
-    clients.look_at_past(database.as_ref(), HEALTHY_TIMEOUT).await?;
+    clients.query_all().await?;
+    clients.query_history(database.as_ref(), HEALTHY_TIMEOUT).await?;
     bar.done();
     let history = recorder.history();
     Ok((ChaosReport::of(&cluster.name, seed, duration_s, &history, injector.done, skipped), history))
@@ -206,7 +206,7 @@ async fn strike(
 async fn become_healthy(client: &Client, cluster: &LocalCluster) -> Result<(), CliError> {
     let mut last = "no gateway answers".to_owned();
     let look = async {
-        let mut ticks = tokio::time::interval(LOOK);
+        let mut ticks = tokio::time::interval(POLL_INTERVAL);
         loop {
             ticks.tick().await;
             match status::ask(client).await {
@@ -229,7 +229,7 @@ async fn become_healthy(client: &Client, cluster: &LocalCluster) -> Result<(), C
 /// Waits until all gateways hold the same values of the clients, and a checkpoint was taken after that.
 async fn agree(client: &Client, cluster: &LocalCluster) -> Result<(), CliError> {
     let look = async {
-        let mut ticks = tokio::time::interval(LOOK);
+        let mut ticks = tokio::time::interval(POLL_INTERVAL);
         let mut wanted = None;
         loop {
             ticks.tick().await;

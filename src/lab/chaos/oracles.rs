@@ -126,7 +126,7 @@ fn no_rollback(history: &History) -> Vec<String> {
         let wipes = history.faults.iter().filter(|fault| fault.fault == "wipe" && fault.nodes.contains(node));
         let wiped = wipes.map(|fault| fault.at_us).max().unwrap_or(0);
         let shown: Vec<_> = shown.filter(|(invoked, ..)| *invoked >= wiped).collect();
-        let shown_before = HighestShown::of(shown.iter().filter_map(|(_, at, index)| Some((*at, (*index)?))));
+        let shown_before = HighestReported::of(shown.iter().filter_map(|(_, at, index)| Some((*at, (*index)?))));
         for (invoked, _, index) in &shown {
             if let Some(before) =
                 shown_before.before(*invoked).filter(|before| index.is_none_or(|index| index < *before))
@@ -139,9 +139,9 @@ fn no_rollback(history: &History) -> Vec<String> {
 }
 
 /// The highest index that was shown before each moment.
-struct HighestShown(Vec<(u64, u64)>);
+struct HighestReported(Vec<(u64, u64)>);
 
-impl HighestShown {
+impl HighestReported {
     fn of(shown: impl Iterator<Item = (u64, u64)>) -> Self {
         let mut all: Vec<(u64, u64)> = shown.collect();
         all.sort_unstable();
@@ -172,7 +172,7 @@ fn shows(op: &Op) -> Option<u64> {
 /// Both rules of the module header.
 fn linearizable(history: &History) -> Vec<String> {
     let mut broken = Vec::new();
-    let shown_before = HighestShown::of(answered(history).filter_map(|(op, at)| Some((at, shows(op)?))));
+    let shown_before = HighestReported::of(answered(history).filter_map(|(op, at)| Some((at, shows(op)?))));
     for (op, at) in answered(history) {
         let Action::Latest { found } = &op.what else { continue };
         let index = found.as_ref().map(|place| place.index);

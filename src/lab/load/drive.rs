@@ -253,14 +253,14 @@ async fn collect(watchers: Vec<Watcher>, last: &HashSet<u64>, begun_us: u64) -> 
         let mut looks = tokio::time::interval(Duration::from_millis(5));
         for watcher in &watchers {
             let mut missing = last.clone();
-            let mut looked_at = 0;
+            let mut checked_at = 0;
             while !missing.is_empty() {
                 {
                     let watched = watcher.seen.lock().expect("no holder panics");
-                    watched.seen[looked_at..].iter().for_each(|(number, _)| {
+                    watched.seen[checked_at..].iter().for_each(|(number, _)| {
                         missing.remove(number);
                     });
-                    looked_at = watched.seen.len();
+                    checked_at = watched.seen.len();
                 }
                 looks.tick().await;
             }

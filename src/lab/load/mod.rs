@@ -394,8 +394,8 @@ async fn one(args: &LoadArgs, status: &Status, job: &Job, stop: &Arc<AtomicBool>
 
 /// Shows rate and latency of the last half second behind the progress bar.
 async fn animate(bar: ProgressBar, live: Arc<Live>) {
-    const LOOK: Duration = Duration::from_millis(500);
-    let mut looks = tokio::time::interval(LOOK);
+    const POLL_INTERVAL: Duration = Duration::from_millis(500);
+    let mut looks = tokio::time::interval(POLL_INTERVAL);
     let mut last_us = machine_micros();
     loop {
         looks.tick().await;
@@ -443,7 +443,7 @@ fn failing(report: &Report, bound: &Threshold) -> Option<String> {
         return Some(why);
     }
     let name = bound.metric();
-    let is_kept = figure::value(FIGURES, name, report).is_some_and(|value| bound.is_kept_by(value));
+    let is_kept = figure::value(FIGURES, name, report).is_some_and(|value| bound.is_met_by(value));
     (!is_kept).then(|| format!("{name} is {}, not {bound}", figure::shown(FIGURES, name, report)))
 }
 

@@ -8,7 +8,7 @@ use sensorctl_core::state::entry::{Entry, Key};
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// Changes that a slow watcher may fall behind before it is told that it missed some.
-const CHANGES_KEPT: usize = 16 * 1024;
+const QUEUED_MAX: usize = 16 * 1024;
 /// Bytes that the queues of all watchers may take together. Beyond it the longest queues lose their older half.
 const BYTES_MAX: usize = 32 * 1024 * 1024;
 /// They are counted each time that they may have grown by this much.
@@ -16,7 +16,7 @@ const COUNT_AFTER_BYTES: usize = 16 * 1024 * 1024;
 /// What a change takes besides its value.
 const CHANGE_BYTES: usize = 128;
 /// An empty queue keeps room for this many.
-const ROOM_KEPT: usize = 64;
+const IDLE_CAPACITY: usize = 64;
 
 /// An entry that changed.
 pub type Change = Arc<(Key, Entry)>;
@@ -111,7 +111,7 @@ impl Changes {
 impl Queue {
     fn add(&mut self, changes: &[Change]) {
         for change in changes.iter().filter(|change| (self.wants)(&change.0)) {
-            if self.waiting.len() == CHANGES_KEPT {
+            if self.waiting.len() == QUEUED_MAX {
                 self.waiting.pop_front();
                 self.missed += 1;
             }
@@ -127,7 +127,7 @@ impl Queue {
             return Some(Err(Missed(std::mem::take(&mut self.missed))));
         }
         if self.waiting.is_empty() {
-            self.waiting.shrink_to(ROOM_KEPT);
+            self.waiting.shrink_to(IDLE_CAPACITY);
         }
         self.waiting.pop_front().map(Ok)
     }
@@ -173,7 +173,7 @@ mod tests {
         let [mut door, mut flood] =
             ["door", "flood"].map(|name| watchers.add(Box::new(move |key| key.channel.as_str() == name)));
         watchers.publish(&[change("door", 1)]);
-        watchers.publish(&(0..CHANGES_KEPT + 3).map(|value| change("flood", value)).collect::<Vec<_>>());
+        watchers.publish(&(0..QUEUED_MAX + 3).map(|value| change("flood", value)).collect::<Vec<_>>());
         assert_eq!((door.take(), door.take()), (Some(Ok(change("door", 1))), None));
         assert_eq!((flood.take(), flood.take()), (Some(Err(Missed(3))), Some(Ok(change("flood", 3)))));
         drop((door, flood));

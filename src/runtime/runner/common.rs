@@ -15,9 +15,9 @@ use sensorctl_core::work::{Done, Work};
 /// Fewer nodes share nothing: it would cost more than it saves.
 const NODES_MIN: usize = 10;
 /// Number of results that are kept. Nodes that have missed a checkpoint begin with another body than the rest.
-const RESULTS_KEPT: usize = 8;
+const RESULTS_CACHED: usize = 8;
 /// Number of places for values. A value takes the place of an earlier one with a like hash.
-const VALUES_KEPT: usize = 16 * 1024;
+const VALUES_CACHED: usize = 16 * 1024;
 /// Longer values are not shared, which bounds the memory of these places.
 const VALUE_BYTES_MAX: usize = 1024;
 
@@ -48,11 +48,11 @@ impl Common {
         if !self.is_worthwhile() {
             return;
         }
-        let places = self.0.values.get_or_init(|| (0..VALUES_KEPT).map(|_| Mutex::default()).collect());
+        let places = self.0.values.get_or_init(|| (0..VALUES_CACHED).map(|_| Mutex::default()).collect());
         for value in
             entries.iter_mut().map(|entry| &mut entry.value).filter(|value| value.as_str().len() <= VALUE_BYTES_MAX)
         {
-            let place = &places[xxh3_64(value.as_str().as_bytes()) as usize % VALUES_KEPT];
+            let place = &places[xxh3_64(value.as_str().as_bytes()) as usize % VALUES_CACHED];
             match &mut *place.lock().expect("no holder panics") {
                 Some(held) if held == value => *value = held.clone(),
                 place => *place = Some(value.clone()),
@@ -71,7 +71,7 @@ impl Common {
         let done = work.clone().run();
         let mut results = self.results();
         results.push_front((work, done.clone()));
-        results.truncate(RESULTS_KEPT);
+        results.truncate(RESULTS_CACHED);
         done
     }
 
@@ -91,7 +91,7 @@ mod tests {
         let nodes = vec![Common::default(); NODES_MIN + 1];
         let entry =
             |n| serde_json::from_str(&format!(r#"{{"origin":"a","channel":"t","stamp":[1,0],"value":{n}}}"#)).unwrap();
-        let sent: Vec<KeyedEntry> = [0].into_iter().chain(0..=VALUES_KEPT).map(entry).collect();
+        let sent: Vec<KeyedEntry> = [0].into_iter().chain(0..=VALUES_CACHED).map(entry).collect();
         let mut held = sent.clone();
         nodes[0].share(&mut held);
         assert!(held == sent && std::ptr::eq(held[0].value.as_str(), held[1].value.as_str()));

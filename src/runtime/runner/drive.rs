@@ -31,7 +31,7 @@ const LAST_WORDS: Duration = Duration::from_millis(300);
 /// Most readings of a short input.
 const SHORT_MAX: usize = 32;
 /// Between inputs there is room for this many effects.
-const EFFECTS_KEPT: usize = 16;
+const EFFECTS_IDLE_CAPACITY: usize = 16;
 
 /// A node with everything that it needs to handle an input.
 pub(super) struct Driver {
@@ -157,7 +157,7 @@ impl Driver {
 
     /// Frees what long inputs have needed.
     fn give_back_room(&mut self) {
-        if self.fx.capacity() > EFFECTS_KEPT {
+        if self.fx.capacity() > EFFECTS_IDLE_CAPACITY {
             self.fx = Vec::new();
         }
         self.performer.give_back_room();

@@ -30,7 +30,7 @@ use sensorctl_core::work::Work;
 /// Work that takes no longer is done where it is asked for: a thread is not worth its while.
 const COMPUTED_AT_ONCE_US: u64 = 1000;
 /// An idle node keeps room for a frame of this size.
-const FRAME_BYTES_KEPT: usize = 4096;
+const FRAME_IDLE_CAPACITY: usize = 4096;
 /// Turns of those that compute beside their nodes.
 static TURNS: LazyLock<Semaphore> =
     LazyLock::new(|| Semaphore::new(std::thread::available_parallelism().map_or(1, NonZero::get)));
@@ -213,7 +213,7 @@ impl Performer {
 
     /// Frees what long frames have needed.
     pub fn give_back_room(&mut self) {
-        if self.frame.capacity() > FRAME_BYTES_KEPT {
+        if self.frame.capacity() > FRAME_IDLE_CAPACITY {
             self.frame = Vec::new();
         }
     }

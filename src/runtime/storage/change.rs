@@ -112,7 +112,7 @@ pub(super) fn apply(write: &WriteTransaction, changes: &[Change<'_>]) -> Result<
             In::Documents => change(&mut write.open_table(tables::DOCUMENTS)?, row, |key| key)?,
             In::Bodies => change(&mut write.open_table(tables::BODIES)?, row, |key| key)?,
             In::Held => change(&mut write.open_table(tables::HELD)?, row, |key| key)?,
-            In::Ledger => change(&mut write.open_table(tables::LEDGER)?, row, ledger_place)?,
+            In::Ledger => change(&mut write.open_table(tables::LEDGER)?, row, ledger_position)?,
         }
     }
     Ok(())
@@ -142,7 +142,7 @@ pub(super) fn ledger_key(group: &str, index: u64) -> Vec<u8> {
     [&index.to_le_bytes()[..], group.as_bytes()].concat()
 }
 
-fn ledger_place(key: &[u8]) -> (&str, u64) {
+fn ledger_position(key: &[u8]) -> (&str, u64) {
     let (index, group) = key.split_first_chunk().expect("a place in a ledger begins with its index");
     (text(group), u64::from_le_bytes(*index))
 }
@@ -210,6 +210,6 @@ mod tests {
         assert_eq!(changes.len(), 5);
         assert_eq!(bytes.len(), changes.iter().map(Change::encoded_len).sum::<usize>());
         assert_eq!(decode(&bytes[..bytes.len() - 1]), None);
-        assert_eq!(ledger_place(changes[2].key.as_deref().unwrap()), ("top", 7));
+        assert_eq!(ledger_position(changes[2].key.as_deref().unwrap()), ("top", 7));
     }
 }

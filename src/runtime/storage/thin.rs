@@ -18,7 +18,7 @@ use sensorctl_core::id::{GroupId, Hash, Index};
 use sensorctl_core::ledger::document::Document;
 
 /// Most documents that are looked at each time: the writes that wait meanwhile are those of a leader.
-const LOOKED_AT: u64 = 1000;
+const SCANNED_MAX: u64 = 1000;
 
 /// By ledger, the index up to which it has been thinned.
 pub(super) type Thinned = BTreeMap<String, u64>;
@@ -41,7 +41,7 @@ impl Storage {
             };
             // The ledger of a former epoch grows no more, and stays.
             let from = from.max(newest.index.epoch_start().get());
-            let mut end = (from + LOOKED_AT).min(newest.index.get());
+            let mut end = (from + SCANNED_MAX).min(newest.index.get());
             for Position { index, hash } in self.positions(group, Index(from), Index(end.saturating_sub(1)))? {
                 if let Some(document) = self.document(&hash)? {
                     // It was taken while the clocks were ahead, so its age is unknown.
@@ -181,7 +181,7 @@ mod tests {
             let records = vec![Record::Document(document.clone()), Record::Committed(group.clone(), position)];
             opened.storage.commit(vec![(PersistSeq(1), records)]).unwrap();
         }
-        for _ in 0..=ledger.len() as u64 / LOOKED_AT {
+        for _ in 0..=ledger.len() as u64 / SCANNED_MAX {
             let changes = opened.storage.thinning(Duration::from_millis(kept_hours * HOUR_MS)).unwrap();
             let mut writing = opened.storage.writing.lock().unwrap();
             opened.storage.apply_and_restart(writing.journal.as_mut().unwrap(), changes).unwrap();

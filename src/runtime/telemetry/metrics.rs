@@ -34,8 +34,8 @@ pub struct Metrics {
     deaths: Counter,
     repaired: Family<Label, Counter>,
     http: Counter,
-    told_estimates: Family<Label, Counter>,
-    told_readings: Family<Label, Counter>,
+    sent_estimates: Family<Label, Counter>,
+    sent_readings: Family<Label, Counter>,
     lags: Lags,
     fsync: Histogram,
     entries: Gauge,
@@ -63,8 +63,8 @@ impl Default for Metrics {
             deaths: Counter::default(),
             repaired: Family::default(),
             http: Counter::default(),
-            told_estimates: Family::default(),
-            told_readings: Family::default(),
+            sent_estimates: Family::default(),
+            sent_readings: Family::default(),
             lags: Lags::default(),
             fsync: Histogram::new(exponential_buckets(0.0001, 2.0, 16)),
             entries: Gauge::default(),
@@ -97,9 +97,9 @@ impl Metrics {
         r.register(
             "told_estimates",
             "Estimates sent to databases, by what became of them",
-            self.told_estimates.clone(),
+            self.sent_estimates.clone(),
         );
-        r.register("told_readings", "Readings sent to databases, by what became of them", self.told_readings.clone());
+        r.register("told_readings", "Readings sent to databases, by what became of them", self.sent_readings.clone());
         let lag = self.lags.histogram.clone();
         let fsync = self.fsync.clone();
         r.register_with_unit("propagation_lag", "From an entry's stamp to its arrival here", Unit::Seconds, lag);
@@ -149,12 +149,12 @@ impl Metrics {
 
     /// A database has taken so many estimates, or has refused them.
     pub fn count_told_estimates(&self, outcome: &'static str, count: usize) {
-        self.told_estimates.get_or_create(&[("outcome", outcome)]).inc_by(count as u64);
+        self.sent_estimates.get_or_create(&[("outcome", outcome)]).inc_by(count as u64);
     }
 
     /// The same, of readings.
     pub fn count_told_readings(&self, outcome: &'static str, count: usize) {
-        self.told_readings.get_or_create(&[("outcome", outcome)]).inc_by(count as u64);
+        self.sent_readings.get_or_create(&[("outcome", outcome)]).inc_by(count as u64);
     }
 
     /// Median lag of the last arrivals, in milliseconds.

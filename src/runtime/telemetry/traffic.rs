@@ -11,7 +11,7 @@ use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use sensorctl_core::message::Message;
 
 /// Arrivals that the shown lag is the median of.
-const LAGS_KEPT: usize = 512;
+const LAGS_RETAINED: usize = 512;
 
 /// Frames and their bytes, by type and direction (`in` or `out`).
 pub(super) struct Frames([[Count; 2]; Message::TYPES.len()]);
@@ -60,7 +60,7 @@ pub(super) struct Lags {
 
 /// The last arrivals, in milliseconds.
 struct Ring {
-    millis: [u32; LAGS_KEPT],
+    millis: [u32; LAGS_RETAINED],
     /// Number of arrivals so far, and of those that the histogram has.
     noted: u64,
     observed: u64,
@@ -68,7 +68,7 @@ struct Ring {
 
 impl Default for Lags {
     fn default() -> Self {
-        let last = Mutex::new(Ring { millis: [0; LAGS_KEPT], noted: 0, observed: 0 });
+        let last = Mutex::new(Ring { millis: [0; LAGS_RETAINED], noted: 0, observed: 0 });
         Self { histogram: Histogram::new(exponential_buckets(0.001, 2.0, 16)), last }
     }
 }
@@ -77,10 +77,10 @@ impl Lags {
     /// Notes an arrival.
     pub fn add(&self, millis: u64) {
         let mut last = self.last.lock().expect("no holder panics");
-        let at = last.noted as usize % LAGS_KEPT;
+        let at = last.noted as usize % LAGS_RETAINED;
         last.millis[at] = millis.try_into().unwrap_or(u32::MAX);
         last.noted += 1;
-        if at + 1 == LAGS_KEPT {
+        if at + 1 == LAGS_RETAINED {
             last.flush(&self.histogram);
         }
     }
@@ -93,7 +93,7 @@ impl Lags {
     /// Median of the last arrivals, in milliseconds.
     pub fn median(&self) -> Option<u32> {
         let last = self.last.lock().expect("no holder panics");
-        let mut millis = last.millis[..last.noted.min(LAGS_KEPT as u64) as usize].to_vec();
+        let mut millis = last.millis[..last.noted.min(LAGS_RETAINED as u64) as usize].to_vec();
         drop(last);
         millis.sort_unstable();
         millis.get(millis.len() / 2).copied()
@@ -104,7 +104,7 @@ impl Ring {
     #[cold]
     fn flush(&mut self, histogram: &Histogram) {
         for number in std::mem::replace(&mut self.observed, self.noted)..self.noted {
-            histogram.observe(f64::from(self.millis[number as usize % LAGS_KEPT]) / 1000.0);
+            histogram.observe(f64::from(self.millis[number as usize % LAGS_RETAINED]) / 1000.0);
         }
     }
 }

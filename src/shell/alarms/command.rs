@@ -10,7 +10,7 @@ use tokio::time::timeout;
 use crate::alarms::message::one_line;
 
 /// Bytes at the end of a program's standard error that are repeated.
-const SHOWN_MAX: usize = 200;
+const EXCERPT_MAX: usize = 200;
 /// How long those are waited for after the program has ended.
 const STDERR_WAIT: Duration = Duration::from_secs(3);
 
@@ -35,7 +35,7 @@ pub(super) async fn run(program: &str, args: &[String], body: &str, limit: Durat
         while let Ok(read @ 1..) = stderr.read(&mut part).await {
             tail.send_modify(|tail| {
                 tail.extend(&part[..read]);
-                tail.drain(..tail.len().saturating_sub(SHOWN_MAX));
+                tail.drain(..tail.len().saturating_sub(EXCERPT_MAX));
             });
         }
     });

@@ -11,7 +11,7 @@ use crate::config::SendConfig;
 use sensorctl_runtime::runner::NodeHandle;
 
 /// Time between two looks at the node, so that a stopped one is let go of soon.
-pub(super) const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Runs until the node stops. `report` gets the outcome of each request.
 pub(super) async fn run(node: NodeHandle, send: SendConfig, every: Duration, report: impl Fn(Result<(), String>)) {
@@ -22,6 +22,6 @@ pub(super) async fn run(node: NodeHandle, send: SendConfig, every: Duration, rep
             due = Instant::now() + every;
             report(client.get(&send).await.map_err(|refusal| refusal.why));
         }
-        sleep(LOOK_INTERVAL).await;
+        sleep(POLL_INTERVAL).await;
     }
 }

@@ -180,7 +180,7 @@ impl Notifier {
                 self.send_deferred_mail().await;
                 due = Instant::now() + MAIL_RETRY;
             }
-            sleep(heartbeat::LOOK_INTERVAL).await;
+            sleep(heartbeat::POLL_INTERVAL).await;
         }
     }
 

@@ -22,7 +22,7 @@ const TELEGRAM: &str = "https://api.telegram.org";
 const PAGERDUTY: &str = "https://events.pagerduty.com";
 /// Bytes of a refusal that are read, and characters that are repeated.
 const READ_MAX: usize = 4096;
-const SHOWN_MAX: usize = 200;
+const EXCERPT_MAX: usize = 200;
 /// The wait after a rate limit that names none.
 const RETRY_AFTER_DEFAULT: Duration = Duration::from_secs(10);
 /// Shorter parts of an address are taken for no secrets.
@@ -135,7 +135,7 @@ async fn refusal(mut answer: Response, mut secrets: Vec<String>) -> Refusal {
     secrets.sort_by_key(|secret| std::cmp::Reverse(secret.len()));
     let said =
         secrets.iter().fold(String::from_utf8_lossy(&body).into_owned(), |said, secret| said.replace(secret, "…"));
-    let said: String = one_line(said.trim()).chars().take(SHOWN_MAX).collect();
+    let said: String = one_line(said.trim()).chars().take(EXCERPT_MAX).collect();
     let why = format!("the webhook answers {status}{}{said}", if said.is_empty() { "" } else { ": " });
     Refusal { why, retry_after: in_header.or(in_body).or(by_default) }
 }

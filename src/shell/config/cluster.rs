@@ -21,7 +21,7 @@ const MANY: usize = 30;
 const HELD_A_SECOND: u64 = 5_000;
 /// How many of its own region a node contacts first, and of how many others one each.
 const BOOTSTRAP_OWN: usize = 5;
-const BOOTSTRAP_ABROAD: usize = 5;
+const BOOTSTRAP_REMOTE: usize = 5;
 
 /// Peers listen from one above this; APIs a hundred above peers.
 pub const BASE_PORT: u16 = 7400;
@@ -93,11 +93,11 @@ impl ClusterConfig {
     /// # Errors
     /// [`ConfigError`] names file, line, what is wrong and what was probably meant.
     pub fn load(path: &Path) -> Result<Self, ConfigError> {
-        Self::load_with_doubts(path).map(|(config, _)| config)
+        Self::load_with_warnings(path).map(|(config, _)| config)
     }
 
     /// The same, with what is allowed and probably not meant.
-    pub(super) fn load_with_doubts(path: &Path) -> Result<(Self, Vec<String>), ConfigError> {
+    pub(super) fn load_with_warnings(path: &Path) -> Result<(Self, Vec<String>), ConfigError> {
         let folder = path.parent().unwrap_or(Path::new(""));
         // The files of its nodes lie elsewhere.
         let folder = std::path::absolute(folder.join(".")).unwrap_or_else(|_| folder.to_owned());
@@ -293,7 +293,7 @@ impl ClusterConfig {
         // Those that follow one's own in order: not the same ones for everybody.
         let (before, after): (Vec<_>, Vec<_>) = firsts.into_iter().partition(|(name, _)| *name < region.as_str());
         let abroad = after.into_iter().chain(before).map(|(_, first)| first);
-        own.into_iter().take(BOOTSTRAP_OWN).chain(abroad.take(BOOTSTRAP_ABROAD)).collect()
+        own.into_iter().take(BOOTSTRAP_OWN).chain(abroad.take(BOOTSTRAP_REMOTE)).collect()
     }
 
     /// Makes room for a node that joins later, and returns its place.

@@ -209,7 +209,7 @@ pub fn check(path: &Path) -> Result<(ConfigKind, Vec<String>), ConfigError> {
     // A cluster's file is the one that lists nodes.
     let is_cluster = text.parse::<toml::Table>().is_ok_and(|table| table.contains_key("nodes"));
     if is_cluster {
-        Ok((ConfigKind::Cluster, ClusterConfig::load_with_doubts(path)?.1))
+        Ok((ConfigKind::Cluster, ClusterConfig::load_with_warnings(path)?.1))
     } else {
         Ok((ConfigKind::Node, NodeConfig::load(path, &Overrides::default())?.doubts))
     }

@@ -239,17 +239,17 @@ pub fn differences<'a>(before: &'a [Table], after: &'a [Table]) -> Vec<Differenc
 
 /// What a change does, in a short line: `added alarm "too warm", removed fusion.group "cellar"`.
 pub fn summary(before: &[Table], after: &[Table]) -> String {
-    const NAMED_MAX: usize = 4;
+    const LISTED_MAX: usize = 4;
     let all = differences(before, after);
-    let named = all.iter().take(NAMED_MAX).map(Difference::describe);
+    let named = all.iter().take(LISTED_MAX).map(Difference::describe);
     let named = named
         .map(|(how, table)| format!("{how} {} {:?}", table.kind, table.name().chars().take(60).collect::<String>()));
     let named = named.collect::<Vec<_>>().join(", ");
     match all.len() {
         0 if before.iter().zip(after).all(|(a, b)| a.is_same(b)) => "took saved rules into a file".to_owned(),
         0 => "changed the order of the rules".to_owned(),
-        1..=NAMED_MAX => named,
-        count => format!("{named}, and {} more", count - NAMED_MAX),
+        1..=LISTED_MAX => named,
+        count => format!("{named}, and {} more", count - LISTED_MAX),
     }
 }
 

@@ -197,11 +197,11 @@ impl Server {
             if let Err(error) = line.check_alone(link.take_answers(), header) {
                 return line.keep(link, Err(error));
             }
-            let asked_at = Instant::now();
+            let requested_at = Instant::now();
             let answer = timeout(timing.timeout, link.ask(unit, range)).await;
             if endpoint.is_rtu() && matches!(answer, Ok(Ok(Ok(_)))) {
                 if !is_old || line.foreign.contains_key(&header) {
-                    sleep(SECOND_ANSWER_WAIT + asked_at.elapsed()).await;
+                    sleep(SECOND_ANSWER_WAIT + requested_at.elapsed()).await;
                 }
                 let mut others = link.take_answers();
                 if let Some(own) = others.iter().position(|other| *other == header) {

@@ -29,7 +29,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Largest message that is sent, or that a sensor may send, in bytes.
 pub const MESSAGE_BYTES_MAX: usize = 256 << 10;
 /// Largest message that is taken. A longer one ends the connection, and bridges list all their devices in one.
-const HEARD_BYTES_MAX: usize = 8 << 20;
+const INCOMING_BYTES_MAX: usize = 8 << 20;
 /// Messages that may wait to be sent.
 const OUTBOX: usize = 64;
 
@@ -119,7 +119,7 @@ impl From<ClientError> for Ended {
 fn options(broker: &Broker, id: &str) -> Result<MqttOptions, String> {
     let mut options = MqttOptions::new(id, (broker.host.as_str(), broker.port));
     options.set_keep_alive(KEEP_ALIVE_S).set_clean_session(true);
-    options.set_max_packet_size(HEARD_BYTES_MAX, MESSAGE_BYTES_MAX);
+    options.set_max_packet_size(INCOMING_BYTES_MAX, MESSAGE_BYTES_MAX);
     if let Some(user) = &broker.user {
         options.set_credentials(user, password(broker)?.into_bytes());
     }

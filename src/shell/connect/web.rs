@@ -13,7 +13,7 @@ use crate::tls::ca_file::explain;
 /// How long a request may take.
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// Characters of a refusal that are repeated.
-const SHOWN_MAX: usize = 300;
+const EXCERPT_MAX: usize = 300;
 
 /// A database, and how to come in.
 pub struct Target {
@@ -91,10 +91,10 @@ async fn judge(mut answer: Response) -> Answer {
         return Answer::Taken;
     }
     let mut said = Vec::new();
-    while let (true, Ok(Some(part))) = (said.len() < SHOWN_MAX, answer.chunk().await) {
+    while let (true, Ok(Some(part))) = (said.len() < EXCERPT_MAX, answer.chunk().await) {
         said.extend(part);
     }
-    let said: String = String::from_utf8_lossy(&said).trim().chars().take(SHOWN_MAX).collect();
+    let said: String = String::from_utf8_lossy(&said).trim().chars().take(EXCERPT_MAX).collect();
     let why = format!("it answers {status}: {said}");
     match status {
         // A wrong password may be corrected, so the data waits.

@@ -31,7 +31,7 @@ const INTERVAL: Duration = Duration::from_secs(3);
 const LOST_AFTER: Duration = Duration::from_secs(6);
 const REGION_LOST_AFTER: Duration = Duration::from_secs(2);
 /// Sensors may be wrong for a moment.
-const DOUBTED_AFTER: Duration = Duration::from_secs(15);
+const SUSPECT_AFTER: Duration = Duration::from_secs(15);
 /// From so many silent sensors of a gateway on they are one event.
 const SILENT_TOGETHER: usize = 4;
 
@@ -151,7 +151,7 @@ fn of_saving(node: &NodeHandle, view: &View, now: Now) -> Vec<Standing> {
         begins: event("bad", "not_saved", region, format!("{name} commits no checkpoints")),
         ends: ("saved", format!("{name} commits checkpoints again")),
         // Who has just started hears of the newest checkpoint a moment later.
-        delay: DOUBTED_AFTER,
+        delay: SUSPECT_AFTER,
         covered: !is_led,
     });
     leader.into_iter().chain(saved).collect()
@@ -182,7 +182,7 @@ fn of_sensors(view: &View, rules: &Rules, rooms: &[EstimateView]) -> Vec<Standin
             standing.push(Standing {
                 begins: about("bad", "sensors_disagree", format!("{name}: the sensors contradict each other")),
                 ends: ("sensors_agree", format!("{name}: the sensors agree again")),
-                delay: DOUBTED_AFTER,
+                delay: SUSPECT_AFTER,
                 covered: false,
             });
         }
@@ -202,7 +202,7 @@ fn of_sensors(view: &View, rules: &Rules, rooms: &[EstimateView]) -> Vec<Standin
                 silent.entry(node).or_default().push(Standing {
                     begins: of(about("warn", "sensor_silent", format!("{name}: {sensor} is offline"))),
                     ends: ("sensor_back", format!("{name}: {sensor} is back online")),
-                    delay: DOUBTED_AFTER,
+                    delay: SUSPECT_AFTER,
                     covered: is_lost,
                 });
             }
@@ -210,7 +210,7 @@ fn of_sensors(view: &View, rules: &Rules, rooms: &[EstimateView]) -> Vec<Standin
             standing.push(Standing {
                 begins: of(about("warn", "sensor_doubted", format!("{name}: {sensor} is rejected, {why}"))),
                 ends: ("sensor_believed", format!("{name}: {sensor} is accepted again")),
-                delay: DOUBTED_AFTER,
+                delay: SUSPECT_AFTER,
                 // Silence neither begins nor ends a rejection.
                 covered: is_lost || reason == "stale" || (contradict && reason == OUTLIER),
             });
@@ -255,7 +255,7 @@ fn together(node: &NodeId, all: Vec<Standing>) -> Standing {
     Standing {
         begins,
         ends: ("sensor_back", format!("the sensors of {node} are back online")),
-        delay: DOUBTED_AFTER,
+        delay: SUSPECT_AFTER,
         covered,
     }
 }

@@ -146,11 +146,11 @@ impl Announced {
 
     pub(crate) fn is_offline(&self, channel: &Channel) -> bool {
         let Some(details) = self.sensors.get(channel) else { return false };
-        let says_offline = |it: &&AvailabilityTopic| {
+        let reports_offline = |it: &&AvailabilityTopic| {
             let state = self.availability.get(&it.topic).and_then(|last| path::find(last, &it.path));
             state.is_some_and(|state| home_assistant::word(state).eq_ignore_ascii_case(&it.offline))
         };
-        let offline = details.availability.iter().filter(says_offline).count();
+        let offline = details.availability.iter().filter(reports_offline).count();
         offline > 0 && (!details.needs_one_online || offline == details.availability.len())
     }
 
@@ -221,7 +221,7 @@ impl Announced {
             return;
         };
         let is_unusable = |text: &mut String| text.is_empty() || text.len() > UNIT_BYTES_MAX;
-        details.quantity.take_if(|quantity| says_more_than(&value.channel, quantity) || is_unusable(quantity));
+        details.quantity.take_if(|quantity| is_more_specific_than(&value.channel, quantity) || is_unusable(quantity));
         details.unit.take_if(is_unusable);
         // Several entities may show one field, some without its unit.
         details.unit = details.unit.or_else(|| self.sensors.get(&value.channel)?.unit.clone());
@@ -238,7 +238,7 @@ impl Announced {
 }
 
 /// Whether a channel's last part tells more than its device and its class: water and air both have a temperature.
-fn says_more_than(channel: &Channel, class: &str) -> bool {
+fn is_more_specific_than(channel: &Channel, class: &str) -> bool {
     let (device, last) = channel.as_str().rsplit_once('/').unwrap_or_default();
     let start = last.strip_suffix(class).and_then(|start| start.strip_suffix('_'));
     !matches!(last, "state" | "value") && !start.is_some_and(|start| device.replace('-', "_").contains(start))
@@ -295,7 +295,10 @@ mod tests {
     #[test]
     fn a_class_is_the_quantity_unless_the_name_says_more() {
         let names = ["living-room/living_room_temperature", "a/state", "pool/water_temperature"];
-        assert_eq!(names.map(|name| says_more_than(&name.parse().unwrap(), "temperature")), [false, false, true]);
+        assert_eq!(
+            names.map(|name| is_more_specific_than(&name.parse().unwrap(), "temperature")),
+            [false, false, true]
+        );
     }
 
     #[test]

@@ -22,7 +22,7 @@ use sensorctl_core::time::{FAST_MAX, Wall};
 /// Readings in one request.
 pub const BATCH_MAX: usize = 10_000;
 /// Characters of a text that a complaint about it repeats.
-const SHOWN_MAX: usize = 80;
+const EXCERPT_MAX: usize = 80;
 
 /// A reading as clients and sources write it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -207,7 +207,7 @@ pub fn parse_line(line: &[u8]) -> Result<PushReading, String> {
     let text = json(line)?;
     let said = |error| {
         let hint = if text.starts_with('{') { "" } else { "a line must be one JSON object: " };
-        format!("{hint}{error} in {:?}", text.chars().take(SHOWN_MAX).collect::<String>())
+        format!("{hint}{error} in {:?}", text.chars().take(EXCERPT_MAX).collect::<String>())
     };
     serde_json::from_str(&text).map_err(said)
 }
@@ -217,8 +217,8 @@ const TIME: &[u8] = b"\"time\":";
 /// A line that says when it was read, as far as it is a reading that says no time.
 pub fn with_time(line: &[u8], time: Wall) -> Cow<'_, [u8]> {
     // Most lines that say a time are known by this, which is quick.
-    let says_time = line.windows(TIME.len()).any(|part| part == TIME);
-    if says_time {
+    let has_time = line.windows(TIME.len()).any(|part| part == TIME);
+    if has_time {
         return line.into();
     }
     let Some(text) = json(line).ok() else { return line.into() };

@@ -13,9 +13,9 @@ use sensorctl_core::spelling::is_letter;
 use sensorctl_core::time::Wall;
 
 /// Characters of a line that a complaint about it repeats.
-const SHOWN_MAX: usize = 80;
+const EXCERPT_MAX: usize = 80;
 /// Lines whose fault is told.
-const NAMED_MAX: usize = 10;
+const LISTED_MAX: usize = 10;
 /// Numbers that are taken out of one line.
 const FIELDS_MAX: usize = 10_000;
 
@@ -79,10 +79,10 @@ impl<'a> Lines<'a> {
             }
             match self.line(line, now) {
                 Ok(found) => readings.extend(found),
-                Err(_) if self.refused.len() == NAMED_MAX => self.refused_count += 1,
+                Err(_) if self.refused.len() == LISTED_MAX => self.refused_count += 1,
                 Err(why) => {
                     self.refused_count += 1;
-                    let shown: String = line.chars().take(SHOWN_MAX).collect();
+                    let shown: String = line.chars().take(EXCERPT_MAX).collect();
                     self.refused.push(format!("unable to parse '{shown}': {why}"));
                 }
             }
@@ -247,7 +247,7 @@ fn cut_field(text: &str) -> Result<(&str, &str, &str), String> {
 
 /// What a field says; `None` if it is a text that is neither a number nor the state of a switch.
 fn number(value: &str) -> Result<Option<f64>, String> {
-    let wrong = || format!("invalid number {:?}", value.chars().take(SHOWN_MAX).collect::<String>());
+    let wrong = || format!("invalid number {:?}", value.chars().take(EXCERPT_MAX).collect::<String>());
     let number = match value {
         "t" | "T" | "true" | "True" | "TRUE" => 1.0,
         "f" | "F" | "false" | "False" | "FALSE" => 0.0,

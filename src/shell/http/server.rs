@@ -39,7 +39,7 @@ const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
 /// be closed in between.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(75);
 /// While fewer places than these are free, connections end with their answer instead of waiting for the next request.
-const FREE_PLACES_MIN: usize = CONNECTIONS_MAX / 4;
+const FREE_SLOTS_MIN: usize = CONNECTIONS_MAX / 4;
 /// Longest request head, in bytes.
 const HEAD_BYTES_MAX: usize = 16 * 1024;
 
@@ -120,7 +120,7 @@ async fn serve_connection(
         let places = places.clone();
         async move {
             let mut answer = answer.await?;
-            if places.available_permits() < FREE_PLACES_MIN {
+            if places.available_permits() < FREE_SLOTS_MIN {
                 answer.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
             }
             Ok::<_, Infallible>(answer)

@@ -127,7 +127,7 @@ impl Diagnoser {
                 sensor.setup = self.0.setup(channel, sensor.diagnosis.unit(), sensor.setup.interval_s);
             }
         }
-        let mut leapt = Vec::new();
+        let mut jumped = Vec::new();
         for (at, (channel, reading)) in readings.iter_mut().enumerate() {
             // Without its unit, a failed reading would be in a group of its own.
             if reading.value.is_none() && reading.unit.is_none() {
@@ -143,7 +143,7 @@ impl Diagnoser {
                     .observe(channel, reading, value, now),
             };
             match verdict {
-                Some(verdict) if verdict.fault == Fault::Spike => leapt.push((at, verdict)),
+                Some(verdict) if verdict.fault == Fault::Spike => jumped.push((at, verdict)),
                 Some(verdict) => mark_faulty(reading, &verdict),
                 None => {}
             }
@@ -152,15 +152,15 @@ impl Diagnoser {
                 task::spawn(keep_comparing(Arc::downgrade(&self.0), self.0.config.drift_after));
             }
         }
-        let may_share = leapt.iter().any(|(at, _)| sensors.by_channel[&readings[*at].0].leap().is_some());
-        let shared = if may_share { sensors.shared_leaps(now.mono) } else { Vec::new() };
-        for (at, verdict) in leapt {
+        let may_share = jumped.iter().any(|(at, _)| sensors.by_channel[&readings[*at].0].jump().is_some());
+        let shared = if may_share { sensors.shared_jumps(now.mono) } else { Vec::new() };
+        for (at, verdict) in jumped {
             let (channel, reading) = &mut readings[at];
             let sensor = sensors.by_channel.get_mut(channel).expect("it was just judged");
             // A sensor may have several readings here, and only its last one is known to be shared.
             let is_shared =
-                sensor.diagnosis.is_doubted(reading.value) && sensor.leap().is_some_and(|l| shared.contains(&l));
-            if let Some(verdict) = if is_shared { sensor.diagnosis.share_leap() } else { Some(verdict) } {
+                sensor.diagnosis.is_suspect(reading.value) && sensor.jump().is_some_and(|l| shared.contains(&l));
+            if let Some(verdict) = if is_shared { sensor.diagnosis.share_jump() } else { Some(verdict) } {
                 mark_faulty(reading, &verdict);
             }
         }
@@ -233,18 +233,18 @@ async fn keep_comparing(shared: Weak<Shared>, drift_after: Duration) {
 
 impl Sensors {
     /// The groups and directions in which most sensors have just leapt.
-    fn shared_leaps(&self, now: Mono) -> Vec<Leap> {
-        let mut counts: BTreeMap<Leap, usize> = BTreeMap::new();
-        for leap in self.by_channel.values().filter(|sensor| sensor.is_heard(now)).filter_map(|sensor| sensor.leap()) {
-            *counts.entry(leap).or_default() += 1;
+    fn shared_jumps(&self, now: Mono) -> Vec<Jump> {
+        let mut counts: BTreeMap<Jump, usize> = BTreeMap::new();
+        for jump in self.by_channel.values().filter(|sensor| sensor.is_heard(now)).filter_map(|sensor| sensor.jump()) {
+            *counts.entry(jump).or_default() += 1;
         }
-        counts.into_iter().filter(|(leap, count)| 2 * count > leap.size).map(|(leap, _)| leap).collect()
+        counts.into_iter().filter(|(jump, count)| 2 * count > jump.size).map(|(jump, _)| jump).collect()
     }
 }
 
 /// A doubted leap within a group.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Leap {
+struct Jump {
     group: u64,
     /// The number of the group's sensors.
     size: usize,
@@ -290,9 +290,9 @@ impl Sensor {
         now.since(self.read_at).as_millis() <= u128::from(self.limits.silent_after_ms)
     }
 
-    fn leap(&self) -> Option<Leap> {
-        let (by, (group, size)) = self.diagnosis.doubted_leap().zip(self.group)?;
-        Some(Leap { group, size, is_up: by > 0.0 })
+    fn jump(&self) -> Option<Jump> {
+        let (by, (group, size)) = self.diagnosis.suspect_jump().zip(self.group)?;
+        Some(Jump { group, size, is_up: by > 0.0 })
     }
 
     /// Takes a comparison, once for each reading. Whether its lasting fault is another one than the last time.

@@ -22,7 +22,7 @@ use sensorctl_runtime::task;
 use sensorctl_runtime::telemetry::fusion::StandingFault;
 
 /// How long the delay of the last readings counts, if no more come.
-const DELAY_SHOWN: Duration = Duration::from_secs(60);
+const DELAY_REPORTED_FOR: Duration = Duration::from_secs(60);
 
 /// How long the disk may take.
 const DISK_TIMEOUT: Duration = Duration::from_secs(180);
@@ -146,7 +146,7 @@ impl Intake {
     pub fn delay(&self) -> Duration {
         let now = self.node.clock().now().mono;
         let last = *self.last_sensed.lock().expect("no holder panics");
-        last.filter(|(at, _)| now.since(*at) < DELAY_SHOWN).map_or(Duration::ZERO, |(_, delay)| delay)
+        last.filter(|(at, _)| now.since(*at) < DELAY_REPORTED_FOR).map_or(Duration::ZERO, |(_, delay)| delay)
     }
 
     /// Drops the faults of channels that were forgotten, or that nobody has written for long.

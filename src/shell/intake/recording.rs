@@ -24,9 +24,9 @@ const SECONDS_MAX: f64 = 1e11;
 /// Numbers above this are no times, but dates without anything between their parts.
 const MILLIS_MAX: f64 = 1e13;
 /// Rows in which the first time must stand.
-const LOOKED_AT: usize = 20;
+const SCANNED_MAX: usize = 20;
 /// Nodes that a complaint names.
-const NAMED_MAX: usize = 5;
+const LISTED_MAX: usize = 5;
 
 /// One row that this node plays.
 #[derive(Clone, Debug, PartialEq)]
@@ -57,7 +57,7 @@ pub fn read_rows(
     table::read(path, COLUMNS, |line, row| {
         let parsed = parse(&row, config, &mut names).map_err(|why| format!("line {line}: {why}")).transpose();
         is_played |= parsed.is_some();
-        if !is_played && !row.is_empty() && others.len() < NAMED_MAX {
+        if !is_played && !row.is_empty() && others.len() < LISTED_MAX {
             others.insert(row.cells()[1].clone().into_owned());
         }
         parsed.is_none_or(&mut take)
@@ -81,7 +81,7 @@ pub fn is_recording(path: &Path) -> bool {
     let read = table::read(path, COLUMNS, |_, row| {
         rows += 1;
         is_known |= millis(&row.cells()[0]).is_some();
-        !is_known && rows < LOOKED_AT
+        !is_known && rows < SCANNED_MAX
     });
     read.is_ok() && (is_known || rows == 0)
 }

@@ -10,7 +10,7 @@ use crate::tls::ca_file::explain;
 
 /// Bytes of the answer to a write that are read, and characters of it that are shown.
 pub const ANSWER_BYTES_MAX: usize = 16 << 10;
-const SHOWN_MAX: usize = 300;
+const EXCERPT_MAX: usize = 300;
 
 /// An answer.
 pub struct Reply {
@@ -50,7 +50,7 @@ impl Reply {
     /// The answer in one line.
     pub fn summary(&self) -> String {
         let body = self.body.split_whitespace().collect::<Vec<_>>().join(" ");
-        let summary = format!("it answers {}: {}", self.status, body.chars().take(SHOWN_MAX).collect::<String>());
+        let summary = format!("it answers {}: {}", self.status, body.chars().take(EXCERPT_MAX).collect::<String>());
         summary.trim_end_matches([':', ' ']).to_owned()
     }
 

@@ -14,7 +14,7 @@ use sensorctl_core::time::{Mono, Wall};
 use sensorctl_runtime::clock::Clock;
 
 /// Skipped values are reported for this long after the last one.
-const SKIPPED_SHOWN: Duration = Duration::from_secs(3600);
+const SKIPPED_REPORTED_FOR: Duration = Duration::from_secs(3600);
 
 /// A kind of problem that lasts until it is cleared.
 #[derive(Clone, Copy, Debug)]
@@ -95,7 +95,7 @@ impl Monitor {
         warn!(output = title, count = tally.skipped, err = %why, "values are skipped, and the target lacks them");
         self.record_error(why);
         let sentence = format!("{title} lacks {skipped} of its values, which were skipped; the last because {why}");
-        self.troubles.show_until(&format!("{title} skipped"), sentence, self.clock.now().mono + SKIPPED_SHOWN);
+        self.troubles.show_until(&format!("{title} skipped"), sentence, self.clock.now().mono + SKIPPED_REPORTED_FOR);
     }
 
     /// Goes on reporting values that were skipped before the output started.
@@ -104,7 +104,12 @@ impl Monitor {
         let age = Duration::from_millis(now.wall.millis_after(at).unsigned_abs());
         let title = &self.title;
         let sentence = format!("{title} lacks values that were skipped before its restart; the last because {why}");
-        self.troubles.restore(&format!("{title} skipped"), sentence, now.mono, SKIPPED_SHOWN.saturating_sub(age));
+        self.troubles.restore(
+            &format!("{title} skipped"),
+            sentence,
+            now.mono,
+            SKIPPED_REPORTED_FOR.saturating_sub(age),
+        );
     }
 
     /// Reports a problem once it has lasted for a minute. `predicate` follows the output's name.

@@ -36,7 +36,7 @@ use sensorctl_runtime::backoff::Backoff;
 use sensorctl_runtime::runner::{AskError, NodeHandle};
 
 /// Time between two looks at what is new.
-const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// First wait before the next connection, and the longest.
 const RETRY_MIN: Duration = Duration::from_millis(500);
 const RETRY_MAX: Duration = Duration::from_secs(60);
@@ -136,12 +136,12 @@ impl<'a> Session<'a> {
 
     /// Sends what is new until the connection breaks, and says why it did.
     async fn run(mut self) -> String {
-        let mut looks = interval(LOOK_INTERVAL);
+        let mut looks = interval(POLL_INTERVAL);
         looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             let done = tokio::select! {
                 heard = self.link.hear() => match heard {
-                    Some(heard) => self.on_heard(&heard).await,
+                    Some(heard) => self.on_received(&heard).await,
                     None => Err(Ended.into()),
                 },
                 _ = looks.tick() => self.look().await,
@@ -154,7 +154,7 @@ impl<'a> Session<'a> {
         }
     }
 
-    async fn on_heard(&mut self, heard: &IncomingMessage) -> Result<(), SessionError> {
+    async fn on_received(&mut self, heard: &IncomingMessage) -> Result<(), SessionError> {
         let now = self.node.clock().now().mono;
         if !heard.is_retained {
             self.rights.on_received(&heard.topic);

@@ -23,7 +23,7 @@ const OUTPUT_BYTES_MAX: usize = 1024 * 1024;
 /// How long output is read after the command has ended. A process that it left behind may hold the pipe for ever.
 const REST_TIMEOUT: Duration = Duration::from_millis(200);
 /// Characters of output that a complaint repeats.
-const SHOWN_MAX: usize = 80;
+const EXCERPT_MAX: usize = 80;
 
 pub async fn run(config: ExecSource, feed: &Feed) {
     let mut ticks = tokio::time::interval(config.interval.0);
@@ -166,5 +166,5 @@ fn plain(text: &str, config: &ExecSource, now: Wall) -> Result<(Channel, Reading
 }
 
 fn shown(text: &str) -> String {
-    text.trim().chars().take(SHOWN_MAX).collect()
+    text.trim().chars().take(EXCERPT_MAX).collect()
 }

@@ -28,7 +28,7 @@ use sensorctl_runtime::clock::Clock;
 use sensorctl_runtime::task;
 
 pub const TIMEOUT: Duration = Duration::from_secs(30);
-const LOOK: Duration = Duration::from_millis(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// A reading as its value and unit, or its quality.
 pub fn shown(reading: &Reading) -> String {
@@ -96,7 +96,7 @@ async fn until<T>(look: impl AsyncFn() -> Option<T>) -> T {
         loop {
             match look().await {
                 Some(found) => return found,
-                None => sleep(LOOK).await,
+                None => sleep(POLL_INTERVAL).await,
             }
         }
     };

@@ -16,15 +16,15 @@ use sensorctl_core::view::Condition;
 use sensorctl_runtime::runner::NodeHandle;
 
 /// How often a gateway looks at itself to tell the others.
-const TOLD_EVERY: Duration = Duration::from_secs(2);
+const REPORT_EVERY: Duration = Duration::from_secs(2);
 /// How long a refused reading from the future is shown.
-const FUTURE_REFUSAL_SHOWN: Duration = Duration::from_secs(60);
+const FUTURE_REFUSAL_REPORTED_FOR: Duration = Duration::from_secs(60);
 /// A disk that has not answered for this long is shown.
 const DISK_WAIT_MAX: Duration = Duration::from_secs(1);
 /// A disk with less room than this is called full. The journal and the store need more for their next writes.
 const FREE_BYTES_MIN: u64 = 256 << 10;
 /// Damage that nobody can repair is shown for this long after it was found.
-const DAMAGE_SHOWN: Duration = Duration::from_secs(24 * 3600);
+const DAMAGE_REPORTED_FOR: Duration = Duration::from_secs(24 * 3600);
 /// A delay between sources and node is shown from this length on.
 const INTAKE_DELAY_MAX: Duration = Duration::from_secs(2);
 
@@ -59,7 +59,7 @@ impl Health {
 
     /// Tells the other gateways what is wrong with this one, until its node stops.
     pub async fn publish(self) {
-        let mut turns = tokio::time::interval(TOLD_EVERY);
+        let mut turns = tokio::time::interval(REPORT_EVERY);
         turns.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let mut was_degraded = false;
         loop {
@@ -84,7 +84,7 @@ impl Health {
 
     fn damage(&self) -> Option<String> {
         let mut damage = self.node.history().damage();
-        damage.retain(|damage| damage.age() < DAMAGE_SHOWN);
+        damage.retain(|damage| damage.age() < DAMAGE_REPORTED_FOR);
         let blocks = if damage.len() == 1 { "1 block".to_owned() } else { format!("{} blocks", damage.len()) };
         (!damage.is_empty()).then(|| {
             format!(
@@ -158,7 +158,7 @@ impl Health {
             if known.0 != *count {
                 *known = (*count, now.mono);
             }
-            if now.mono.since(known.1) < FUTURE_REFUSAL_SHOWN {
+            if now.mono.since(known.1) < FUTURE_REFUSAL_REPORTED_FOR {
                 reasons
                     .push(format!("refuses readings of {origin} from the future ({count} so far): its clock is fast"));
             }

@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use sensorctl_core::id::{NodeId, RegionId};
 use sensorctl_core::ledger::rules::{ALARM, DERIVED, GROUP};
-use sensorctl_core::ledger::rules_report::{Flaws, RulesReport};
+use sensorctl_core::ledger::rules_report::{RuleWarnings, RulesReport};
 use sensorctl_core::view::{Liveness, View};
 
 /// Names in one sentence, and sentences about differing files.
-const NAMED_MAX: usize = 5;
+const LISTED_MAX: usize = 5;
 
 /// What the running gateways report.
 pub(crate) struct Reports {
@@ -91,7 +91,7 @@ impl Reports {
                 )
             })));
         }
-        self.add_flaws(&mut found);
+        self.add_warnings(&mut found);
         self.add_differences(&mut found);
         found
     }
@@ -100,8 +100,8 @@ impl Reports {
         self.gateways.iter().filter_map(|gateway| Some((gateway, gateway.report.as_ref()?)))
     }
 
-    fn add_flaws(&self, found: &mut Findings) {
-        let flaws: Vec<(&RegionId, Option<&Flaws>)> = self
+    fn add_warnings(&self, found: &mut Findings) {
+        let flaws: Vec<(&RegionId, Option<&RuleWarnings>)> = self
             .leaders
             .iter()
             .map(|(region, report)| (region, report.as_ref().and_then(|it| it.flaws.as_ref())))
@@ -157,7 +157,7 @@ impl Reports {
                 let side = |(digest, nodes): (&Option<&String>, &Vec<&NodeId>)| {
                     format!("{}{}", if digest.is_some() { "" } else { "not on " }, named(nodes))
                 };
-                let sides: Vec<String> = versions.iter().take(NAMED_MAX).map(side).collect();
+                let sides: Vec<String> = versions.iter().take(LISTED_MAX).map(side).collect();
                 let list = if is_alarm || [GROUP, DERIVED].iter().any(|kind| name.starts_with(kind)) {
                     &mut reasons
                 } else {
@@ -167,8 +167,8 @@ impl Reports {
             }
         }
         for (mut list, to) in [(reasons, &mut found.reasons), (notes, &mut found.notes)] {
-            if let Some(more) = list.len().checked_sub(NAMED_MAX).filter(|more| *more > 0) {
-                list.splice(NAMED_MAX.., [format!("the files of gateways differ in {more} more rules")]);
+            if let Some(more) = list.len().checked_sub(LISTED_MAX).filter(|more| *more > 0) {
+                list.splice(LISTED_MAX.., [format!("the files of gateways differ in {more} more rules")]);
             }
             if let Some(last) = list.last_mut() {
                 last.push_str(": make the files equal, or agree on one set with `sensorctl rules apply`");
@@ -181,9 +181,9 @@ impl Reports {
 /// The first few of some names.
 fn named<T: ToString>(names: impl IntoIterator<Item = T>) -> String {
     let names: Vec<String> = names.into_iter().map(|name| name.to_string()).collect();
-    match names.len().saturating_sub(NAMED_MAX) {
+    match names.len().saturating_sub(LISTED_MAX) {
         0 => names.join(", "),
-        more => format!("{} and {more} more", names[..NAMED_MAX].join(", ")),
+        more => format!("{} and {more} more", names[..LISTED_MAX].join(", ")),
     }
 }
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 use sensorctl_core::time::Mono;
 
 /// A target that is started again is no trouble yet.
-const SHOWN_AFTER: Duration = Duration::from_secs(60);
+const REPORTED_AFTER: Duration = Duration::from_secs(60);
 
 /// What is wrong with each output, by a name of it and the trouble. Cheap to clone.
 #[derive(Clone, Debug, Default)]
@@ -25,7 +25,8 @@ impl Troubles {
 
     /// Something is wrong, in a sentence.
     pub fn set(&self, trouble: &str, sentence: String, now: Mono) {
-        self.lock().entry(trouble.to_owned()).or_insert((now + SHOWN_AFTER..Mono::NEVER, String::new())).1 = sentence;
+        self.lock().entry(trouble.to_owned()).or_insert((now + REPORTED_AFTER..Mono::NEVER, String::new())).1 =
+            sentence;
     }
 
     /// Something has gone wrong, and is shown from now until then.
@@ -35,7 +36,7 @@ impl Troubles {
 
     /// Something went wrong before this start. It is shown after a delay, since commands wait for a healthy start.
     pub(crate) fn restore(&self, trouble: &str, sentence: String, now: Mono, remaining: Duration) {
-        self.lock().entry(trouble.to_owned()).or_insert((now + SHOWN_AFTER..now + remaining, sentence));
+        self.lock().entry(trouble.to_owned()).or_insert((now + REPORTED_AFTER..now + remaining, sentence));
     }
 
     /// Clears a problem.

@@ -74,13 +74,13 @@ impl Cluster {
     }
 
     /// A gateway is to tell somebody.
-    pub(super) fn send_letter(&mut self, m: usize, letter: Box<Notification>) {
+    pub(super) fn send_notification(&mut self, m: usize, letter: Box<Notification>) {
         let wait = exponential(&mut self.rng, SENDING_US);
         self.queue.after(wait, SimEvent::Tell { member: m, life: self.members[m].life, letter });
     }
 
     /// The message is sent. Its gateway hears of that a little later.
-    pub(super) fn on_tell(&mut self, m: usize, life: u32, letter: Box<Notification>) {
+    pub(super) fn on_notify(&mut self, m: usize, life: u32, letter: Box<Notification>) {
         if self.members[m].life != life || self.members[m].node.is_none() {
             return;
         }
@@ -137,7 +137,7 @@ impl Cluster {
     }
 
     /// Checks the rules that a gateway uses after a step.
-    pub(super) fn judge_rules(&mut self, m: usize) {
+    pub(super) fn check_rules(&mut self, m: usize) {
         if !self.plan.scenario.alarms {
             return;
         }
@@ -146,14 +146,14 @@ impl Cluster {
         self.check("N3 rules", answer);
     }
 
-    pub(super) fn on_told(&mut self, m: usize, life: u32, letter: Box<Notification>) {
+    pub(super) fn on_notified(&mut self, m: usize, life: u32, letter: Box<Notification>) {
         if self.members[m].life == life {
             self.step(m, Event::Told { letter, outcome: Ok(()) });
         }
     }
 
     /// An alarm that nobody was told of, or that does not ring although it must, or the other way round.
-    pub(super) fn ill_told(&self) -> Option<(&'static str, String)> {
+    pub(super) fn notification_violation(&self) -> Option<(&'static str, String)> {
         if !self.plan.scenario.alarms {
             return None;
         }

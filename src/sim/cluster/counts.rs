@@ -141,7 +141,7 @@ impl Cluster {
                     self.oracles.spread.committed(self.queue.now(), self.warm_at, group);
                 }
             }
-            Notice::Died { node } => self.on_death_told(m, node),
+            Notice::Died { node } => self.on_death_reported(m, node),
             Notice::FutureDropped { .. } => self.oracles.merges.reborn(m),
             Notice::RevokedDropped { origin } => self.oracles.merges.dropped(m, origin),
             Notice::ClockReset => {
@@ -156,13 +156,13 @@ impl Cluster {
     }
 
     /// Gateway `by` says that another one is dead.
-    fn on_death_told(&mut self, by: usize, node: &NodeId) {
+    fn on_death_reported(&mut self, by: usize, node: &NodeId) {
         let now = self.queue.now();
         let counting = self.phase == Phase::Faults;
         if !counting {
             return;
         }
-        let Some(m) = self.member_named(node) else { return };
+        let Some(m) = self.member_by_name(node) else { return };
         let victim = &self.members[m];
         if victim.node.is_none() {
             if self.members[by].born > victim.died || !self.counts_death_at(victim.died) {

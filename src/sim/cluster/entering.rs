@@ -254,7 +254,7 @@ impl Cluster {
     }
 
     /// Checks that a gateway uses no link of a key that its own roster does not have.
-    pub(super) fn judge_access(&mut self, m: usize) {
+    pub(super) fn check_access(&mut self, m: usize) {
         if !self.plan.scenario.closed {
             return;
         }

@@ -49,12 +49,12 @@ impl Cluster {
             return Some(why);
         }
         if let Some((m, other)) = self.net.half_open() {
-            let kept_by = &self.members[m].id;
+            let stored_by = &self.members[m].id;
             let gone = &self.members[other].id;
-            return Some(format!("{kept_by} keeps a link to {gone}, and {gone} has lost its end"));
+            return Some(format!("{stored_by} keeps a link to {gone}, and {gone} has lost its end"));
         }
         for (key, stamp, level) in self.oracles.acks.lasting() {
-            let home = self.member_named(&key.origin).map(|m| self.group_of(m));
+            let home = self.member_by_name(&key.origin).map(|m| self.group_of(m));
             let wanted = |m: usize| {
                 let gets_all = self.plan.scenario.scope == Scope::Global && !self.members[m].params.uplink.metered;
                 gets_all || Some(self.group_of(m)) == home
@@ -90,7 +90,7 @@ impl Cluster {
                 return Some(format!("{} lacks {index} in the ledger of {group}", self.members[*m].id));
             }
         }
-        self.ill_metered(&nodes)
+        self.metering_violation(&nodes)
     }
 
     fn follows_top(&self, m: usize, node: &Node) -> bool {
@@ -99,7 +99,7 @@ impl Cluster {
     }
 
     /// A metered region that votes at the top, has other links than one to a hub, or shares too little with the others.
-    fn ill_metered(&self, nodes: &[(usize, &Node)]) -> Option<String> {
+    fn metering_violation(&self, nodes: &[(usize, &Node)]) -> Option<String> {
         let (sites, others): (Vec<_>, Vec<_>) = nodes.iter().partition(|(m, _)| self.members[*m].params.uplink.metered);
         let (_, hub): &(usize, &Node) = others.first()?;
         let global = hub.top()?.committed()?.header();

@@ -48,7 +48,7 @@ impl Cluster {
     }
 
     /// Checks that the entry which gateway `m` has merged is not forged.
-    pub(super) fn judge_origin(&mut self, m: usize, key: &Key) {
+    pub(super) fn check_origin(&mut self, m: usize, key: &Key) {
         if [READING, BATCH].contains(&key.channel.as_str()) {
             self.check(
                 "G3 signatures",

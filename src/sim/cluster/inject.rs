@@ -385,7 +385,7 @@ impl Cluster {
         self.oracles.stamps.excuse(&member.id);
         member.disk.wipe(store);
         member.key = key_of(store);
-        self.judge_loss(m, at_risk);
+        self.check_loss(m, at_risk);
     }
 
     /// True if a majority of the voters keeps its disks when this one is lost. Without a majority the cluster promises

@@ -185,7 +185,7 @@ impl Cluster {
                 self.check("C10 reads", answer);
             }
             Reply::Redirect { leader } => {
-                if let Some(to) = self.member_named(&leader).filter(|to| *to != m) {
+                if let Some(to) = self.member_by_name(&leader).filter(|to| *to != m) {
                     let event = match operation {
                         Some(command) => SimEvent::Operate { at: Some(to), command },
                         None => SimEvent::Read { at: Some(to) },

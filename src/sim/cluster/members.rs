@@ -309,8 +309,8 @@ impl Cluster {
         self.expect_death_seen(m);
         self.net.process_died(&mut self.queue, m, fin);
         self.end_on(answer);
-        self.stop_keeping(m);
-        self.judge_loss(m, at_risk);
+        self.interrupt_history_writes(m);
+        self.check_loss(m, at_risk);
     }
 
     pub(super) fn on_stop(&mut self, m: usize, why: StopReason) {

@@ -98,7 +98,7 @@ pub struct Progress {
 }
 
 /// Steps between two reports of progress.
-const TELL_EVERY: u64 = 1 << 14;
+const PROGRESS_EVERY: u64 = 1 << 14;
 
 /// A gateway that is woken more often than this at one instant would go on for ever.
 const SPINS_MAX: u32 = 1_000;
@@ -119,7 +119,7 @@ impl Cluster {
         while self.violation.is_none() && self.phase != Phase::Done {
             let Some(event) = self.queue.pop() else { break };
             self.happen(event);
-            if self.steps >= told + TELL_EVERY {
+            if self.steps >= told + PROGRESS_EVERY {
                 told = self.steps;
                 tell(Progress { virtual_us: self.queue.now(), steps: self.steps, phase: self.phase.as_str() });
             }
@@ -260,8 +260,8 @@ impl Cluster {
                     self.step(member, Event::Computed { done });
                 }
             }
-            SimEvent::Tell { member, life, letter } => self.on_tell(member, life, letter),
-            SimEvent::Told { member, life, letter } => self.on_told(member, life, letter),
+            SimEvent::Tell { member, life, letter } => self.on_notify(member, life, letter),
+            SimEvent::Told { member, life, letter } => self.on_notified(member, life, letter),
             SimEvent::Leave { member, life } => self.on_leave(member, life),
             SimEvent::Query { member, message } => self.send_query(member, message),
             SimEvent::Output { member, life } => self.on_output(member, life),
@@ -272,7 +272,7 @@ impl Cluster {
             SimEvent::Fault(fault) => self.on_fault(fault),
             SimEvent::Undo { episode } => self.undo(episode),
             SimEvent::Look if self.plan.scenario.week => self.on_round(),
-            SimEvent::Look => self.on_look(),
+            SimEvent::Look => self.check_phase(),
         }
     }
 
@@ -306,8 +306,8 @@ impl Cluster {
             }
         }
         self.fx = fx;
-        self.judge_access(m);
-        self.judge_rules(m);
+        self.check_access(m);
+        self.check_rules(m);
         if cut.is_some() {
             self.injected[Fault::CrashMidStep] += 1;
             self.crash_for_a_while(m, true);
@@ -361,10 +361,10 @@ impl Cluster {
                 self.queue.after(takes, SimEvent::Computed { member: m, life, done });
             }
             Effect::Query { message } => self.on_query(m, *message),
-            Effect::Tell { letter } => self.send_letter(m, letter),
+            Effect::Tell { letter } => self.send_notification(m, letter),
             Effect::Reply { request, reply } => self.on_reply(m, request, reply),
             Effect::Changed { key, entry } => {
-                self.judge_origin(m, &key);
+                self.check_origin(m, &key);
                 if key.origin == self.members[m].id {
                     self.oracles.spread.wrote(&key.origin, &key.channel);
                     self.note_written(&key, entry.stamp);

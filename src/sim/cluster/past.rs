@@ -50,7 +50,7 @@ impl Cluster {
     }
 
     /// A process has died: some of the first writes that its disk has not confirmed become durable all the same.
-    pub(super) fn stop_keeping(&mut self, m: usize) {
+    pub(super) fn interrupt_history_writes(&mut self, m: usize) {
         let unkept = self.members[m].disk.unkept();
         if unkept > 0 {
             for _ in 0..self.rng.below(unkept + 1) {
@@ -71,7 +71,7 @@ impl Cluster {
         uncopied.flat_map(|payload| times(&payload).collect::<Vec<_>>()).chain(self.unpacked_of(m)).collect()
     }
 
-    pub(super) fn kept_by(&self, m: usize) -> Times {
+    pub(super) fn stored_by(&self, m: usize) -> Times {
         self.payloads_of(m).iter().flat_map(|payload| times(payload)).chain(self.unpacked_of(m)).collect()
     }
 
@@ -111,7 +111,7 @@ impl Cluster {
     }
 
     /// A gateway has lost its memory or its disk. `lost` is what was at risk with it.
-    pub(super) fn judge_loss(&mut self, m: usize, mut lost: Times) {
+    pub(super) fn check_loss(&mut self, m: usize, mut lost: Times) {
         let now = self.queue.now();
         if self.plan.scenario.history {
             let all = 0..self.members.len();
@@ -131,7 +131,7 @@ impl Cluster {
     }
 
     /// A reading or a chain of which there are too few copies.
-    pub(super) fn ill_kept(&self) -> Option<(&'static str, String)> {
+    pub(super) fn history_violation(&self) -> Option<(&'static str, String)> {
         if !self.plan.scenario.history {
             return None;
         }
@@ -139,7 +139,7 @@ impl Cluster {
         if let Some(why) = self.members.iter().find_map(duplicate) {
             return Some(("stored once", why));
         }
-        let held: Vec<Times> = (0..self.members.len()).map(|m| self.kept_by(m)).collect();
+        let held: Vec<Times> = (0..self.members.len()).map(|m| self.stored_by(m)).collect();
         let is_flat = !self.is_hierarchical();
         let lacking = self.oracles.history.lacking(&held, HOLDERS.min(self.region_size_min()));
         let lacking = lacking.or_else(|| self.unhosted(&held));

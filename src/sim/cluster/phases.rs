@@ -17,9 +17,9 @@ const TOP_TIMEOUTS: u64 = 20;
 /// Once everything works again, all gateways must be equal within this time, in microseconds.
 const EQUAL_WITHIN_US: u64 = 120_000_000;
 /// Time between two checks of the goal, in microseconds.
-const LOOK_US: u64 = 100_000;
+const POLL_US: u64 = 100_000;
 /// Histories are compared less often, since that unpacks all of them.
-const HISTORY_LOOK_US: u64 = 700_000;
+const HISTORY_POLL_US: u64 = 700_000;
 
 impl Cluster {
     pub(super) fn start_phases(&mut self) {
@@ -28,7 +28,7 @@ impl Cluster {
     }
 
     /// Checks whether the present phase has reached its goal, and begins the next one if so.
-    pub(super) fn on_look(&mut self) {
+    pub(super) fn check_phase(&mut self) {
         if matches!(self.phase, Phase::Quorum | Phase::Healed) {
             self.rekey_stranded();
             self.recover_last_region();
@@ -55,8 +55,8 @@ impl Cluster {
                 .unequal()
                 .map(|why| ("equal", why))
                 .or_else(|| self.unlike_rosters().map(|why| ("access", why)))
-                .or_else(|| self.ill_kept())
-                .or_else(|| self.ill_told())
+                .or_else(|| self.history_violation())
+                .or_else(|| self.notification_violation())
                 .or_else(|| self.too_much_memory())
                 .or_else(|| self.unanswered_queries())
             {
@@ -68,12 +68,12 @@ impl Cluster {
                     let late = Err(format!("{why}; {}", self.describe()));
                     return self.check(oracle, late);
                 }
-                Some(_) if self.plan.scenario.history => return self.queue.after(HISTORY_LOOK_US, SimEvent::Look),
+                Some(_) if self.plan.scenario.history => return self.queue.after(HISTORY_POLL_US, SimEvent::Look),
                 Some(_) => {}
             },
             Phase::Done => return,
         }
-        self.queue.after(LOOK_US, SimEvent::Look);
+        self.queue.after(POLL_US, SimEvent::Look);
     }
 
     /// The faults are over: checks what was measured against the expectations of the scenario.
@@ -180,7 +180,7 @@ impl Cluster {
             }
         }
         self.goal.healthy = healthy;
-        self.queue.after(LOOK_US, SimEvent::Look);
+        self.queue.after(POLL_US, SimEvent::Look);
     }
 
     /// True if a majority of the voters of each region takes part in the top. Before that every gateway is needed: the
@@ -284,7 +284,7 @@ impl Cluster {
             self.start(m);
         }
         if from_faults {
-            self.queue.after(LOOK_US, SimEvent::Look);
+            self.queue.after(POLL_US, SimEvent::Look);
         }
     }
 }

@@ -250,7 +250,7 @@ impl Cluster {
         }
     }
 
-    pub fn member_named(&self, node: &NodeId) -> Option<usize> {
+    pub fn member_by_name(&self, node: &NodeId) -> Option<usize> {
         self.by_name.get(node).copied()
     }
 

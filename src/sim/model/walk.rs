@@ -15,7 +15,7 @@ use sensorctl_core::message::AgreementMessage;
 use sensorctl_core::message::agreement::{CheckpointAck, ElectionVote};
 
 /// Number of states between two reports of progress.
-const TOLD_EVERY: u64 = 1 << 16;
+const REPORT_EVERY: u64 = 1 << 16;
 /// Number of results of steps that are remembered. Then all are forgotten, to bound the memory.
 const REMEMBERED: usize = 12_000_000;
 
@@ -163,7 +163,7 @@ impl<'a> Walk<'a> {
             }
             self.report.depth = self.report.depth.max(depth);
             if self.report.states >= told {
-                told = self.report.states + TOLD_EVERY;
+                told = self.report.states + REPORT_EVERY;
                 tell(&self.report);
             }
         }

@@ -14,14 +14,14 @@ use sensorctl_core::message::relay::Carried;
 use sensorctl_core::notice::Notice;
 
 /// Number of voters' answers that are remembered. A relay passes an answer on within seconds.
-const SAID_MAX: usize = 200_000;
+const ANNOUNCED_MAX: usize = 200_000;
 
 /// The present region leaders, the answers of voters, and the global documents.
 #[derive(Debug, Default)]
 pub struct Hierarchy {
     leading: BTreeMap<Voter, GroupId>,
     said: BTreeSet<u64>,
-    said_age: VecDeque<u64>,
+    announced_age: VecDeque<u64>,
     documents: BTreeMap<Hash, Document>,
 }
 
@@ -59,10 +59,10 @@ impl Hierarchy {
     pub fn said(&mut self, message: &Carried) {
         let print = print(message);
         if self.said.insert(print) {
-            self.said_age.push_back(print);
+            self.announced_age.push_back(print);
         }
-        if self.said_age.len() > SAID_MAX
-            && let Some(old) = self.said_age.pop_front()
+        if self.announced_age.len() > ANNOUNCED_MAX
+            && let Some(old) = self.announced_age.pop_front()
         {
             self.said.remove(&old);
         }

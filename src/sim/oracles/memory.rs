@@ -25,7 +25,7 @@ const OWN_SYSTEM_CHANNELS: usize = 6;
 /// Most links of a gateway within its region: 12 neighbours, if many chose it, and 4 to other voters.
 const LINKS_NEAR: usize = 12 + 4;
 /// Most links of a voter to other regions, besides those among region leaders.
-const LINKS_ABROAD: usize = 6;
+const REMOTE_LINKS: usize = 6;
 /// Temporary links.
 const LINKS_WANTED: usize = 4;
 /// Documents kept in memory.
@@ -44,7 +44,7 @@ pub fn within(size: ClusterSize, held: &Footprint) -> OracleResult {
     let groups = if regions > 1 { 2 } else { 1 };
     // Every gateway may publish a suspicion and a removal of every other one.
     let entries = nodes * (channels + OWN_SYSTEM_CHANNELS + 2 * nodes);
-    let abroad = if regions > 1 { regions + LINKS_ABROAD } else { 0 };
+    let abroad = if regions > 1 { regions + REMOTE_LINKS } else { 0 };
     let links = region.min(LINKS_NEAR) + abroad + LINKS_WANTED;
     let bounds = [
         ("entries", held.entries, entries),

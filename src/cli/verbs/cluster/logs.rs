@@ -18,7 +18,7 @@ use crate::print::{flat, output};
 use crate::verbs::cluster::ClusterName;
 
 /// Time between looks while following.
-const LOOK: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 #[derive(Args)]
 pub struct LogsArgs {
@@ -75,7 +75,7 @@ pub async fn run(cx: &Context, args: LogsArgs) -> Result<(), CliError> {
     if !args.follow {
         return Ok(());
     }
-    let mut ticks = tokio::time::interval(LOOK);
+    let mut ticks = tokio::time::interval(POLL_INTERVAL);
     loop {
         ticks.tick().await;
         let mut fresh = Vec::new();

@@ -55,7 +55,7 @@ pub fn run(cx: &Context, args: RecoverArgs) -> Result<(), CliError> {
     if let Some(path) = &args.config {
         let roster = recover(&load(path)?, &args.from, contents.as_ref())?;
         eprintln!("start this gateway now");
-        say_how_others_return(&roster);
+        print_rejoin_steps(&roster);
         return Ok(());
     }
     let cluster = cx.local_cluster(args.named.name.as_deref())?;
@@ -89,7 +89,7 @@ pub fn run(cx: &Context, args: RecoverArgs) -> Result<(), CliError> {
     }
     eprintln!("`sensorctl cluster start --name {} --detach` starts the new cluster", cluster.name);
     if cluster.is_part_of_fleet() {
-        say_how_others_return(&roster);
+        print_rejoin_steps(&roster);
     }
     Ok(())
 }
@@ -102,7 +102,7 @@ pub(crate) fn data_dir(config: &NodeConfig) -> Result<&Path, CliError> {
     config.data_dir.as_deref().ok_or_else(|| CliError::usage("this node keeps nothing on disk"))
 }
 
-fn say_how_others_return(roster: &Roster) {
+fn print_rejoin_steps(roster: &Roster) {
     if !roster.is_closed() {
         eprintln!(
             "then move store.redb aside in the data directory of each other gateway, and start it; its history stays"

@@ -29,7 +29,7 @@ const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a gateway that runs may take to say so.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 /// Time between looks.
-const LOOK: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Args)]
 pub struct RemoveArgs {
@@ -179,7 +179,7 @@ pub(super) async fn keep_out(client: &Client, id: &str) -> Result<(), CliError> 
 pub async fn forget(client: &Client, id: &str) -> Result<(), CliError> {
     let path = format!("/v1/forget/{id}");
     let forget = async {
-        let mut ticks = tokio::time::interval(LOOK);
+        let mut ticks = tokio::time::interval(POLL_INTERVAL);
         loop {
             ticks.tick().await;
             let asked = client.try_command::<serde_json::Value>(Method::POST, &path, None::<&()>, GONE_TIMEOUT).await;
@@ -202,7 +202,7 @@ pub async fn forget(client: &Client, id: &str) -> Result<(), CliError> {
 /// Waits until a gateway other than `gone` leads, so that the next command finds a leader.
 async fn until_led(client: &Client, gone: &str) -> Result<(), CliError> {
     let look = async {
-        let mut ticks = tokio::time::interval(LOOK);
+        let mut ticks = tokio::time::interval(POLL_INTERVAL);
         loop {
             ticks.tick().await;
             if let Ok(Status { leader: Some(leader), .. }) = status::ask(client).await

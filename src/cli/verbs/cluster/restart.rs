@@ -23,7 +23,7 @@ use sensorctl_shell::config::NodeConfig;
 /// How long the cluster may take until nothing is wrong, after each gateway.
 const HEALTHY_TIMEOUT: Duration = Duration::from_secs(60);
 /// Time between looks.
-const LOOK: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Args)]
 pub struct RestartArgs {
@@ -103,7 +103,7 @@ async fn healthy(cluster: &LocalCluster) -> Result<(), CliError> {
     let progress = Progress::new();
     let mut wrong = String::new();
     let look = async {
-        let mut ticks = tokio::time::interval(LOOK);
+        let mut ticks = tokio::time::interval(POLL_INTERVAL);
         for node in &cluster.nodes {
             let client = Client::new(Target { addrs: vec![node.api.clone()], cluster: Some(cluster.name.clone()) });
             loop {

@@ -277,7 +277,7 @@ pub fn notes(row: &EstimateRow) -> String {
         _ => {}
     }
     if !row.rejected.is_empty() || row.unnamed > 0 {
-        let named = row.rejected.iter().take(NAMED_MAX);
+        let named = row.rejected.iter().take(LISTED_MAX);
         let named: Vec<String> =
             named.map(|r| format!("{}:{} ({})", r.node, r.channel, reason(&r.reason, r.off, row))).collect();
         let count = row.rejected.len() as u64 + row.unnamed;
@@ -286,7 +286,7 @@ pub fn notes(row: &EstimateRow) -> String {
         notes.push(format!("{count} rejected: {}{more}", named.join(", ")));
     }
     if !row.marked.is_empty() {
-        let named = row.marked.iter().take(NAMED_MAX).map(|it| format!("{}:{} ({})", it.node, it.channel, it.reason));
+        let named = row.marked.iter().take(LISTED_MAX).map(|it| format!("{}:{} ({})", it.node, it.channel, it.reason));
         notes.push(format!("{} marked and used: {}", row.marked.len(), named.collect::<Vec<_>>().join(", ")));
     }
     if row.stale > 0 {
@@ -296,7 +296,7 @@ pub fn notes(row: &EstimateRow) -> String {
 }
 
 /// Rejected sensors that a line has room for.
-const NAMED_MAX: usize = 4;
+const LISTED_MAX: usize = 4;
 
 /// Why there is no estimate.
 fn nothing(row: &EstimateRow) -> &'static str {

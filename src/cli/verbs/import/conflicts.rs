@@ -17,7 +17,7 @@ const SORTED_MAX: u64 = 2_000_000;
 /// So many conflicts come from several sensors in one channel, and are not skipped.
 const SKIPPED_MAX: usize = 10_000;
 /// Further columns that a message names.
-const NAMED_MAX: usize = 3;
+const LISTED_MAX: usize = 3;
 
 /// What the rows of a table have shown so far.
 #[derive(Default)]
@@ -121,7 +121,7 @@ fn describe(source: &mut Source, channel: &Channel, time_ms: i64) -> Result<Stri
              --timezone if their times should differ"
             .into(),
         [first, others @ ..] => {
-            let others = &others[..others.len().min(NAMED_MAX)];
+            let others = &others[..others.len().min(LISTED_MAX)];
             let also =
                 if others.is_empty() { String::new() } else { format!(" (they also differ in {})", others.join(", ")) };
             format!("If the column {first} tells their sensors apart, say --sensor-column {first:?}{also}")

@@ -40,7 +40,7 @@ const AHEAD: usize = 8;
 /// How long the gateway's disk may take.
 const DISK_TIMEOUT: Duration = Duration::from_secs(120);
 /// Rows that cannot be read and are named one by one.
-const NAMED_MAX: u64 = 20;
+const LISTED_MAX: u64 = 20;
 /// Clocks may be this much ahead of this one.
 const FAST_MAX_MS: i64 = 10_000;
 
@@ -189,14 +189,14 @@ struct Refused(u64);
 impl Refused {
     fn add(&mut self, why: &str) {
         self.0 += 1;
-        if self.0 <= NAMED_MAX {
+        if self.0 <= LISTED_MAX {
             say(why);
         }
     }
 
     fn sum_up(&self) {
-        if self.0 > NAMED_MAX {
-            say(&format!("{} more rows cannot be read", self.0 - NAMED_MAX));
+        if self.0 > LISTED_MAX {
+            say(&format!("{} more rows cannot be read", self.0 - LISTED_MAX));
         }
     }
 

@@ -10,7 +10,7 @@ use sensorctl_shell::formats::logger::{LeftOut, Logger, Options};
 pub use sensorctl_shell::formats::logger::Row;
 
 /// Columns that a remark names.
-const NAMED_MAX: usize = 20;
+const LISTED_MAX: usize = 20;
 
 /// A table of readings.
 pub struct Source {
@@ -92,8 +92,8 @@ impl Source {
         let zone =
             self.assumed_zone().map(|zone| format!("times without a zone are taken for those of {zone} (--timezone)"));
         let left_out = self.left_out();
-        let more = left_out.len().saturating_sub(NAMED_MAX);
-        let named = left_out.iter().take(NAMED_MAX).map(|column| format!("left out {}: {}", column.name, column.why));
+        let more = left_out.len().saturating_sub(LISTED_MAX);
+        let named = left_out.iter().take(LISTED_MAX).map(|column| format!("left out {}: {}", column.name, column.why));
         let more = (more > 0).then(|| format!("left out {more} more"));
         zone.into_iter().chain(named).chain(more).chain(self.roundings()).collect()
     }

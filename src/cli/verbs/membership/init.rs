@@ -15,7 +15,7 @@ use crate::print::output::say;
 use crate::values;
 use crate::verbs::membership::host::Host;
 use crate::verbs::membership::join::until;
-use crate::verbs::membership::{Gateway, is_new, nursery, say_where};
+use crate::verbs::membership::{Gateway, is_new, nursery, print_location};
 use crate::verbs::token;
 use sensorctl_core::id::{NodeId, RegionId};
 use sensorctl_core::roster::{Assignment, Grant, Line, Welcome};
@@ -74,7 +74,7 @@ pub async fn run(cx: &Context, args: InitArgs) -> Result<(), CliError> {
     let client = Client::new(Target { addrs: vec![node.api.clone()], cluster: Some(args.cluster.clone()) });
     until(&client, LEADS_WITHIN, |status| status.leader.is_some()).await?;
     say(&format!("cluster {} runs, with {}; other machines need a token to come in", args.cluster, args.name));
-    say_where(&node);
+    print_location(&node);
     token::for_gateway(&client, &token::GatewayArgs::default()).await
 }
 

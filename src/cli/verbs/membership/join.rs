@@ -12,7 +12,7 @@ use crate::error::CliError;
 use crate::print::output::say;
 use crate::print::time;
 use crate::verbs::membership::host::Host;
-use crate::verbs::membership::{Gateway, nursery, rejoin, say_where};
+use crate::verbs::membership::{Gateway, nursery, print_location, rejoin};
 use crate::verbs::status;
 use sensorctl_core::id::{NodeId, RegionId};
 use sensorctl_core::roster::{NotAdmitted, Welcome};
@@ -26,7 +26,7 @@ use std::path::{Path, PathBuf};
 /// How long the new gateway may take to meet the others.
 const MEETS_WITHIN: Duration = Duration::from_secs(30);
 /// Time between looks.
-const LOOK: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 #[derive(Args)]
 pub struct JoinArgs {
@@ -90,7 +90,7 @@ pub async fn run(cx: &Context, args: JoinArgs) -> Result<(), CliError> {
     let others = others(&status);
     println!("{node} is in {name}, with {others} {}", if others == 1 { "other" } else { "others" });
     if !args.rejoin {
-        say_where(&own);
+        print_location(&own);
     }
     if !args.rejoin && lost::period(&own.dir.join("data")).is_some() {
         say("no other gateway has the earlier history of this region: `sensorctl restore FILE --history-only`");
@@ -125,7 +125,7 @@ async fn ask_again(
 pub async fn until(client: &Client, limit: Duration, is_so: impl Fn(&Status) -> bool) -> Result<Status, CliError> {
     let mut wrong = String::new();
     let look = async {
-        let mut ticks = tokio::time::interval(LOOK);
+        let mut ticks = tokio::time::interval(POLL_INTERVAL);
         loop {
             ticks.tick().await;
             match status::ask(client).await {

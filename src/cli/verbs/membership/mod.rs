@@ -130,7 +130,7 @@ pub(super) fn install_from(cx: &Context, backup: &RosterBackup, region: RegionId
 }
 
 /// Says where sensors are added.
-fn say_where(node: &LocalNode) {
+fn print_location(node: &LocalNode) {
     let file = node.config_file();
     say(&format!("its sensors: add them to {}, then `sensorctl reload`", file.display()));
 }

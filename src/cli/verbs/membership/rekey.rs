@@ -19,7 +19,7 @@ const TIMEOUT: Duration = Duration::from_secs(15);
 /// How long the others may take to accept the new key.
 const USED_WITHIN: Duration = Duration::from_secs(30);
 /// Time between looks.
-const LOOK: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Args)]
 pub struct RekeyArgs {
@@ -48,7 +48,7 @@ pub async fn run(cx: &Context, args: RekeyArgs) -> Result<(), CliError> {
 /// Waits until the gateway has one key again.
 async fn until_used(client: &Client, node: &LocalNode) -> Result<(), CliError> {
     let look = async {
-        let mut ticks = tokio::time::interval(LOOK);
+        let mut ticks = tokio::time::interval(POLL_INTERVAL);
         loop {
             ticks.tick().await;
             if let Ok(GatewayKeys { gateways, .. }) = client.get("/v1/roster", TIMEOUT).await

@@ -10,7 +10,7 @@ use sensorctl_shell::api::uplink::UplinkStatus;
 /// Regions that are shown with all their gateways.
 const REGIONS_IN_FULL: usize = 8;
 /// Others with the same cause that are named.
-const NAMED_MAX: usize = 8;
+const LISTED_MAX: usize = 8;
 
 /// A region with its state and the number of its gateways.
 type Row<'a> = (&'a RegionStatus, String, usize);
@@ -88,8 +88,8 @@ fn group(reasons: &[String], names: &BTreeSet<&str>) -> Vec<String> {
     let line = |(_, first, mut others): (_, &String, Vec<&str>)| {
         others.sort_by(|a, b| natural(a, b));
         let more =
-            others.len().checked_sub(NAMED_MAX + 1).map(|more| format!(" and {} more", more + 1)).unwrap_or_default();
-        others.truncate(NAMED_MAX);
+            others.len().checked_sub(LISTED_MAX + 1).map(|more| format!(" and {} more", more + 1)).unwrap_or_default();
+        others.truncate(LISTED_MAX);
         if others.is_empty() { first.clone() } else { format!("{first}; likewise {}{more}", others.join(", ")) }
     };
     causes.into_iter().map(line).collect()

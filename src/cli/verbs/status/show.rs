@@ -12,11 +12,11 @@ use crate::verbs::status::fleet;
 use sensorctl_shell::api::model::{NodeStatus, Status};
 
 /// Faulty sensors that are named; `sensorctl sensors` names all of a gateway.
-const FAULTS_SHOWN: usize = 8;
+const FAULTS_LISTED: usize = 8;
 /// Gateways of one region that are listed one by one; beyond, only its leader and those something is wrong with.
 const LISTED: usize = 12;
 /// Neighbours that are named; `-o json` names all.
-const NEIGHBOURS_SHOWN: usize = 8;
+const NEIGHBOURS_LISTED: usize = 8;
 
 /// A gateway, and whether it is the one that answered.
 type Row<'a> = (&'a NodeStatus, bool);
@@ -107,8 +107,8 @@ fn rejected(status: &Status) -> Option<String> {
 }
 
 fn first_of(names: &[String]) -> String {
-    let more = if names.len() > FAULTS_SHOWN { ", …" } else { "" };
-    format!("{}{more}", names[..names.len().min(FAULTS_SHOWN)].join(", "))
+    let more = if names.len() > FAULTS_LISTED { ", …" } else { "" };
+    format!("{}{more}", names[..names.len().min(FAULTS_LISTED)].join(", "))
 }
 
 fn faults(status: &Status) -> Option<String> {
@@ -219,7 +219,7 @@ fn table<'a>(status: &'a Status, nodes: impl IntoIterator<Item = &'a NodeStatus>
 }
 
 fn named(neighbours: &[String]) -> String {
-    let (shown, more) = neighbours.split_at(neighbours.len().min(NEIGHBOURS_SHOWN));
+    let (shown, more) = neighbours.split_at(neighbours.len().min(NEIGHBOURS_LISTED));
     let more = if more.is_empty() { String::new() } else { format!(" and {} more", more.len()) };
     format!("{}{more}", shown.join(" "))
 }

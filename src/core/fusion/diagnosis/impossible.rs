@@ -26,10 +26,10 @@ const NEAR: f64 = 0.05;
 
 /// Why `value` cannot have been measured, if it cannot. `believed` is the last value that was, if there is one.
 pub fn judge(value: f64, nature: Nature, believed: Option<f64>) -> Option<Impossible> {
-    let far = |from: f64| (value - from).abs() > (NEAR * value.abs()).max(nature.smallest_leap(value));
-    let leapt = believed.is_some_and(far);
-    if (leapt || believed.is_none())
-        && let Some(who) = nothing_measured(value, nature, leapt)
+    let far = |from: f64| (value - from).abs() > (NEAR * value.abs()).max(nature.smallest_jump(value));
+    let jumped = believed.is_some_and(far);
+    if (jumped || believed.is_none())
+        && let Some(who) = nothing_measured(value, nature, jumped)
     {
         return Some(Impossible::NothingMeasured(who));
     }
@@ -45,7 +45,7 @@ pub fn judge(value: f64, nature: Nature, believed: Option<f64>) -> Option<Imposs
 
 /// The device that writes this number when it has measured nothing, if there is one.
 #[inline(never)]
-fn nothing_measured(value: f64, nature: Nature, leapt: bool) -> Option<&'static str> {
+fn nothing_measured(value: f64, nature: Nature, jumped: bool) -> Option<&'static str> {
     match nature {
         Nature::Temperature(to_celsius) => thermometer(to_celsius.value(value))
             .or(register(value))
@@ -53,15 +53,15 @@ fn nothing_measured(value: f64, nature: Nature, leapt: bool) -> Option<&'static 
         // 99.9 is the end of the scale of a DHT22, and 99 that of many displays.
         Nature::Humidity => register(value).or(missing(value).filter(|_| !HUMIDITY.contains(&value))),
         // 999 hPa and 65535 lx are true values; a sudden 65535 ppm is none.
-        Nature::Steady => register(value).filter(|_| leapt).or(missing(value).filter(|_| value <= -888.0)),
-        Nature::Ambient | Nature::Leaps { signed: false } => {
+        Nature::Steady => register(value).filter(|_| jumped).or(missing(value).filter(|_| value <= -888.0)),
+        Nature::Ambient | Nature::Jumps { signed: false } => {
             if value < 0.0 {
                 register(value).or(missing(value))
             } else {
                 None
             }
         }
-        Nature::Leaps { signed: true } => {
+        Nature::Jumps { signed: true } => {
             if value.abs() > 1e9 {
                 register(value)
             } else {

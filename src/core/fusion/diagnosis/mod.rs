@@ -2,7 +2,7 @@
 //!
 //! Reading order: [`faults`] the kinds of faults and how sure they are; [`nature`] what a quantity can do, [`impossible`]
 //! which values it cannot have; then one file for each thing that is learned of a sensor: [`pace`] how often it speaks,
-//! [`leaps`], [`scatter`], [`runs`] and [`baseline`]; [`peers`] what it is compared with; [`words`] why.
+//! [`jumps`], [`scatter`], [`runs`] and [`baseline`]; [`peers`] what it is compared with; [`words`] why.
 //!
 //! Invariant: being far from the peers is no fault, and neither is anything that a healthy sensor does every day. What
 //! is judged is how a sensor differs from what it was.
@@ -10,7 +10,7 @@
 mod baseline;
 mod faults;
 mod impossible;
-mod leaps;
+mod jumps;
 mod nature;
 mod pace;
 mod peers;
@@ -25,7 +25,7 @@ use serde::{Deserialize, Serialize};
 use crate::fusion::circle::shortest;
 use crate::fusion::diagnosis::baseline::{AVERAGES, SIGMAS, Tolerance, Tracker};
 use crate::fusion::diagnosis::faults::Scores;
-use crate::fusion::diagnosis::leaps::{Leaps, Step};
+use crate::fusion::diagnosis::jumps::{Jumps, Step};
 use crate::fusion::diagnosis::nature::Nature;
 use crate::fusion::diagnosis::pace::{Pace, Passed};
 use crate::fusion::diagnosis::runs::{Runs, Steps};
@@ -122,15 +122,15 @@ const MEMORY: f32 = 8.0;
 /// What has happened so often is no chance: readings at a new level, a difference, readings that are older than the last.
 const CONFIRMED: u8 = 3;
 /// A leap is farther than so many times the usual noise, ...
-const LEAP_NOISE: f64 = 10.0;
+const JUMP_NOISE: f64 = 10.0;
 /// ... and so many times what the sensor claims.
-const LEAP_CLAIMED: f64 = 5.0;
+const JUMP_CLAIMED: f64 = 5.0;
 /// A spike moves its score by this part of the way to 1. Three in a short time are a fault, or one in seven readings.
 const SPIKE_COUNTS: f64 = 0.25;
 /// A reading without a spike takes this part of the score away.
 const SPIKE_FORGOTTEN: f64 = 1.0 / 24.0;
 /// Leaps that follow each other within so many readings are noise too.
-const LEAPS_APART: u8 = 1;
+const JUMPS_APART: u8 = 1;
 
 /// What one sensor has been like, in 640 bytes at most.
 #[derive(Clone, Debug)]
@@ -147,10 +147,10 @@ pub struct Diagnosis {
     least: f32,
     greatest: f32,
     /// Readings since the last leap.
-    since_leap: u8,
+    since_jump: u8,
     pace: Pace,
     steps: Steps,
-    leaps: Leaps,
+    jumps: Jumps,
     scatter: Scatter,
     runs: Runs,
     /// As of the last comparison.
@@ -190,10 +190,10 @@ impl Diagnosis {
             last: value,
             least: value as f32,
             greatest: value as f32,
-            since_leap: u8::MAX,
+            since_jump: u8::MAX,
             pace: Pace::new(time, arrived),
             steps: Steps::default(),
-            leaps: Leaps::new(value),
+            jumps: Jumps::new(value),
             scatter: Scatter::new(value),
             runs: Runs::new(arrived),
             baseline: None,
@@ -260,21 +260,21 @@ impl Diagnosis {
 
     /// By how much the last reading leapt, if it is doubted as a spike.
     #[doc(hidden)]
-    pub fn doubted_leap(&self) -> Option<f64> {
-        self.leaps.doubted_by()
+    pub fn suspect_jump(&self) -> Option<f64> {
+        self.jumps.suspect_by()
     }
 
     /// Whether this value is that of the last reading, and doubted.
     #[doc(hidden)]
-    pub fn is_doubted(&self, value: Option<f64>) -> bool {
-        value.is_some_and(|value| self.leaps.doubts(value))
+    pub fn is_suspect(&self, value: Option<f64>) -> bool {
+        value.is_some_and(|value| self.jumps.doubts(value))
     }
 
     /// Takes the last reading for true, since the peers have leapt too; the fault that stands nevertheless.
     #[doc(hidden)]
-    pub fn share_leap(&mut self) -> Option<Verdict> {
-        self.leaps.believe();
-        self.scatter.leap(self.leaps.level());
+    pub fn share_jump(&mut self) -> Option<Verdict> {
+        self.jumps.believe();
+        self.scatter.jump(self.jumps.level());
         self.mark()
     }
 
@@ -349,7 +349,7 @@ impl Diagnosis {
         if let Some(max) = limits.max.filter(|max| value > *max) {
             return Some(Reason::TooHigh { value, max });
         }
-        let believed = (self.seen > 0).then(|| self.leaps.level());
+        let believed = (self.seen > 0).then(|| self.jumps.level());
         impossible::judge(value, self.nature, believed).map(|why| Reason::Impossible { value, why })
     }
 
@@ -361,15 +361,15 @@ impl Diagnosis {
             return None;
         }
         let Some(passed) = self.pace.next(heard.time, heard.arrived, heard.value == self.last) else {
-            let leapt = Reason::Leapt { from: self.leaps.level(), to: heard.value };
-            return self.leaps.doubts(heard.value).then_some(leapt);
+            let jumped = Reason::Leapt { from: self.jumps.level(), to: heard.value };
+            return self.jumps.doubts(heard.value).then_some(jumped);
         };
         self.seen = self.seen.saturating_add(1);
         let at = heard.arrived;
         let value = heard.value;
         let last = std::mem::replace(&mut self.last, value);
-        let from = self.leaps.level();
-        let doubted = self.nature.is_smooth() && self.learn_leap(at, value, self.claimed(limits), &passed);
+        let from = self.jumps.level();
+        let doubted = self.nature.is_smooth() && self.learn_jump(at, value, self.claimed(limits), &passed);
         self.learn_repeat(at, last, value);
         if doubted {
             return Some(Reason::Leapt { from, to: value });
@@ -391,8 +391,8 @@ impl Diagnosis {
         let Observation { value, time, arrived, .. } = *heard;
         self.seen = 1;
         self.pace = Pace::new(time, arrived);
-        self.leaps = Leaps::new(value);
-        self.scatter.leap(value);
+        self.jumps = Jumps::new(value);
+        self.scatter.jump(value);
         if std::mem::replace(&mut self.last, value) != value {
             self.runs.end(arrived);
         }
@@ -440,7 +440,7 @@ impl Diagnosis {
 
     /// What the peers tell: stuck and drift.
     fn learn_beside(&mut self, value: f64, peers: Peers, baseline: Baseline, limits: &Limits) {
-        if matches!(self.nature, Nature::Leaps { .. }) {
+        if matches!(self.nature, Nature::Jumps { .. }) {
             return;
         }
         let turn = self.nature.turn();
@@ -461,16 +461,16 @@ impl Diagnosis {
     }
 
     /// Leaps and noise. Whether the value is doubted.
-    fn learn_leap(&mut self, at: Wall, value: f64, claimed: f64, passed: &Passed) -> bool {
+    fn learn_jump(&mut self, at: Wall, value: f64, claimed: f64, passed: &Passed) -> bool {
         let step = self.steps.likely(value);
-        let smallest = self.nature.smallest_leap(value).max(LEAP_CLAIMED * claimed);
+        let smallest = self.nature.smallest_jump(value).max(JUMP_CLAIMED * claimed);
         let usual = match (self.scatter.usual(), smallest > 0.0) {
             _ if self.seen <= u32::from(WARM) => f64::INFINITY,
             (None, false) => f64::INFINITY,
-            (noise, _) => (LEAP_NOISE * noise.unwrap_or(0.0)).max(smallest).max(SIGMAS * step),
+            (noise, _) => (JUMP_NOISE * noise.unwrap_or(0.0)).max(smallest).max(SIGMAS * step),
         };
-        let (leap, spikes) = self.leaps.next(value, usual, passed);
-        if leap != Step::Doubted {
+        let (jump, spikes) = self.jumps.next(value, usual, passed);
+        if jump != Step::Suspect {
             let score = self.scores.of(Fault::Spike);
             let score = match spikes {
                 0 => score * (1.0 - SPIKE_FORGOTTEN),
@@ -478,17 +478,17 @@ impl Diagnosis {
             };
             self.scores.set(Fault::Spike, score, at);
         }
-        let alone = self.since_leap > LEAPS_APART;
-        self.since_leap = if leap == Step::Usual { self.since_leap.saturating_add(1) } else { 0 };
-        match leap {
-            Step::Doubted => {}
-            Step::Switched if alone => self.scatter.leap(value),
+        let alone = self.since_jump > JUMPS_APART;
+        self.since_jump = if jump == Step::Usual { self.since_jump.saturating_add(1) } else { 0 };
+        match jump {
+            Step::Suspect => {}
+            Step::Switched if alone => self.scatter.jump(value),
             _ => {
                 let noisy = self.scatter.next(value, claimed.max(step));
                 self.scores.weigh(Fault::Noise, noisy, at);
             }
         }
-        leap == Step::Doubted
+        jump == Step::Suspect
     }
 
     /// Whether the held value is a fault: soon if the sensor follows its peers and has left them, else once they have moved
@@ -521,7 +521,7 @@ impl Diagnosis {
             Fault::Stuck => {
                 Reason::Held { value: self.last, for_ms: since(self.runs.since()), moved: self.runs.moved() }
             }
-            Fault::Spike => Reason::OftenLeaps,
+            Fault::Spike => Reason::OftenJumps,
             Fault::Noise => Reason::Scatters { now: self.scatter.now(), usual: self.scatter.usual().unwrap_or(0.0) },
             Fault::Drift => self.baseline.map_or(Reason::LeftBaseline, |baseline| {
                 let Baseline { distance, offset, limit, drifts_since, .. } = baseline;

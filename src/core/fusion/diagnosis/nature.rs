@@ -19,7 +19,7 @@ pub enum Nature {
     /// Wind and light: anything may follow anything, but sensors in one place measure the same.
     Ambient,
     /// Anything may follow anything without a fault, also the same value for days: power, states, counters, alarms.
-    Leaps {
+    Jumps {
         /// Whether it may be far below 0, as a power that is fed in.
         signed: bool,
     },
@@ -46,16 +46,16 @@ impl Nature {
         match kind {
             Kind::Amount => {}
             Kind::Direction => return Self::Direction { turn: Measure::of(Some(kind), unit).turn.unwrap_or(360.0) },
-            Kind::State | Kind::Counter | Kind::Sum | Kind::Alarm => return Self::Leaps { signed: false },
+            Kind::State | Kind::Counter | Kind::Sum | Kind::Alarm => return Self::Jumps { signed: false },
         }
         let name = channel.rsplit('/').next().unwrap_or(channel).to_lowercase();
         let Some(unit) = unit.map(str::trim).filter(|unit| !unit.is_empty()) else {
             return match () {
                 () if name.contains("temp") => Self::Temperature(Conversion::IDENTITY),
                 () if is_humidity(&name) => Self::Humidity,
-                () if SIGNED_NAMES.iter().any(|part| name.contains(part)) => Self::Leaps { signed: true },
+                () if SIGNED_NAMES.iter().any(|part| name.contains(part)) => Self::Jumps { signed: true },
                 () if AMBIENT_NAMES.iter().any(|part| name.replace("window", "").contains(part)) => Self::Ambient,
-                () if UNSIGNED_NAMES.iter().any(|part| name.contains(part)) => Self::Leaps { signed: false },
+                () if UNSIGNED_NAMES.iter().any(|part| name.contains(part)) => Self::Jumps { signed: false },
                 () => Self::Steady,
             };
         };
@@ -65,20 +65,20 @@ impl Nature {
         let Some(known) = units::find(unit) else { return Self::Steady };
         match known.measures {
             units::SHARE if unit.to_lowercase().contains("rh") || is_humidity(&name) => Self::Humidity,
-            measures if SIGNED.contains(&measures) => Self::Leaps { signed: true },
+            measures if SIGNED.contains(&measures) => Self::Jumps { signed: true },
             measures if AMBIENT.contains(&measures) => Self::Ambient,
-            measures if UNSIGNED.contains(&measures) || known.name == TURNS => Self::Leaps { signed: false },
+            measures if UNSIGNED.contains(&measures) || known.name == TURNS => Self::Jumps { signed: false },
             _ => Self::Steady,
         }
     }
 
     /// A change that is smaller is no leap, however still the sensor was: doors are opened, people breathe.
-    pub fn smallest_leap(self, value: f64) -> f64 {
+    pub fn smallest_jump(self, value: f64) -> f64 {
         match self {
             // Ovens are faster than rooms.
             Self::Temperature(to_celsius) => (2.5 + 0.01 * to_celsius.value(value).abs()) / to_celsius.sigma(1.0),
             Self::Humidity => 5.0,
-            Self::Direction { .. } | Self::Ambient | Self::Leaps { .. } | Self::Steady => 0.0,
+            Self::Direction { .. } | Self::Ambient | Self::Jumps { .. } | Self::Steady => 0.0,
         }
     }
 
@@ -88,7 +88,7 @@ impl Nature {
             // Accurate to half a degree, and to three or four percent, as data sheets have it.
             Self::Temperature(to_celsius) => Some(0.3 / to_celsius.sigma(1.0)),
             Self::Humidity => Some(2.0),
-            Self::Direction { .. } | Self::Ambient | Self::Leaps { .. } | Self::Steady => None,
+            Self::Direction { .. } | Self::Ambient | Self::Jumps { .. } | Self::Steady => None,
         }
     }
 

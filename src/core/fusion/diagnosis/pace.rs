@@ -15,7 +15,7 @@ const REPEATED: f32 = 0.125;
 pub struct Pace {
     time: Wall,
     arrived: Wall,
-    usual_ms: f32,
+    typical_ms: f32,
     late: u8,
 }
 
@@ -31,7 +31,7 @@ pub struct Passed {
 impl Pace {
     /// Of a sensor that has just spoken for the first time.
     pub fn new(time: Wall, arrived: Wall) -> Self {
-        Self { time: possible(time, arrived), arrived, usual_ms: 0.0, late: 0 }
+        Self { time: possible(time, arrived), arrived, typical_ms: 0.0, late: 0 }
     }
 
     /// Takes the next reading. None if there is nothing to learn from it: it is older than the last, or the last one
@@ -45,14 +45,14 @@ impl Pace {
         }
         let waited = arrived.millis_after(self.arrived).max(0);
         let ms = if measured > 0 { measured } else { waited } as f32;
-        if same_value && ms < REPEATED * self.usual_ms {
+        if same_value && ms < REPEATED * self.typical_ms {
             return None;
         }
-        *self = Self { time, arrived, usual_ms: self.usual_ms, late: 0 };
-        let known = self.usual_ms > 0.0;
-        let turns = if known { f64::from(ms / self.usual_ms).max(1.0) } else { 1.0 };
-        self.usual_ms =
-            if known { self.usual_ms + (ms.min(10.0 * self.usual_ms) - self.usual_ms) / MEMORY } else { ms };
+        *self = Self { time, arrived, typical_ms: self.typical_ms, late: 0 };
+        let known = self.typical_ms > 0.0;
+        let turns = if known { f64::from(ms / self.typical_ms).max(1.0) } else { 1.0 };
+        self.typical_ms =
+            if known { self.typical_ms + (ms.min(10.0 * self.typical_ms) - self.typical_ms) / MEMORY } else { ms };
         Some(Passed { turns, live: 2 * waited >= measured })
     }
 }

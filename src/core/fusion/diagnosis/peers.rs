@@ -29,7 +29,7 @@ const SENSORS_MIN: usize = 3;
 /// Sensors of other gateways that count in the level of a large group.
 const REMOTE_MAX: usize = 32;
 /// A level is dropped when its group has had too few values for this long: 90 days.
-const KEPT_MS: i64 = 90 * 86_400_000;
+const RETAINED_MS: i64 = 90 * 86_400_000;
 
 /// A sensor's value beside that of its peers at the same moment, both as the sensor would read them: in its unit, and
 /// with its calibration undone.
@@ -128,7 +128,7 @@ impl Levels {
         drift_after_ms: u64,
         at: Wall,
     ) -> Vec<Option<Comparison>> {
-        self.0.retain(|_, level| at.millis_after(level.learned_at) < KEPT_MS);
+        self.0.retain(|_, level| at.millis_after(level.learned_at) < RETAINED_MS);
         let mut seen: BTreeMap<&GroupKey, Option<Snapshot>> = BTreeMap::new();
         let mut compare = |(sensor, unit): &(Sensor, Option<String>)| {
             let (key, region) = group_of(groups, sensor)?;

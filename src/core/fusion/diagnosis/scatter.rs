@@ -8,7 +8,7 @@ use crate::fusion::diagnosis::{RECENT, WARM};
 /// Mean of |x''| of white noise of standard deviation 1: the root of 6 times the root of 2 over pi.
 pub const SECOND_DIFFERENCE: f64 = 1.954_410_047_6;
 /// Readings over which the usual noise is learned.
-const USUAL_MEMORY: f64 = 200.0;
+const BASELINE_MEMORY: f64 = 200.0;
 /// So many times the usual noise is a fault, if it is also beyond what the sensor claims.
 const NOISY: f64 = 6.0;
 /// No single reading counts for more than this many times that.
@@ -40,7 +40,7 @@ impl Scatter {
     }
 
     /// Goes on from another level: a leap is no noise.
-    pub fn leap(&mut self, value: f64) {
+    pub fn jump(&mut self, value: f64) {
         self.recent = [value; 2];
     }
 
@@ -55,7 +55,7 @@ impl Scatter {
         // A load that is off, or a dark room, teaches nothing about noise.
         if !noisy && rough > 0.0 {
             self.taught = self.taught.saturating_add(1);
-            self.usual += (rough - self.usual) / if self.taught > WARM { USUAL_MEMORY } else { f64::from(RECENT) };
+            self.usual += (rough - self.usual) / if self.taught > WARM { BASELINE_MEMORY } else { f64::from(RECENT) };
         }
         noisy
     }

@@ -224,10 +224,10 @@ fn a_reading_that_comes_late_or_twice_teaches_nothing() {
     let last = at(told.second);
     (0..1000).for_each(|_| assert_eq!(told.judged_at(20.1, last, peers(30.0)), None));
     assert_eq!(told.judged(20.1, peers(30.0)), None, "it was said once");
-    let leap = told.judged(45.0, None);
-    assert!(leap.is_some());
+    let jump = told.judged(45.0, None);
+    assert!(jump.is_some());
     let again = told.judged_at(45.0, at(told.second), None);
-    assert_eq!(again.map(|verdict| verdict.why), leap.map(|verdict| verdict.why), "it was doubted, and still is");
+    assert_eq!(again.map(|verdict| verdict.why), jump.map(|verdict| verdict.why), "it was doubted, and still is");
 }
 
 #[test]

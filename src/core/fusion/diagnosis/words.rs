@@ -12,7 +12,7 @@ pub enum Reason {
     TooHigh { value: f64, max: f64 },
     OftenOutOfRange,
     Leapt { from: f64, to: f64 },
-    OftenLeaps,
+    OftenJumps,
     Held { value: f64, for_ms: f64, moved: f64 },
     Scatters { now: f64, usual: f64 },
     Apart { distance: f64, offset: f64, limit: f64, for_ms: f64 },
@@ -38,7 +38,7 @@ impl fmt::Display for Words<'_> {
             Reason::TooHigh { value, max } => write!(f, "{} is above this sensor's maximum of {}", of(value), of(max)),
             Reason::OftenOutOfRange => write!(f, "too many of its last readings were impossible"),
             Reason::Leapt { from, to } => write!(f, "leapt from {} to {}", of(from), of(to)),
-            Reason::OftenLeaps => write!(f, "leaps away and comes back, again and again"),
+            Reason::OftenJumps => write!(f, "leaps away and comes back, again and again"),
             Reason::Held { value, for_ms, moved } => {
                 let way = if moved > 0.0 { "rose" } else { "fell" };
                 let moved = of(rounded(moved.abs()));

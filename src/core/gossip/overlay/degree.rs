@@ -13,15 +13,15 @@ use crate::message::gossip::Release;
 use crate::time::Mono;
 
 /// How long a neighbour may take to give up a link after RELEASE.
-const ASKED_FOR: Duration = Duration::from_secs(5);
+const REQUESTED_FOR: Duration = Duration::from_secs(5);
 /// Time until a gateway of another region is asked again.
-const ASK_ABROAD_AGAIN: Duration = Duration::from_secs(60);
+const REMOTE_RETRY: Duration = Duration::from_secs(60);
 /// On average at most this many nodes of a region replace a neighbour in one `swap_interval`. Each time all trees over
 /// that link change, and a larger region has more of them.
 const SWAPPING: usize = 100;
 
 /// How long a node keeps the links to other regions that it needs, after it has failed to dial a gateway there.
-pub(super) const HOLDS_ABROAD_FOR: Duration = Duration::from_secs(3600);
+pub(super) const REMOTE_HOLD: Duration = Duration::from_secs(3600);
 /// Longest wait before another gateway of another region is picked, while dials there fail and some link there stands.
 pub(super) const FAR_RETRY_MAX: Duration = Duration::from_secs(600);
 
@@ -36,8 +36,8 @@ impl Overlay {
             return;
         }
         // Among sites that only dial out, a replacement would be the same hub again.
-        let is_scarce = asking.foreign && asking.ours && cx.now.mono < self.holds_abroad_until;
-        if is_scarce && !asking.temporary && self.count(true).0 <= self.wanted_abroad() {
+        let is_scarce = asking.foreign && asking.ours && cx.now.mono < self.remote_hold_until;
+        if is_scarce && !asking.temporary && self.count(true).0 <= self.remote_links_wanted() {
             return;
         }
         let lasts = |other: &Neighbour| other.foreign == asking.foreign && !other.parting && !other.temporary;
@@ -72,7 +72,7 @@ impl Overlay {
     }
 
     /// Number of links to other regions that we want. Only voters keep any.
-    fn wanted_abroad(&self) -> usize {
+    fn remote_links_wanted(&self) -> usize {
         if self.votes && self.hubs.is_none() { self.params.gossip.cross_links } else { 0 }
     }
 
@@ -113,7 +113,7 @@ impl Overlay {
             if asked <= now {
                 self.ask_back(cx, link);
             }
-            self.wait_for(if asked <= now { now + ASKED_FOR } else { asked });
+            self.wait_for(if asked <= now { now + REQUESTED_FOR } else { asked });
         }
         if let Some(until) = self.wanted.values().min().copied() {
             self.wait_for(until);
@@ -124,7 +124,7 @@ impl Overlay {
     pub(super) fn is_spare(&self, link: LinkId) -> bool {
         let Some(neighbour) = self.links.get(link) else { return false };
         let foreign = neighbour.foreign;
-        let enough = if foreign { self.wanted_abroad() } else { self.params.gossip.overlay_degree };
+        let enough = if foreign { self.remote_links_wanted() } else { self.params.gossip.overlay_degree };
         let others = self.free(foreign).filter(|(id, _)| *id != link).count();
         neighbour.ours && others >= enough && (foreign || !self.is_small())
     }
@@ -138,7 +138,7 @@ impl Overlay {
             self.wait_for(now + dials::COUNTS_FOR);
         }
         let near = self.missing_near(now);
-        let mut far = self.wanted_abroad().saturating_sub(self.count(true).0);
+        let mut far = self.remote_links_wanted().saturating_sub(self.count(true).0);
         if far > 0 && self.far_retry.due > now && self.links.iter().any(|(_, n)| n.foreign && !n.uplink) {
             far = 0;
             self.wait_for(self.far_retry.due);
@@ -193,7 +193,7 @@ impl Overlay {
                 candidates.drain(..limit);
                 // A gateway of another region that has kept its link needs it, and pays for each question.
                 let may_ask =
-                    |n: &Neighbour| !foreign || n.asked == Mono::ZERO || n.asked + ASK_ABROAD_AGAIN <= cx.now.mono;
+                    |n: &Neighbour| !foreign || n.asked == Mono::ZERO || n.asked + REMOTE_RETRY <= cx.now.mono;
                 candidates.retain(|link| self.links.get(*link).is_some_and(may_ask));
                 candidates.into_iter().for_each(|link| self.ask_back(cx, link));
             }
@@ -203,7 +203,7 @@ impl Overlay {
 
     fn ask_back(&mut self, cx: &mut Cx<'_>, link: LinkId) {
         if let Some(neighbour) = self.links.get_mut(link) {
-            neighbour.asked = cx.now.mono + ASKED_FOR;
+            neighbour.asked = cx.now.mono + REQUESTED_FOR;
             cx.send(link, GossipMessage::Release(Release {}));
         }
     }

@@ -70,7 +70,7 @@ pub(super) struct Overlay {
     /// Nodes to which a temporary link is made (O7), and until when it is needed.
     wanted: BTreeMap<NodeId, Mono>,
     /// Until then, links to other regions that we need are not given up: we may find no others.
-    holds_abroad_until: Mono,
+    remote_hold_until: Mono,
     /// When a member of another region is picked next. Failed dials put that off, since sites that only dial out stay so.
     far_retry: Retry,
     /// When nodes that must be reached are dialed again.
@@ -78,7 +78,7 @@ pub(super) struct Overlay {
     /// Deaths in our region since the last check for members that nobody watches (O12).
     deaths: usize,
     /// When that check is due, if there were any.
-    look_due: Mono,
+    poll_due: Mono,
     /// Temporary links that have become lasting ones.
     staying: Vec<LinkId>,
     /// Neighbours whose links broke. They are dialed to learn whether they are gone or only the link (O3).
@@ -129,12 +129,12 @@ impl Overlay {
             last_seen: LastSeen::recover(last_seen),
             pinned: BTreeSet::new(),
             wanted: BTreeMap::new(),
-            holds_abroad_until: Mono::ZERO,
+            remote_hold_until: Mono::ZERO,
             hubs: None,
             far_retry: Retry::default(),
             retries: BTreeMap::new(),
             deaths: 0,
-            look_due: Mono::NEVER,
+            poll_due: Mono::NEVER,
             staying: Vec::new(),
             lost: Vec::new(),
             votes: false,
@@ -265,7 +265,7 @@ impl Overlay {
         self.due = Mono::ZERO;
         let node = node.filter(|node| self.members.get(node).is_some_and(|known| known.addr == *addr));
         if node.as_ref().and_then(|node| self.members.get(node)).is_some_and(|member| member.foreign) {
-            self.holds_abroad_until = cx.now.mono + degree::HOLDS_ABROAD_FOR;
+            self.remote_hold_until = cx.now.mono + degree::REMOTE_HOLD;
             self.far_retry.put_off(cx.now.mono, cx.rng, self.params.gossip.redial_min, degree::FAR_RETRY_MAX);
         }
         node.map(|node| (node, since))
@@ -400,7 +400,7 @@ impl Overlay {
     }
 
     /// Number of known members, and of dials under way or planned.
-    pub fn count_held(&self) -> (usize, usize) {
+    pub fn count_stored(&self) -> (usize, usize) {
         let waits = self.retries.len() + self.wanted.len() + self.lost.len() + self.untold.len();
         (self.members.len(), self.dials.len() + waits)
     }
@@ -419,9 +419,9 @@ impl Overlay {
         self.due = Mono::NEVER;
         self.keep_the_last();
         self.give_back_unwanted(cx);
-        self.look_after_lost(cx);
+        self.redial_lost(cx);
         self.contact(cx);
-        self.look_where_last_seen(cx);
+        self.dial_last_seen(cx);
         self.look_around(cx);
         self.reach(cx);
         self.dial_hub(cx);

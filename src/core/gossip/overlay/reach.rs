@@ -19,7 +19,7 @@ const LOOKED_UP: f64 = 16.0;
 
 impl Overlay {
     /// Dials neighbours whose links broke, to learn whether they are gone or only the link (O3).
-    pub(super) fn look_after_lost(&mut self, cx: &mut Cx<'_>) {
+    pub(super) fn redial_lost(&mut self, cx: &mut Cx<'_>) {
         let now = cx.now.mono;
         for lost in std::mem::take(&mut self.lost) {
             if self.links.has(&lost.node) || !self.may_dial_again(&lost.node) {
@@ -82,7 +82,7 @@ impl Overlay {
     }
 
     /// Dials remembered members that no peer has mentioned yet (O10).
-    pub(super) fn look_where_last_seen(&mut self, cx: &mut Cx<'_>) {
+    pub(super) fn dial_last_seen(&mut self, cx: &mut Cx<'_>) {
         if self.hubs.is_some() && self.met && !self.lacks_uplink() {
             return;
         }
@@ -101,13 +101,13 @@ impl Overlay {
         if self.deaths == 0 {
             return;
         }
-        if self.look_due == Mono::NEVER {
-            self.look_due = now + SETTLE;
+        if self.poll_due == Mono::NEVER {
+            self.poll_due = now + SETTLE;
         }
-        if self.look_due > now {
-            return self.wait_for(self.look_due);
+        if self.poll_due > now {
+            return self.wait_for(self.poll_due);
         }
-        self.look_due = Mono::NEVER;
+        self.poll_due = Mono::NEVER;
         let deaths = std::mem::take(&mut self.deaths);
         if deaths < SEVERAL || self.is_small() {
             return;

@@ -41,12 +41,12 @@ impl Push {
     ) {
         let votes = !self.is_served_by_voters();
         let direct =
-            self.lanes.iter().filter(|(_, it)| it.foreign || (votes && self.sharing_voters.contains(&it.node)));
+            self.push_links.iter().filter(|(_, it)| it.foreign || (votes && self.sharing_voters.contains(&it.node)));
         let mut direct: SmallVec<[LinkId; 8]> = direct.map(|(link, _)| *link).collect();
         self.offer(passing.key, scope, offer, |link| skip(link) || direct.binary_search(&link).is_err());
         direct.retain(|link| {
             let is_sender = matches!(offer, Offer::From { link: from, .. } if from == *link);
-            is_sender || self.lanes.get(link).is_some_and(|lane| lane.outbox.has(passing.key))
+            is_sender || self.push_links.get(link).is_some_and(|push_link| push_link.outbox.has(passing.key))
         });
         self.shared.foreign += 1;
         self.pass_on(now, passing, |link| direct.binary_search(&link).is_ok() || (passing.is_old() && skip(link)));

@@ -4,7 +4,7 @@
 //! The entries of each origin flow along a tree of links. A node has one *parent* for each origin: the link that first
 //! brought something of it, or the origin's own link if there is one. If another link brings a copy, the node answers
 //! with PRUNE, and that link no longer carries the origin until a GRAFT asks for it again. What push knows of one link
-//! is its [`Lane`].
+//! is its [`PushLink`].
 //!
 //! Invariants: the parent of an origin is never pruned. `prune_sent` at one end of a link equals `pruned` at the other,
 //! except for messages on their way; `prune_uncertain` holds the origins for which that is in doubt.
@@ -13,7 +13,7 @@ mod bits;
 mod busy;
 mod foreign;
 mod lag;
-mod lane;
+mod push_link;
 mod outbox;
 mod search;
 mod shared;
@@ -24,8 +24,8 @@ use std::time::Duration;
 use crate::cx::Cx;
 use crate::gossip::push::busy::Busy;
 use crate::gossip::push::lag::Lag;
-use crate::gossip::push::lane::Lane;
 use crate::gossip::push::outbox::Mark;
+use crate::gossip::push::push_link::PushLink;
 use crate::gossip::push::shared::SharedTree;
 use crate::hlc::Hlc;
 use crate::id::{LinkId, NodeId};
@@ -69,7 +69,7 @@ pub(super) struct Push {
     origins: Vec<Origin>,
     /// Numbers of forgotten origins, to be given again.
     free: Vec<u32>,
-    lanes: VecMap<LinkId, Lane>,
+    push_links: VecMap<LinkId, PushLink>,
     /// Links with something to send. A leader has many links, and most of them have nothing most of the time.
     busy: Busy,
     lag: Lag,
@@ -81,7 +81,7 @@ pub(super) struct Push {
     /// End of the last pause. It is the same for all links, so that the node is woken once for them.
     paused_until: Mono,
     /// When to check the doubted parents again.
-    doubts_due: Mono,
+    parent_check_due: Mono,
     /// No link is due before this. Kept here, since it is asked for after every event.
     due: Mono,
 }
@@ -93,15 +93,15 @@ struct Origin {
     parent: Option<LinkId>,
     /// The link that beat the parent with the newest entry. An older win does not count: its copies may come through us
     /// by now.
-    rival: Option<LinkId>,
+    faster_link: Option<LinkId>,
     /// While a parent is looked for: the links that were asked and have not answered, if there are others left to ask.
     asked: Vec<LinkId>,
     /// When they were asked.
-    asked_at: Mono,
+    requested_at: Mono,
     /// When a rival last took the parent's place.
     replaced: Option<Mono>,
     /// When an entry was first missed that the parent should have brought; `NEVER` if none is.
-    doubted: Mono,
+    missed_at: Mono,
     /// Time of the origin's last start, from its `@node` entry.
     start: Hlc,
 }
@@ -124,14 +124,14 @@ impl Push {
             last_number: 0,
             origins: Vec::new(),
             free: Vec::new(),
-            lanes: VecMap::new(),
+            push_links: VecMap::new(),
             busy: Busy::default(),
             lag: Lag::new(params.gossip.settle_after),
             shared: SharedTree::default(),
             sharing_voters: BTreeSet::new(),
             pause: Duration::ZERO,
             paused_until: Mono::ZERO,
-            doubts_due: Mono::NEVER,
+            parent_check_due: Mono::NEVER,
             due: Mono::NEVER,
         }
     }
@@ -154,11 +154,11 @@ impl Push {
         let origin = Origin {
             node: node.clone(),
             parent: None,
-            rival: None,
+            faster_link: None,
             asked: Vec::new(),
-            asked_at: Mono::ZERO,
+            requested_at: Mono::ZERO,
             replaced: None,
-            doubted: Mono::NEVER,
+            missed_at: Mono::NEVER,
             start: Hlc::ZERO,
         };
         let number = match self.free.pop() {
@@ -172,19 +172,19 @@ impl Push {
             }
         };
         self.numbers.add(number, |number| &self.origins[number].node);
-        self.lanes.values_mut().for_each(|lane| lane.on_origin(number));
+        self.push_links.values_mut().for_each(|push_link| push_link.on_origin(number));
         number
     }
 
     /// A link is ready for use. It begins pruned for every origin that has a parent, except the peer's own (P11).
     /// Otherwise each new link would bring copies of everything.
     pub fn on_link_up(&mut self, now: Mono, link: LinkId, node: &NodeId, foreign: bool) {
-        let mut lane = Lane::new(now, node.clone(), foreign);
+        let mut push_link = PushLink::new(now, node.clone(), foreign);
         let unwanted =
             |(number, origin): (u32, &Origin)| (origin.parent.is_some() && origin.node != *node).then_some(number);
         let unwanted: Vec<u32> = (0..).zip(&self.origins).filter_map(unwanted).collect();
-        lane.prune_at_first(now, &unwanted, self.numbers.count());
-        self.lanes.insert(link, lane);
+        push_link.prune_at_first(now, &unwanted, self.numbers.count());
+        self.push_links.insert(link, push_link);
         self.note_work(link);
     }
 
@@ -193,57 +193,57 @@ impl Push {
     /// Own entries of its two ends do not flow over it unless they are asked for. Otherwise it would become the parent,
     /// as every direct link to an origin does, and be missed when it ends.
     pub fn on_temporary(&mut self, link: LinkId, by_us: bool) {
-        let Some((own, number, lane)) = self.ends(link) else { return };
-        lane.temporary = true;
-        lane.pruned.set(own);
+        let Some((own, number, push_link)) = self.ends(link) else { return };
+        push_link.temporary = true;
+        push_link.pruned.set(own);
         if by_us {
-            lane.send_prune(number)
+            push_link.send_prune(number)
         } else {
-            lane.prune_sent.set(number)
+            push_link.prune_sent.set(number)
         }
         self.note_work(link);
     }
 
     /// The numbers of the nodes at this end of a link and at the other, and the link's lane.
-    fn ends(&mut self, link: LinkId) -> Option<(u32, u32, &mut Lane)> {
-        let peer = self.lanes.get(&link)?.node.clone();
+    fn ends(&mut self, link: LinkId) -> Option<(u32, u32, &mut PushLink)> {
+        let peer = self.push_links.get(&link)?.node.clone();
         let own = self.number(&self.params.node.clone());
         let number = self.number(&peer);
-        Some((own, number, self.lanes.get_mut(&link)?))
+        Some((own, number, self.push_links.get_mut(&link)?))
     }
 
     /// A temporary link becomes a lasting one: own entries of both ends flow over it.
     pub fn on_staying(&mut self, link: LinkId) {
-        let Some((own, number, lane)) = self.ends(link) else { return };
-        lane.temporary = false;
-        lane.pruned.clear(own);
-        lane.revoke_prune(number);
+        let Some((own, number, push_link)) = self.ends(link) else { return };
+        push_link.temporary = false;
+        push_link.pruned.clear(own);
+        push_link.revoke_prune(number);
         // The peer sends its own entries only after a GRAFT.
-        lane.grafts.insert(number);
+        push_link.grafts.insert(number);
         self.note_work(link);
     }
 
     /// Takes note if a link has something to send.
     fn note_work(&mut self, link: LinkId) {
-        if let Some(lane) = self.lanes.get(&link).filter(|lane| lane.has_work()) {
+        if let Some(push_link) = self.push_links.get(&link).filter(|push_link| push_link.has_work()) {
             self.busy.insert(link);
-            self.due = self.due.min(lane.due());
+            self.due = self.due.min(push_link.due());
         }
     }
 
     /// A link is no longer in use. Other neighbours are asked for the origins that came over it (P6). If there were
     /// any, returns the link on which a repair is to begin at once.
     pub fn on_link_down(&mut self, now: Mono, link: LinkId) -> Option<LinkId> {
-        let gone = self.lanes.remove(&link)?;
+        let gone = self.push_links.remove(&link)?;
         self.busy.retain(|busy| *busy != link);
-        self.look_for_lost(now, link, gone.foreign)
+        self.replace_lost_parents(now, link, gone.foreign)
     }
 
     /// Takes note that `link` carries an origin, and returns the origin's number.
     fn number_carried(&mut self, now: Mono, link: LinkId, origin: &NodeId) -> u32 {
         let number = self.number(origin);
-        if let Some(lane) = self.lanes.get_mut(&link) {
-            lane.on_carried(now, number);
+        if let Some(push_link) = self.push_links.get_mut(&link) {
+            push_link.on_carried(now, number);
         }
         number
     }
@@ -254,17 +254,17 @@ impl Push {
         let number = self.number_carried(now, link, origin);
         let origin = &mut self.origins[number as usize];
         if origin.parent == Some(link) {
-            origin.rival = None;
-            origin.doubted = Mono::NEVER;
+            origin.faster_link = None;
+            origin.missed_at = Mono::NEVER;
         }
-        if origin.parent.is_none() || (origin.rival == Some(link) && origin.parent != Some(link)) {
+        if origin.parent.is_none() || (origin.faster_link == Some(link) && origin.parent != Some(link)) {
             // It was first twice in a row, and the parent brought nothing in between.
             self.adopt(link, number);
         } else if origin.parent != Some(link)
             && !self.prefer_the_origin(link, number)
-            && self.lanes.get(&link).is_some_and(|lane| !lane.temporary)
+            && self.push_links.get(&link).is_some_and(|push_link| !push_link.temporary)
         {
-            self.origins[number as usize].rival = Some(link);
+            self.origins[number as usize].faster_link = Some(link);
         }
     }
 
@@ -272,8 +272,8 @@ impl Push {
     pub fn on_entered(&mut self, origin: &NodeId) {
         let number = self.number(origin);
         if self.origins[number as usize].parent.take().is_some() {
-            for lane in self.lanes.values_mut() {
-                lane.pruned.clear(number);
+            for push_link in self.push_links.values_mut() {
+                push_link.pruned.clear(number);
             }
         }
     }
@@ -295,9 +295,9 @@ impl Push {
         let origin = &mut self.origins[number as usize];
         let parent = origin.parent;
         if parent == Some(link) {
-            origin.doubted = Mono::NEVER;
-        } else if origin.rival == Some(link) {
-            origin.rival = None;
+            origin.missed_at = Mono::NEVER;
+        } else if origin.faster_link == Some(link) {
+            origin.faster_link = None;
         }
         if self.prefer_the_origin(link, number) {
             return;
@@ -316,11 +316,11 @@ impl Push {
         if parent == Some(link) && !self.replace_parent(now, number) {
             return;
         }
-        if let Some(lane) = self.lanes.get_mut(&link)
-            && (!lane.prune_sent.has(number) || lane.prune_sent_at + PRUNE_AGAIN <= now)
+        if let Some(push_link) = self.push_links.get_mut(&link)
+            && (!push_link.prune_sent.has(number) || push_link.prune_sent_at + PRUNE_AGAIN <= now)
         {
-            lane.prune_sent_at = now;
-            lane.send_prune(number);
+            push_link.prune_sent_at = now;
+            push_link.send_prune(number);
             self.note_work(link);
         }
     }
@@ -328,16 +328,16 @@ impl Push {
     /// Makes the rival the parent, but not too often: two links may take turns in being faster.
     fn replace_parent(&mut self, now: Mono, number: u32) -> bool {
         let origin = &mut self.origins[number as usize];
-        let Some(rival) = origin.rival.take() else { return false };
-        if !self.lanes.contains_key(&rival) || origin.replaced.is_some_and(|at| now < at + PRUNE_AGAIN) {
+        let Some(faster_link) = origin.faster_link.take() else { return false };
+        if !self.push_links.contains_key(&faster_link) || origin.replaced.is_some_and(|at| now < at + PRUNE_AGAIN) {
             return false;
         }
         origin.replaced = Some(now);
         if self.lag.is_quick() {
-            self.claim(rival, number)
+            self.claim(faster_link, number)
         } else {
             // While push is late, parents change often, and a GRAFT for each change would make it later still.
-            self.adopt(rival, number)
+            self.adopt(faster_link, number)
         }
         true
     }
@@ -348,21 +348,21 @@ impl Push {
     /// own parent asks looks for another one.
     fn claim(&mut self, link: LinkId, number: u32) {
         self.adopt(link, number);
-        if let Some(lane) = self.lanes.get_mut(&link)
-            && !lane.pruned.has(number)
+        if let Some(push_link) = self.push_links.get_mut(&link)
+            && !push_link.pruned.has(number)
         {
-            lane.grafts.insert(number);
+            push_link.grafts.insert(number);
             self.note_work(link);
         }
     }
 
     fn adopt(&mut self, link: LinkId, number: u32) {
-        if let Some(lane) = self.lanes.get_mut(&link) {
-            lane.revoke_prune(number);
+        if let Some(push_link) = self.push_links.get_mut(&link) {
+            push_link.revoke_prune(number);
             let origin = &mut self.origins[number as usize];
             origin.parent = Some(link);
-            origin.rival = None;
-            origin.doubted = Mono::NEVER;
+            origin.faster_link = None;
+            origin.missed_at = Mono::NEVER;
             origin.asked.clear();
             self.note_work(link);
         }
@@ -372,14 +372,14 @@ impl Push {
     /// circle. Returns whether it is the parent.
     fn prefer_the_origin(&mut self, link: LinkId, number: u32) -> bool {
         let origin = &self.origins[number as usize];
-        if self.lanes.get(&link).is_none_or(|lane| lane.node != origin.node || lane.temporary) {
+        if self.push_links.get(&link).is_none_or(|push_link| push_link.node != origin.node || push_link.temporary) {
             return false;
         }
         if origin.parent == Some(link) {
             return true;
         }
         if let Some(parent) = origin.parent
-            && let Some(old) = self.lanes.get_mut(&parent)
+            && let Some(old) = self.push_links.get_mut(&parent)
         {
             old.send_prune(number);
             self.note_work(parent);
@@ -394,8 +394,8 @@ impl Push {
         let known = std::mem::replace(&mut self.origins[number as usize].start, start);
         if known != Hlc::ZERO && known < start {
             self.graft(number);
-            for lane in self.lanes.values_mut() {
-                lane.pruned.clear(number);
+            for push_link in self.push_links.values_mut() {
+                push_link.pruned.clear(number);
             }
         }
     }
@@ -404,16 +404,16 @@ impl Push {
     pub fn on_prune(&mut self, link: LinkId, prune: &Prune) {
         for origin in &prune.origins {
             let number = self.number(origin);
-            let Some(lane) = self.lanes.get_mut(&link) else { return };
-            lane.prune(number, origin);
+            let Some(push_link) = self.push_links.get_mut(&link) else { return };
+            push_link.prune(number, origin);
         }
-        if let (Some(wanted), Some(lane)) = (&prune.all_but, self.lanes.get_mut(&link)) {
-            let peer = lane.node.clone();
+        if let (Some(wanted), Some(push_link)) = (&prune.all_but, self.push_links.get_mut(&link)) {
+            let peer = push_link.node.clone();
             let wanted: BTreeSet<&NodeId> = wanted.iter().chain([&self.params.node, &peer]).collect();
             let lives = |number: u32, origin: &Origin| self.numbers.has(&origin.node, number);
             for (number, origin) in (0..).zip(&self.origins).filter(|(number, origin)| lives(*number, origin)) {
                 if !wanted.contains(&origin.node) {
-                    lane.prune(number, &origin.node);
+                    push_link.prune(number, &origin.node);
                 }
             }
         }
@@ -423,9 +423,9 @@ impl Push {
     pub fn on_graft(&mut self, now: Mono, link: LinkId, graft: &Graft) {
         for origin in &graft.origins {
             let number = self.number(origin);
-            let Some(lane) = self.lanes.get_mut(&link) else { return };
-            lane.pruned.clear(number);
-            self.on_asked(now, link, number);
+            let Some(push_link) = self.push_links.get_mut(&link) else { return };
+            push_link.pruned.clear(number);
+            self.on_request(now, link, number);
         }
         self.follow_shared_tree(now);
     }
@@ -436,13 +436,13 @@ impl Push {
         self.numbers.remove(origin, number);
         let gone = &mut self.origins[number as usize];
         gone.parent = None;
-        gone.doubted = Mono::NEVER;
+        gone.missed_at = Mono::NEVER;
         gone.asked.clear();
         self.last_number = u32::MAX;
         self.shared.on_forgotten(number);
-        for lane in self.lanes.values_mut() {
-            lane.on_forgotten(number);
-            lane.outbox.drop_origin(origin);
+        for push_link in self.push_links.values_mut() {
+            push_link.on_forgotten(number);
+            push_link.outbox.drop_origin(origin);
         }
         self.free.push(number);
     }
@@ -459,25 +459,25 @@ impl Push {
         let parent = if mark.repaired { self.origins[number as usize].parent } else { None };
         // An objection to a suspicion must arrive in time (L3), so system channels wait for no pause (P15).
         let is_urgent = from.is_none() || has_priority(&key.channel);
-        for (link, lane) in &mut self.lanes {
+        for (link, push_link) in &mut self.push_links {
             if Some(*link) == from {
-                lane.outbox.remove(key);
+                push_link.outbox.remove(key);
                 continue;
             }
             // Every neighbour is asked to confirm, whether it has pruned the origin or not (P13).
-            let wanted = mark.confirm || !(lane.pruned.has(number) || parent == Some(*link));
-            let reaches = scope.is_global() || !lane.foreign;
-            if wanted && reaches && lane.node != key.origin && !skip(*link) {
-                let was_empty = lane.outbox.is_empty();
-                lane.outbox.add(key, mark);
+            let wanted = mark.confirm || !(push_link.pruned.has(number) || parent == Some(*link));
+            let reaches = scope.is_global() || !push_link.foreign;
+            if wanted && reaches && push_link.node != key.origin && !skip(*link) {
+                let was_empty = push_link.outbox.is_empty();
+                push_link.outbox.add(key, mark);
                 if was_empty {
-                    lane.paused_until = self.paused_until;
+                    push_link.paused_until = self.paused_until;
                 }
-                let may_not_wait = is_urgent || lane.outbox.len() >= ENTRIES_ENOUGH;
-                let ends_pause = may_not_wait && std::mem::take(&mut lane.paused_until) > lane.next_flush;
+                let may_not_wait = is_urgent || push_link.outbox.len() >= ENTRIES_ENOUGH;
+                let ends_pause = may_not_wait && std::mem::take(&mut push_link.paused_until) > push_link.next_flush;
                 if was_empty || ends_pause {
                     self.busy.insert(*link);
-                    self.due = self.due.min(lane.due());
+                    self.due = self.due.min(push_link.due());
                 }
             }
         }
@@ -490,9 +490,9 @@ impl Push {
 
     /// The last message on `link` has been handed to the network.
     pub fn on_ready(&mut self, link: LinkId) {
-        if let Some(lane) = self.lanes.get_mut(&link) {
-            lane.sending = false;
-            self.due = self.due.min(lane.due());
+        if let Some(push_link) = self.push_links.get_mut(&link) {
+            push_link.sending = false;
+            self.due = self.due.min(push_link.due());
         }
     }
 
@@ -502,11 +502,11 @@ impl Push {
         if self.deadline() > cx.now.mono {
             return;
         }
-        self.judge_parents(cx.now.mono);
+        self.check_parents(cx.now.mono);
         let mut next = Mono::NEVER;
         let params = &self.params.gossip;
-        let may_burst = self.lanes.len() <= FEW_LINKS && self.pause.is_zero();
-        let lanes = &mut self.lanes;
+        let may_burst = self.push_links.len() <= FEW_LINKS && self.pause.is_zero();
+        let push_links = &mut self.push_links;
         let origins = &self.origins;
         let numbers = &self.numbers;
         let name = |number: u32| {
@@ -514,31 +514,35 @@ impl Push {
             (numbers.has(node, number) && *node != self.params.node).then(|| node.clone())
         };
         self.busy.retain(|link| {
-            let Some(lane) = lanes.get_mut(link) else { return false };
-            if lane.wishes_due() <= cx.now.mono {
-                lane.next_wishes = cx.now.mono + params.push_delay * WISHES_WAIT;
-                lane.send_wishes(cx, *link, origins.len() as u32, name);
+            let Some(push_link) = push_links.get_mut(link) else { return false };
+            if push_link.wishes_due() <= cx.now.mono {
+                push_link.next_wishes = cx.now.mono + params.push_delay * WISHES_WAIT;
+                push_link.send_wishes(cx, *link, origins.len() as u32, name);
             }
-            if lane.is_due(cx.now.mono) {
-                let entries = lane.outbox.take(replica, params.flush_bytes);
+            if push_link.is_due(cx.now.mono) {
+                let entries = push_link.outbox.take(replica, params.flush_bytes);
                 if !entries.is_empty() {
-                    lane.sending = true;
-                    lane.pace(cx.now.mono, params.push_delay, if may_burst && !lane.foreign { BURST } else { 1 });
+                    push_link.sending = true;
+                    push_link.pace(
+                        cx.now.mono,
+                        params.push_delay,
+                        if may_burst && !push_link.foreign { BURST } else { 1 },
+                    );
                     if self.paused_until <= cx.now.mono {
                         self.paused_until = cx.now.mono + self.pause;
                     }
                     cx.send_then_notify(*link, GossipMessage::SensorUpdate(SensorUpdate { entries }));
                 }
             }
-            next = next.min(lane.due());
-            lane.has_work()
+            next = next.min(push_link.due());
+            push_link.has_work()
         });
         self.due = next;
     }
 
     /// When to call [`Push::flush`] next. It may turn out that nothing is due.
     pub fn deadline(&self) -> Mono {
-        self.due.min(self.doubts_due)
+        self.due.min(self.parent_check_due)
     }
 
     /// Number of known origins.
@@ -548,7 +552,7 @@ impl Push {
 
     /// Number of keys in all outboxes.
     pub fn waiting(&self) -> usize {
-        self.lanes.values().map(|lane| lane.outbox.len()).sum()
+        self.push_links.values().map(|push_link| push_link.outbox.len()).sum()
     }
 }
 

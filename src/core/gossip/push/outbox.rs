@@ -13,7 +13,7 @@ const ENTRY_OVERHEAD: usize = 72;
 /// Room is made for this many entries at once.
 const ENTRIES_EXPECTED: usize = 64;
 /// An empty queue keeps room for this many keys.
-const ROOM_KEPT: usize = 8;
+const IDLE_CAPACITY: usize = 8;
 
 /// Flags that are sent with an entry.
 #[derive(Clone, Copy, Debug, Default)]
@@ -163,7 +163,7 @@ impl Queue {
     fn tidy(&mut self) {
         if self.len == 0 {
             self.round.clear();
-            self.round.shrink_to(ROOM_KEPT);
+            self.round.shrink_to(IDLE_CAPACITY);
         } else if self.round.is_empty() {
             self.round.extend(std::mem::take(&mut self.next).into_iter().map(|(key, mark)| (key, Some(mark))));
         }

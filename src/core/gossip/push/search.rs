@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use crate::gossip::push::lane::Lane;
+use crate::gossip::push::push_link::PushLink;
 use crate::gossip::push::{Origin, Push};
 use crate::id::{LinkId, NodeId};
 use crate::time::Mono;
@@ -17,24 +17,24 @@ const LAG_TRUSTED: Duration = Duration::from_secs(4);
 impl Push {
     /// A link is gone: looks for new parents of the origins that came over it, or were asked for on it. If there were
     /// any, returns a link on which to repair at once, if possible to a neighbour that does not depend on us.
-    pub(super) fn look_for_lost(&mut self, now: Mono, gone: LinkId, was_foreign: bool) -> Option<LinkId> {
+    pub(super) fn replace_lost_parents(&mut self, now: Mono, gone: LinkId, was_foreign: bool) -> Option<LinkId> {
         let is_lost = |(number, origin): (u32, &Origin)| {
             (origin.parent == Some(gone) || origin.asked.contains(&gone)).then_some(number)
         };
         let orphans: Vec<u32> = (0..).zip(&self.origins).filter_map(is_lost).collect();
         let partner = orphans.iter().find_map(|number| self.those_without_us(*number).first().copied());
-        let partner = partner.or_else(|| self.lanes.keys().next().copied());
+        let partner = partner.or_else(|| self.push_links.keys().next().copied());
         // Only few links lead to other regions, so everybody is asked.
-        orphans.iter().for_each(|number| self.look_for_parent(now, *number, was_foreign, None));
+        orphans.iter().for_each(|number| self.find_parent(now, *number, was_foreign, None));
         if orphans.is_empty() { None } else { partner }
     }
 
     /// Lasting links within the region to neighbours that do not depend on us for an origin: neither end sends it to
     /// the other.
     fn those_without_us(&self, number: u32) -> Vec<LinkId> {
-        let lasts = |lane: &Lane| !lane.foreign && !lane.temporary;
-        let without_us = |lane: &Lane| lane.is_pruned_there(number) && lane.pruned.has(number);
-        let those = self.lanes.iter().filter(|(_, lane)| without_us(lane) && lasts(lane));
+        let lasts = |push_link: &PushLink| !push_link.foreign && !push_link.temporary;
+        let without_us = |push_link: &PushLink| push_link.is_pruned_by_us(number) && push_link.pruned.has(number);
+        let those = self.push_links.iter().filter(|(_, push_link)| without_us(push_link) && lasts(push_link));
         those.map(|(link, _)| *link).collect()
     }
 
@@ -43,69 +43,69 @@ impl Push {
     pub(super) fn graft(&mut self, number: u32) {
         let origin = &mut self.origins[number as usize];
         origin.parent = None;
-        origin.rival = None;
-        origin.doubted = Mono::NEVER;
+        origin.faster_link = None;
+        origin.missed_at = Mono::NEVER;
         origin.asked.clear();
-        self.with_lanes(|_, lane| lane.revoke_prune(number));
+        self.with_push_links(|_, push_link| push_link.revoke_prune(number));
     }
 
     /// Changes every lane, and takes note of those that have something to send.
-    fn with_lanes(&mut self, mut act: impl FnMut(LinkId, &mut Lane)) {
-        for (link, lane) in &mut self.lanes {
-            act(*link, lane);
-            if lane.has_work() {
+    fn with_push_links(&mut self, mut act: impl FnMut(LinkId, &mut PushLink)) {
+        for (link, push_link) in &mut self.push_links {
+            act(*link, push_link);
+            if push_link.has_work() {
                 self.busy.insert(*link);
-                self.due = self.due.min(lane.due());
+                self.due = self.due.min(push_link.due());
             }
         }
     }
 
     /// Sends GRAFT to [`ASKED`] neighbours that do not depend on us. With `all`, or if there are fewer of those, sends
     /// it to everybody except `but`.
-    fn look_for_parent(&mut self, now: Mono, number: u32, all: bool, but: Option<LinkId>) {
+    fn find_parent(&mut self, now: Mono, number: u32, all: bool, but: Option<LinkId>) {
         let near = self.those_without_us(number);
         if all || near.len() < ASKED {
             return self.ask_everybody(number, but);
         }
         // Other neighbours for each origin, so that not all origins of a lost link move to the same one.
         let asked: Vec<LinkId> = near.iter().cycle().skip(number as usize % near.len()).take(ASKED).copied().collect();
-        self.with_lanes(|link, lane| {
-            if asked.contains(&link) || (lane.foreign && !lane.temporary) {
-                lane.revoke_prune(number);
+        self.with_push_links(|link, push_link| {
+            if asked.contains(&link) || (push_link.foreign && !push_link.temporary) {
+                push_link.revoke_prune(number);
             }
         });
         let origin = &mut self.origins[number as usize];
         origin.parent = None;
-        origin.rival = None;
-        origin.doubted = Mono::NEVER;
+        origin.faster_link = None;
+        origin.missed_at = Mono::NEVER;
         origin.asked = asked;
-        origin.asked_at = now;
+        origin.requested_at = now;
     }
 
     /// Sends GRAFT to everybody except `but`, also to neighbours that have the origin from us: there may be no others,
     /// and they then look for another parent themselves.
     fn ask_everybody(&mut self, number: u32, but: Option<LinkId>) {
         self.graft(number);
-        self.with_lanes(|link, lane| {
-            if !lane.pruned.has(number) && Some(link) != but {
-                lane.grafts.insert(number);
+        self.with_push_links(|link, push_link| {
+            if !push_link.pruned.has(number) && Some(link) != but {
+                push_link.grafts.insert(number);
             }
         });
     }
 
     /// A peer asks us for an origin, so it has no better source than us. If it was our parent, or the last one that we
     /// have asked, we have no source either and search again.
-    pub(super) fn on_asked(&mut self, now: Mono, link: LinkId, number: u32) {
+    pub(super) fn on_request(&mut self, now: Mono, link: LinkId, number: u32) {
         let origin = &mut self.origins[number as usize];
-        origin.rival = origin.rival.filter(|rival| *rival != link);
+        origin.faster_link = origin.faster_link.filter(|faster_link| *faster_link != link);
         let had_asked = origin.asked.len();
         origin.asked.retain(|asked| *asked != link);
         let in_vain = had_asked > 0 && origin.asked.is_empty();
         let was_parent = origin.parent == Some(link);
         if in_vain || was_parent {
             // The same as if that link were lost.
-            let was_foreign = was_parent && self.lanes.get(&link).is_some_and(|lane| lane.foreign);
-            self.look_for_parent(now, number, was_foreign, Some(link));
+            let was_foreign = was_parent && self.push_links.get(&link).is_some_and(|push_link| push_link.foreign);
+            self.find_parent(now, number, was_foreign, Some(link));
         }
     }
 
@@ -119,11 +119,11 @@ impl Push {
         }
         if !origin.asked.is_empty() {
             if origin.was_asked_before(now, lag) {
-                self.look_for_parent(now, number, false, None);
+                self.find_parent(now, number, false, None);
             }
             return;
         }
-        self.with_lanes(|_, lane| lane.graft_if_uncertain(number));
+        self.with_push_links(|_, push_link| push_link.graft_if_uncertain(number));
     }
 
     /// True while some neighbours are asked for an origin, and there are others left to ask.
@@ -148,28 +148,28 @@ impl Push {
         if is_quick || origin.parent.is_none() {
             return self.graft(number);
         }
-        origin.doubted = origin.doubted.min(now);
-        self.doubts_due = self.doubts_due.min(origin.doubted + self.lag.timeout());
-        if let Some(lane) = self.lanes.get_mut(&link) {
-            lane.revoke_prune(number);
+        origin.missed_at = origin.missed_at.min(now);
+        self.parent_check_due = self.parent_check_due.min(origin.missed_at + self.lag.timeout());
+        if let Some(push_link) = self.push_links.get_mut(&link) {
+            push_link.revoke_prune(number);
         }
         self.note_work(link);
     }
 
     /// Gives up doubted parents that have brought nothing in time.
-    pub(super) fn judge_parents(&mut self, now: Mono) {
-        if self.doubts_due > now {
+    pub(super) fn check_parents(&mut self, now: Mono) {
+        if self.parent_check_due > now {
             return;
         }
-        self.doubts_due = Mono::NEVER;
+        self.parent_check_due = Mono::NEVER;
         for number in 0..self.origins.len() as u32 {
             let origin = &self.origins[number as usize];
-            if origin.doubted == Mono::NEVER {
+            if origin.missed_at == Mono::NEVER {
                 continue;
             }
-            match origin.doubted + self.lag.timeout() {
+            match origin.missed_at + self.lag.timeout() {
                 due if due <= now => self.graft(number),
-                due => self.doubts_due = self.doubts_due.min(due),
+                due => self.parent_check_due = self.parent_check_due.min(due),
             }
         }
     }
@@ -180,6 +180,6 @@ impl Origin {
     /// not send the origin. An older entry, for instance of the two seconds before a silent parent is given up, says
     /// nothing about them.
     fn was_asked_before(&self, now: Mono, lag: Duration) -> bool {
-        self.asked_at + lag.min(LAG_TRUSTED) < now
+        self.requested_at + lag.min(LAG_TRUSTED) < now
     }
 }

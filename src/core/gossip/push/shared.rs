@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use smallvec::SmallVec;
 
-use crate::gossip::push::lane::Lane;
 use crate::gossip::push::outbox::Mark;
+use crate::gossip::push::push_link::PushLink;
 use crate::gossip::push::{ENTRIES_ENOUGH, Offer, Origin, Push};
 use crate::hlc::Hlc;
 use crate::id::{LinkId, NodeId};
@@ -94,11 +94,11 @@ pub(crate) struct SharedTreeState<'a> {
 impl SharedTree {
     /// True if a link is part of the tree: one of its ends wants the root's entries from the other. While the root is not
     /// known, every link within the region is.
-    fn has(&self, lane: &Lane, origins: &[Origin]) -> bool {
-        let Some(root) = self.root else { return !lane.foreign && !lane.temporary };
-        let peer_wants = !lane.pruned.has(root) && lane.node != origins[root as usize].node;
-        let we_want = !self.is_root && !lane.is_pruned_there(root);
-        !lane.foreign && (peer_wants || we_want)
+    fn has(&self, push_link: &PushLink, origins: &[Origin]) -> bool {
+        let Some(root) = self.root else { return !push_link.foreign && !push_link.temporary };
+        let peer_wants = !push_link.pruned.has(root) && push_link.node != origins[root as usize].node;
+        let we_want = !self.is_root && !push_link.is_pruned_by_us(root);
+        !push_link.foreign && (peer_wants || we_want)
     }
 
     /// When an entry that comes now is sent away from the root.
@@ -197,9 +197,9 @@ impl Push {
         if passing.marked_on.is_none() && !self.uses_shared_tree(now) {
             return self.offer(passing.key, scope, offer, skip);
         }
-        let foreign = self.lanes.iter().filter(|(_, lane)| lane.foreign);
+        let foreign = self.push_links.iter().filter(|(_, push_link)| push_link.foreign);
         let foreign: SmallVec<[(LinkId, bool); 8]> =
-            foreign.map(|(link, lane)| (*link, lane.outbox.is_empty())).collect();
+            foreign.map(|(link, push_link)| (*link, push_link.outbox.is_empty())).collect();
         if !foreign.is_empty() {
             let offer = match offer {
                 // It has left its origin's tree, so it is no reason to choose a parent (P14).
@@ -209,8 +209,8 @@ impl Push {
             self.offer(passing.key, scope, offer, |link| skip(link) || foreign.iter().all(|(other, _)| *other != link));
             // These wait as long as the links of the tree: `pass_on` shortens every pause to that.
             for (link, _) in foreign.iter().filter(|(_, was_empty)| *was_empty) {
-                if let Some(lane) = self.lanes.get_mut(link) {
-                    lane.paused_until = Mono::NEVER;
+                if let Some(push_link) = self.push_links.get_mut(link) {
+                    push_link.paused_until = Mono::NEVER;
                 }
             }
         }
@@ -225,17 +225,17 @@ impl Push {
 
     /// Without this, a reading would wait at the root of each region that it passes.
     fn send_on_backbone(&mut self, key: &Key, offer: Offer) {
-        for (link, lane) in &mut self.lanes {
+        for (link, push_link) in &mut self.push_links {
             let is_sender = matches!(offer, Offer::From { link: from, .. } if from == *link);
-            if is_sender || !self.shared.backbone.contains(&lane.node) {
+            if is_sender || !self.shared.backbone.contains(&push_link.node) {
                 continue;
             }
-            if lane.foreign {
-                lane.outbox.add(key, Mark { repaired: true, ..Mark::default() });
+            if push_link.foreign {
+                push_link.outbox.add(key, Mark { repaired: true, ..Mark::default() });
             }
-            lane.paused_until = Mono::ZERO;
+            push_link.paused_until = Mono::ZERO;
             self.busy.insert(*link);
-            self.due = self.due.min(lane.due());
+            self.due = self.due.min(push_link.due());
         }
     }
 
@@ -255,19 +255,19 @@ impl Push {
         let send_at = shared.schedule(now, parent.is_some() && marked_on == parent, !self.pause.is_zero());
         shared.recent.push_back((key.clone(), stamp, now));
         shared.trim(now);
-        for (link, lane) in &mut self.lanes {
-            let was_empty = lane.outbox.is_empty();
-            if marked_on != Some(*link) && shared.has(lane, &self.origins) && !skip(*link) {
-                lane.outbox.add(key, Mark::SHARED);
+        for (link, push_link) in &mut self.push_links {
+            let was_empty = push_link.outbox.is_empty();
+            if marked_on != Some(*link) && shared.has(push_link, &self.origins) && !skip(*link) {
+                push_link.outbox.add(key, Mark::SHARED);
             }
-            if lane.outbox.is_empty() {
+            if push_link.outbox.is_empty() {
                 continue;
             }
-            let may_wait = parent != Some(*link) && lane.outbox.len() < ENTRIES_ENOUGH;
+            let may_wait = parent != Some(*link) && push_link.outbox.len() < ENTRIES_ENOUGH;
             let until = if may_wait { send_at } else { Mono::ZERO };
-            lane.paused_until = if was_empty { until } else { until.min(lane.paused_until) };
+            push_link.paused_until = if was_empty { until } else { until.min(push_link.paused_until) };
             self.busy.insert(*link);
-            self.due = self.due.min(lane.due());
+            self.due = self.due.min(push_link.due());
         }
     }
 
@@ -277,13 +277,13 @@ impl Push {
             return;
         }
         self.shared.trim(now);
-        for (link, lane) in &mut self.lanes {
-            let is_shared = self.shared.has(lane, &self.origins);
-            if !std::mem::replace(&mut lane.is_shared, is_shared) && is_shared {
-                self.shared.recent.iter().for_each(|(key, ..)| lane.outbox.add(key, Mark::SHARED));
-                lane.paused_until = Mono::ZERO;
+        for (link, push_link) in &mut self.push_links {
+            let is_shared = self.shared.has(push_link, &self.origins);
+            if !std::mem::replace(&mut push_link.is_shared, is_shared) && is_shared {
+                self.shared.recent.iter().for_each(|(key, ..)| push_link.outbox.add(key, Mark::SHARED));
+                push_link.paused_until = Mono::ZERO;
                 self.busy.insert(*link);
-                self.due = self.due.min(lane.due());
+                self.due = self.due.min(push_link.due());
             }
         }
     }

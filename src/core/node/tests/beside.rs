@@ -116,7 +116,7 @@ fn a_checkpoint_with_readings_that_were_taken_back_is_not_proposed() {
     let [(_, work)] = &waiting[..] else { panic!("{waiting:?}") };
     let future = reading_of("gw-9", world.now.wall.as_millis() + 14_000, 2.0);
     let wall = world.now.wall + SECONDS(5);
-    drop(world.nodes.get_mut(&leader).unwrap().sharing.replica_mut().admit(future, wall));
+    drop(world.nodes.get_mut(&leader).unwrap().replication.replica_mut().admit(future, wall));
     world.ahead.clear();
     world.queue.push_back((leader.clone(), Event::Wake));
     world.drain();

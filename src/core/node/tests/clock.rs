@@ -83,7 +83,7 @@ fn a_clock_that_steps_back_drops_what_it_should_have_refused_and_nothing_else() 
     world.ask("gw-1", Command::Put { readings, ack: Ack::Memory });
     world.run_until(SECONDS(5), |w| value_of(&w.nodes["gw-2"], "gw-1") == Some(1.0));
     let (future, wall) = (reading_of("gw-9", world.now.wall.as_millis() + 14_000, 2.0), world.now.wall + SECONDS(5));
-    world.nodes.get_mut("gw-2").unwrap().sharing.replica_mut().admit(future, wall);
+    world.nodes.get_mut("gw-2").unwrap().replication.replica_mut().admit(future, wall);
     assert_eq!(value_of(&world.nodes["gw-2"], "gw-9"), Some(2.0));
     // Nothing happens for three seconds; meanwhile its clock is set right.
     world.now.mono = world.now.mono + SECONDS(3);

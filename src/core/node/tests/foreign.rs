@@ -81,7 +81,7 @@ impl Fleet {
     }
 
     fn root(&self) -> String {
-        self.world.nodes["a-10"].sharing.shared_tree(self.world.now.mono).root.unwrap().to_string()
+        self.world.nodes["a-10"].replication.shared_tree(self.world.now.mono).root.unwrap().to_string()
     }
 }
 

@@ -51,7 +51,7 @@ fn introduce(node: &mut Node, other: &str) {
     };
     let (mut rng, mut fx) = (Rng::new(1), Vec::new());
     let mut cx = Cx { now: at(0), raw_wall: at(0).wall, rng: &mut rng, writes: &mut Writes::default(), fx: &mut fx };
-    node.sharing.on_member(&mut cx, &name(other), &info, start);
+    node.replication.on_member(&mut cx, &name(other), &info, start);
 }
 
 #[test]
@@ -70,7 +70,7 @@ fn that_we_are_there_outlives_its_age_and_no_reading_does() {
         assert!(hour > 24 || value_of(&node, "gw-1") == Some(1.0), "what was on disk lasts a day after the start");
     }
     assert_eq!(value_of(&node, "gw-1"), None, "nobody has written it again");
-    let stays = node.sharing.members().any(|(who, info)| *who == name("gw-1") && !info.left);
+    let stays = node.replication.members().any(|(who, info)| *who == name("gw-1") && !info.left);
     assert!(stays, "it says that it is there");
     assert_eq!(value_of(&node, "gw-2"), None, "others say again themselves what still holds");
     assert_eq!(node.life_of(&name("gw-2")), Some(Liveness::Alive), "a reading that expires is no death");
@@ -87,7 +87,7 @@ fn a_node_that_lives_says_its_readings_anew_when_it_is_forgotten() {
         let (mut rng, mut fx) = (Rng::new(1), Vec::new());
         let now = at(0);
         let mut cx = Cx { now, raw_wall: now.wall, rng: &mut rng, writes: &mut Writes::default(), fx: &mut fx };
-        node.sharing.forget(&mut cx, &name(forgotten), up_to, node.region.part());
+        node.replication.forget(&mut cx, &name(forgotten), up_to, node.region.part());
     }
     assert_eq!(value_of(&node, "gw-1"), Some(1.0));
     assert_eq!(node.life_of(&name("gw-2")), None);
@@ -137,14 +137,14 @@ fn the_newest_summary_of_a_region_counts_and_what_it_is_of_is_said() {
         let taken = Wall::from_millis(ms);
         let summary = Summary { region: eu.clone(), index: Index(index), taken, parts: Vec::new(), omitted: 0 };
         let entry = Entry { value: Value::of(&summary), stamp: Hlc::new(taken, 0), scope: Scope::Global };
-        node.sharing.replica_mut().insert_own(Key::new(name(origin), system::channel(system::SUMMARY)), entry);
+        node.replication.replica_mut().insert_own(Key::new(name(origin), system::channel(system::SUMMARY)), entry);
     }
     assert_eq!(node.summaries().iter().map(|summary| summary.index).collect::<Vec<_>>(), [Index(6)]);
     let of = |index| {
         let (hash, taken_at, counts) = (Hash::of(b"x"), Hlc::ZERO, Counts::default());
         let named = RegionCheckpoint { index: Index(index), hash, taken_at, counts, stale_ms: None, observers: None };
         let named = BTreeMap::from([(eu.clone(), named)]);
-        node.sharing
+        node.replication
             .fuse_regions(
                 node.summaries(),
                 &BTreeSet::from([eu.clone()]),
@@ -274,7 +274,7 @@ fn gateways_that_sleep_for_longer_than_anything_is_kept_see_each_other_again() {
     world.now.mono = world.now.mono + SECONDS(3600);
     let sees = |w: &World, node: &str| {
         let alive = |other: &&str| **other == *node || w.nodes[node].life_of(&name(other)) == Some(Liveness::Alive);
-        w.nodes[node].sharing.members().count() == 3 && THREE.iter().all(alive)
+        w.nodes[node].replication.members().count() == 3 && THREE.iter().all(alive)
     };
     let later = world.now.mono + SECONDS(7);
     world.run_until(SECONDS(8), |w| w.now.mono >= later);

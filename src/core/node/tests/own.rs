@@ -171,16 +171,17 @@ fn other_regions_are_told_once_that_a_node_stays_in_its_own_from_now_on() {
         own.map(|(_, entry)| (entry.scope, entry.value.read::<system::NodeInfo>().unwrap().left)).collect()
     };
     let says = |world: &mut World| {
-        words(told(world, "gw-4", |node, cx| node.sharing.publish_self(cx, node.region.part(), false)))
+        words(told(world, "gw-4", |node, cx| node.replication.publish_self(cx, node.region.part(), false)))
     };
-    let says_if_changed =
-        |world: &mut World| words(told(world, "gw-4", |node, cx| node.sharing.republish_self(cx, node.region.part())));
+    let says_if_changed = |world: &mut World| {
+        words(told(world, "gw-4", |node, cx| node.replication.republish_self(cx, node.region.part())))
+    };
     assert_eq!(says(&mut world), [(Scope::Global, false)]);
-    world.nodes.get_mut("gw-4").unwrap().sharing.set_scope(Scope::Region);
+    world.nodes.get_mut("gw-4").unwrap().replication.set_scope(Scope::Region);
     assert_eq!(says(&mut world), [(Scope::Global, true), (Scope::Region, false)]);
     assert_eq!(says(&mut world), [(Scope::Region, false)]);
     assert_eq!(says_if_changed(&mut world), []);
-    world.nodes.get_mut("gw-4").unwrap().sharing.set_scope(Scope::Global);
+    world.nodes.get_mut("gw-4").unwrap().replication.set_scope(Scope::Global);
     assert_eq!(says_if_changed(&mut world), [(Scope::Global, false)]);
     assert_eq!(says_if_changed(&mut world), []);
 }
@@ -192,11 +193,11 @@ fn a_start_says_anew_only_what_is_of_another_scope() {
     let readings = vec![(Channel::new("temp").unwrap(), Reading::new(21.5, world.now.wall))];
     world.ask("gw-4", Command::Put { readings, ack: Ack::Memory });
     let said = |world: &mut World| -> Vec<(Scope, Option<f64>)> {
-        let entries = told(world, "gw-4", |node, cx| node.sharing.rescope_own(cx));
+        let entries = told(world, "gw-4", |node, cx| node.replication.rescope_own(cx));
         entries.into_iter().map(|(_, e)| (e.scope, e.value.reading().and_then(|reading| reading.value))).collect()
     };
     assert_eq!(said(&mut world), []);
-    world.nodes.get_mut("gw-4").unwrap().sharing.set_scope(Scope::Region);
+    world.nodes.get_mut("gw-4").unwrap().replication.set_scope(Scope::Region);
     assert_eq!(said(&mut world), [(Scope::Global, None), (Scope::Region, Some(21.5))]);
     assert_eq!(said(&mut world), []);
 }

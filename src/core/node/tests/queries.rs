@@ -87,7 +87,7 @@ fn an_outpost_may_only_read_and_only_in_its_own_name() {
     world.ask("gw-1", Command::Grant { token, grant });
     let welcome = admit(&mut world, token, key_of("gw-4")).unwrap();
     start_welcomed(&mut world, &welcome, 4);
-    let knows = |w: &World| w.nodes["gw-4"].sharing.info_of(&name("gw-2")).is_some();
+    let knows = |w: &World| w.nodes["gw-4"].replication.info_of(&name("gw-2")).is_some();
     world.run_until(SECONDS(20), |w| linked(w, "gw-2", "gw-4") && knows(w));
 
     let asked = query("gw-2", Vec::new());

@@ -84,7 +84,7 @@ impl Region {
     }
 
     fn tree(&self, node: &str) -> SharedTreeState<'_> {
-        self.world.nodes[node].sharing.shared_tree(self.world.now.mono)
+        self.world.nodes[node].replication.shared_tree(self.world.now.mono)
     }
 
     fn root(&self) -> String {
@@ -144,7 +144,7 @@ fn nothing_is_lost_while_only_some_nodes_use_the_tree() {
     for node in region.world.nodes.values_mut().filter(|node| node.me.node != root).step_by(2) {
         let (mut rng, mut fx) = (Rng::new(1), Vec::new());
         let cx = Cx { now, raw_wall: now.wall, rng: &mut rng, writes: &mut Writes::default(), fx: &mut fx };
-        node.sharing.on_shared_tree(&cx, &root, stamp, &system::SharedTree { used: false });
+        node.replication.on_shared_tree(&cx, &root, stamp, &system::SharedTree { used: false });
     }
     assert_eq!(region.users(), NODES / 2);
     region.write_for(SECONDS(1));
@@ -158,7 +158,7 @@ fn nothing_is_lost_with_a_node_in_the_tree_or_with_its_root() {
         let mut region = Region::of(nodes);
         region.strain(SECONDS(5));
         let root = region.root();
-        let parent_of = |node: &Node| Some(region.world.links[&node.sharing.parent_of(&name(&root))?].1.clone());
+        let parent_of = |node: &Node| Some(region.world.links[&node.replication.parent_of(&name(&root))?].1.clone());
         let inner = region.world.nodes.values().filter_map(parent_of).find(|node| !THREE.contains(&node.as_str()))?;
         Some((region, root, inner))
     };
@@ -231,7 +231,7 @@ fn signed_readings_share_messages_and_pass_outposts() {
     world.roster = (1..=NODES).map(line).collect();
     (1..).zip(THREE).for_each(|(store, node)| world.start(node, &THREE, store));
     let mut region = Region::in_world(world, NODES);
-    assert!(region.world.nodes.values().all(|node| node.sharing.is_signing()));
+    assert!(region.world.nodes.values().all(|node| node.replication.is_signing()));
     region.strain(SECONDS(2));
     let messages = region.messages();
     assert!(messages < 0.4 && region.users() == NODES, "{messages} messages for each delivery");

@@ -8,11 +8,11 @@ use clap::Args;
 use indicatif::ProgressBar;
 use serde::Serialize;
 
-use crate::bench::crew::Crew;
-use crate::bench::crew::orders::WorkerMessage;
 use crate::bench::failover::{Times, round_trip, us, virtual_time};
 use crate::bench::host::Host;
 use crate::bench::mark::Mark;
+use crate::bench::pool::WorkerPool;
+use crate::bench::pool::orders::WorkerMessage;
 use crate::bench::world::{Transport, WorldArgs};
 use crate::bench::{bar, world};
 use crate::figure;
@@ -192,12 +192,12 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 const INTERVAL_MS: u64 = 500;
 
 async fn real(args: &CheckpointArgs, progress: &ProgressBar) -> Result<Watched, CliError> {
-    let mut crew = Crew::start(world::crew(args.nodes, args.regions, Some(INTERVAL_MS))).await?;
+    let mut pool = WorkerPool::start(world::pool(args.nodes, args.regions, Some(INTERVAL_MS))).await?;
     let mut notes = Vec::new();
     let mut counted = 0;
     // The first ones found the groups.
     while counted < args.checkpoints {
-        if let (_, WorkerMessage::Marked { place, at_us, mark }) = crew.next(TIMEOUT).await? {
+        if let (_, WorkerMessage::Marked { place, at_us, mark }) = pool.next(TIMEOUT).await? {
             let proposed = matches!(mark, Mark::Proposed { .. });
             notes.push((at_us, place, mark));
             counted += u32::from(proposed);
@@ -206,13 +206,13 @@ async fn real(args: &CheckpointArgs, progress: &ProgressBar) -> Result<Watched, 
     }
     // Processes tell in turns; all clocks are one.
     notes.sort_by_key(|(at, _, _)| *at);
-    let watched = watch(&notes, |place| crew.plan().region_name(place));
-    crew.stop().await;
+    let watched = watch(&notes, |place| pool.plan().region_name(place));
+    pool.stop().await;
     Ok(watched)
 }
 
 /// Virtual time between two looks at the marks.
-const LOOK_US: u64 = 1_000_000;
+const POLL_US: u64 = 1_000_000;
 
 fn simulated(plan: &Plan, wanted: usize, progress: &ProgressBar) -> Result<Watched, CliError> {
     let mut crowd = Crowd::new(plan.clone(), 1000);
@@ -226,12 +226,12 @@ fn simulated(plan: &Plan, wanted: usize, progress: &ProgressBar) -> Result<Watch
         if crowd.now() > begun + 60_000_000 * (wanted as u64 + 1) {
             return Err(CliError::unreachable("global checkpoints have stopped"));
         }
-        crowd.run_until(crowd.now() + LOOK_US);
+        crowd.run_until(crowd.now() + POLL_US);
         notes.append(&mut into.take());
         counted = notes.iter().filter(|(_, _, mark)| matches!(mark, Mark::Proposed { .. })).count();
         progress.set_position(position + counted.min(wanted) as u64);
     }
-    crowd.run_until(crowd.now() + LOOK_US);
+    crowd.run_until(crowd.now() + POLL_US);
     notes.append(&mut into.take());
     Ok(watch(&notes, |place| format!("r{}", plan.region_of(place))))
 }

@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use hdrhistogram::Histogram;
 use serde::{Deserialize, Serialize};
 
-use crate::bench::crew::orders::Notes;
-use crate::bench::crew::plan::Schedule;
+use crate::bench::pool::orders::Notes;
+use crate::bench::pool::plan::Schedule;
 use crate::bench::{histogram, record};
 
 /// Times in µs of one repetition.

@@ -7,9 +7,9 @@ use indicatif::ProgressBar;
 use crate::bench::convergence::held::Times;
 use crate::bench::convergence::result::{Repetition, Run, is_on_schedule};
 use crate::bench::convergence::setting::{Setting, Transport};
-use crate::bench::crew::orders::{Order, Share, WorkerMessage};
-use crate::bench::crew::plan::{Schedule, Traffic};
-use crate::bench::crew::{Crew, CrewPlan, Hosting};
+use crate::bench::pool::orders::{Order, Share, WorkerMessage};
+use crate::bench::pool::plan::{Schedule, Traffic};
+use crate::bench::pool::{Hosting, PoolPlan, WorkerPool};
 use sensorctl_cli::error::CliError;
 use sensorctl_cli::open_files;
 use sensorctl_cli::print::output::say;
@@ -94,7 +94,7 @@ pub async fn measure(setting: Setting, effort: Effort, progress: &ProgressBar) -
         (Transport::Tcp, processes) => Hosting::Processes(processes),
     };
     let voters = if setting.nodes / setting.regions < 3 { 1 } else { 3 };
-    let plan = CrewPlan {
+    let plan = PoolPlan {
         nodes: setting.nodes,
         regions: setting.regions,
         place,
@@ -111,10 +111,10 @@ pub async fn measure(setting: Setting, effort: Effort, progress: &ProgressBar) -
     open_files::allow(files(&setting, effort)).map_err(|error| error.hint(instead))?;
     progress.set_message(format!("{setting}: starting"));
     let mut joined = |joined| progress.set_message(format!("{setting}: starting, {joined} have joined"));
-    let crew = Crew::start_watched(plan, &mut joined).await?;
-    let mut bench = Bench { crew, setting, seed: effort.seed, first: 0, frame_bytes: 0, raw: effort.raw };
+    let pool = WorkerPool::start_watched(plan, &mut joined).await?;
+    let mut bench = Bench { pool, setting, seed: effort.seed, first: 0, frame_bytes: 0, raw: effort.raw };
     let measured = bench.repetitions(effort, progress).await;
-    bench.crew.stop().await;
+    bench.pool.stop().await;
     let repetitions = measured?;
     let run = Run::of(setting, bench.frame_bytes, effort.writes, &repetitions);
     Ok(if bench.setting.rate < setting.rate { run.lowered_to(bench.setting.rate) } else { run })
@@ -133,7 +133,7 @@ fn files(setting: &Setting, effort: Effort) -> u64 {
 }
 
 struct Bench {
-    crew: Crew,
+    pool: WorkerPool,
     setting: Setting,
     seed: u64,
     first: u64,
@@ -203,7 +203,7 @@ impl Bench {
     async fn turn(&mut self, count: u64, repetition: &mut Repetition) -> Result<(), CliError> {
         let schedule = self.schedule(count);
         let shares = self.push_on(schedule).await?;
-        let regions = |place| self.crew.plan().region_of(place);
+        let regions = |place| self.pool.plan().region_of(place);
         repetition.received.add(&received(&shares));
         repetition.cpu_us = Some(repetition.cpu_us.unwrap_or(0) + shares.iter().map(|share| share.cpu_us).sum::<u64>());
         repetition.rss_kib = shares.iter().map(|share| share.rss_kib).sum();
@@ -247,20 +247,20 @@ impl Bench {
     }
 
     async fn push_on(&mut self, schedule: Schedule) -> Result<Vec<Share>, CliError> {
-        self.crew.order_all(&Order::Write { schedule }).await?;
+        self.pool.order_all(&Order::Write { schedule }).await?;
         let takes = Duration::from_micros(schedule.takes_us());
-        self.crew.answers(takes, |told| if let WorkerMessage::Wrote(share) = told { Some(share) } else { None }).await
+        self.pool.answers(takes, |told| if let WorkerMessage::Wrote(share) = told { Some(share) } else { None }).await
     }
 
     async fn plain(&mut self, count: u64) -> Result<(Vec<u64>, u64), CliError> {
-        let receivers = self.crew.receivers();
+        let receivers = self.pool.receivers();
         let schedule = self.schedule(count);
-        self.crew.order_all(&Order::WriteRaw { schedule, receivers, bytes: self.frame_bytes }).await?;
+        self.pool.order_all(&Order::WriteRaw { schedule, receivers, bytes: self.frame_bytes }).await?;
         let wrote = |told| match told {
             WorkerMessage::WroteRaw { latencies_us, missed } => Some((latencies_us, missed)),
             _ => None,
         };
-        let answers = self.crew.answers(Duration::from_micros(schedule.takes_us()), wrote).await?;
+        let answers = self.pool.answers(Duration::from_micros(schedule.takes_us()), wrote).await?;
         let missed = answers.iter().map(|(_, missed)| missed).sum();
         Ok((answers.into_iter().flat_map(|(latencies, _)| latencies).collect(), missed))
     }

@@ -171,7 +171,7 @@ pub async fn run(cx: &Context, args: FailoverArgs) -> Result<(), CliError> {
     let measured = match args.world.transport {
         Transport::Tcp => {
             let failovers = real::failovers(
-                world::crew(args.nodes, args.regions, None),
+                world::pool(args.nodes, args.regions, None),
                 &victims,
                 args.kills,
                 args.seed,

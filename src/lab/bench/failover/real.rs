@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use indicatif::ProgressBar;
 
-use crate::bench::crew::orders::WorkerMessage;
-use crate::bench::crew::{Crew, CrewPlan, plan};
 use crate::bench::failover::trial::{Agreement, Failover, Trial, Victim, groups};
+use crate::bench::pool::orders::WorkerMessage;
+use crate::bench::pool::{PoolPlan, WorkerPool, plan};
 use sensorctl_cli::error::CliError;
 use sensorctl_core::rng::Rng;
 use sensorctl_runtime::clock::machine_micros;
@@ -20,7 +20,7 @@ const QUIET_MS: usize = 1000;
 
 /// A cluster in which each gateway is a process with its own store.
 pub struct Cluster {
-    crew: Crew,
+    pool: WorkerPool,
     members: BTreeMap<String, BTreeSet<String>>,
     agreement: Agreement,
     rng: Rng,
@@ -31,13 +31,13 @@ impl Cluster {
     ///
     /// # Errors
     /// If a process fails, or the time is over.
-    pub async fn start(plan: CrewPlan, seed: u64) -> Result<Self, CliError> {
+    pub async fn start(plan: PoolPlan, seed: u64) -> Result<Self, CliError> {
         let mut members: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
         for place in 0..plan.nodes {
             members.entry(plan.region_name(place)).or_default().insert(plan::name(place));
         }
-        let crew = Crew::start(plan).await?;
-        let mut cluster = Self { crew, members, agreement: Agreement::default(), rng: Rng::new(seed) };
+        let pool = WorkerPool::start(plan).await?;
+        let mut cluster = Self { pool, members, agreement: Agreement::default(), rng: Rng::new(seed) };
         let groups = groups(&cluster.members.keys().cloned().collect());
         while !cluster.agreement.has_committed(&groups) {
             cluster.observe().await?;
@@ -46,7 +46,7 @@ impl Cluster {
     }
 
     async fn observe(&mut self) -> Result<(), CliError> {
-        if let (_, WorkerMessage::Marked { mark, .. }) = self.crew.next(TIMEOUT).await? {
+        if let (_, WorkerMessage::Marked { mark, .. }) = self.pool.next(TIMEOUT).await? {
             self.agreement.observe(&mark);
         }
         Ok(())
@@ -68,7 +68,7 @@ impl Cluster {
         let orphaned = self.agreement.led_by(hunt.dead());
         hunt.begin(machine_micros());
         for place in &places {
-            self.crew.kill(*place).await?;
+            self.pool.kill(*place).await?;
         }
         let over = tokio::time::timeout(TIMEOUT, self.pursue(&mut hunt)).await;
         let over = over.unwrap_or_else(|_| Err(CliError::unreachable("nobody took over in a minute")))?;
@@ -78,7 +78,7 @@ impl Cluster {
                 agreement.observe(&mark);
             }
         };
-        self.crew.restart(&places, &mut observe).await?;
+        self.pool.restart(&places, &mut observe).await?;
         // What lost its leader goes on, before it is counted on.
         while orphaned.iter().any(|(group, index)| self.agreement.index(group) <= *index) {
             self.observe().await?;
@@ -88,7 +88,7 @@ impl Cluster {
 
     async fn pursue(&mut self, hunt: &mut Trial) -> Result<Failover, CliError> {
         loop {
-            if let (_, WorkerMessage::Marked { at_us, mark, .. }) = self.crew.next(TIMEOUT).await? {
+            if let (_, WorkerMessage::Marked { at_us, mark, .. }) = self.pool.next(TIMEOUT).await? {
                 self.agreement.observe(&mark);
                 if let Some(over) = hunt.observe(at_us, &mark) {
                     return Ok(over);
@@ -103,7 +103,7 @@ impl Cluster {
 /// # Errors
 /// If the cluster does not start, no gateway takes over, or a killed one does not come back.
 pub async fn failovers(
-    plan: CrewPlan,
+    plan: PoolPlan,
     victims: &[Victim],
     kills: u32,
     seed: u64,
@@ -117,6 +117,6 @@ pub async fn failovers(
             progress.inc(1);
         }
     }
-    cluster.crew.stop().await;
+    cluster.pool.stop().await;
     Ok(failovers)
 }

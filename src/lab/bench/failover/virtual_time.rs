@@ -6,9 +6,9 @@ use std::rc::Rc;
 
 use indicatif::ProgressBar;
 
-use crate::bench::crew::plan;
 use crate::bench::failover::trial::{Agreement, Failover, Trial, Victim, groups};
 use crate::bench::mark::Mark;
+use crate::bench::pool::plan;
 use sensorctl_cli::error::CliError;
 use sensorctl_core::rng::Rng;
 use sensorctl_sim::crowd::{Crowd, Plan};
@@ -23,7 +23,7 @@ const QUIET_US: u64 = 10_000_000;
 /// Virtual time within which another leader must have committed.
 const OVER_US: u64 = 120_000_000;
 /// Virtual time between two looks at the marks.
-const LOOK_US: u64 = 50_000;
+const POLL_US: u64 = 50_000;
 
 /// Marks since the last look, each with its time and the number of the gateway.
 pub type Notes = Rc<RefCell<Vec<(u64, usize, Mark)>>>;
@@ -59,7 +59,7 @@ pub fn ready(crowd: &mut Crowd, plan: &Plan, notes: &Notes) -> Result<Agreement,
         if crowd.now() > READY_US {
             return Err(CliError::unreachable("not every group has committed something in two virtual minutes"));
         }
-        crowd.run_until(crowd.now() + LOOK_US);
+        crowd.run_until(crowd.now() + POLL_US);
         notes.take().iter().for_each(|(_, _, mark)| agreement.observe(mark));
     }
     Ok(agreement)
@@ -94,7 +94,7 @@ fn failover(plan: &Plan, victim: Victim, turn: usize) -> Result<Failover, CliErr
         crowd.kill(plan::place(name).expect("nodes are named by their places"));
     }
     while crowd.now() < killed_at + OVER_US {
-        crowd.run_until(crowd.now() + LOOK_US);
+        crowd.run_until(crowd.now() + POLL_US);
         if let Some(over) = notes.take().iter().find_map(|(at, _, mark)| hunt.observe(*at, mark)) {
             return Ok(over);
         }

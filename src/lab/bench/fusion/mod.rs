@@ -4,11 +4,11 @@
 //! [`synthetic`] uses simulated sensors, whose true value is known. More and more of them are faulty, up to the number
 //! that fusion tolerates and beyond. [`recorded`] uses a recording: it leaves out one sensor at a time, and compares
 //! its values with those of its neighbours. [`rooms`] cuts the recorded place into parts and fuses each part. All call
-//! the same functions as gateways do. [`rivals`] has simpler ways to make one value, for comparison.
+//! the same functions as gateways do. [`baselines`] has simpler ways to make one value, for comparison.
 
 mod recorded;
 mod report;
-mod rivals;
+mod baselines;
 mod rooms;
 #[cfg(test)]
 mod side_by_side;
@@ -19,7 +19,7 @@ use std::path::PathBuf;
 use clap::Args;
 use serde::Serialize;
 
-use crate::bench::fusion::rivals::Rivals;
+use crate::bench::fusion::baselines::Baselines;
 use sensorctl_cli::context::Context;
 use sensorctl_cli::error::CliError;
 use sensorctl_cli::print::output;
@@ -240,7 +240,7 @@ const DETECTIONS: &[Column<Detection>] = &[
 struct Tally {
     windows: u64,
     /// Sums of squared errors.
-    rivals: Rivals,
+    baselines: Baselines,
     fused2: f64,
     within: u64,
     mean_within: u64,
@@ -270,14 +270,14 @@ impl Tally {
         let smallest = fuse(window.all, &marzullo, window.at).interval;
         let said: Vec<(f64, f64)> =
             window.all.iter().filter_map(|m| Some((m.value?, width(m, terms, window.at)))).collect();
-        let rivals = Rivals::of(&said).expect("there are values");
+        let baselines = Baselines::of(&said).expect("there are values");
         let truth = window.truth;
         let reach = 2.0 * (sigma * sigma + window.truth_sigma * window.truth_sigma).sqrt();
         self.windows += 1;
-        self.rivals = self.rivals.plus(&rivals.map(|value| (value - truth) * (value - truth)));
+        self.baselines = self.baselines.plus(&baselines.map(|value| (value - truth) * (value - truth)));
         self.fused2 += (value - truth) * (value - truth);
         self.within += u64::from((value - truth).abs() <= reach);
-        self.mean_within += u64::from((rivals.mean - truth).abs() <= reach);
+        self.mean_within += u64::from((baselines.mean - truth).abs() <= reach);
         self.covered += u64::from(interval.holds(truth));
         self.covered_marzullo += u64::from(smallest.is_some_and(|interval| interval.holds(truth)));
         self.inconsistent += u64::from(fused.status != sensorctl_core::fusion::estimate::Status::Ok);
@@ -295,7 +295,7 @@ impl Tally {
     fn point(mut self, fault: &str, faulty: u64) -> Point {
         let n = self.windows.max(1) as f64;
         self.ratios.sort_unstable_by(f64::total_cmp);
-        let rms = self.rivals.map(|squares| (squares / n).sqrt());
+        let rms = self.baselines.map(|squares| (squares / n).sqrt());
         Point {
             fault: fault.to_owned(),
             faulty,

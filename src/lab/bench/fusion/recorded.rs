@@ -259,9 +259,9 @@ fn load(plan: &Plan) -> Result<(Vec<Node>, Vec<String>), CliError> {
 
 /// The first of some names.
 fn some(names: &BTreeSet<String>) -> String {
-    const NAMED_MAX: usize = 5;
-    let named: Vec<&str> = names.iter().take(NAMED_MAX).map(String::as_str).collect();
-    let more = if names.len() > NAMED_MAX { ", ..." } else { "" };
+    const LISTED_MAX: usize = 5;
+    let named: Vec<&str> = names.iter().take(LISTED_MAX).map(String::as_str).collect();
+    let more = if names.len() > LISTED_MAX { ", ..." } else { "" };
     format!("{}{more}", named.join(", "))
 }
 

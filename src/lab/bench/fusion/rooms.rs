@@ -6,8 +6,8 @@
 
 use serde::Serialize;
 
+use crate::bench::fusion::baselines::Baselines;
 use crate::bench::fusion::recorded::{BEGINS, Node, Plan, WINDOW_MS, watch};
-use crate::bench::fusion::rivals::Rivals;
 use crate::bench::fusion::{fuse, member, percent};
 use sensorctl_cli::print::output::{Column, number, text};
 use sensorctl_core::fusion::diagnosis::{Limits, Peers};
@@ -115,7 +115,7 @@ pub(super) fn run(
 struct Tally {
     windows: u64,
     fused: Errors,
-    rivals: [Errors; Rivals::NAMES.len()],
+    baselines: [Errors; Baselines::NAMES.len()],
     within: u64,
     sigmas: Vec<f64>,
 }
@@ -137,8 +137,8 @@ impl Tally {
             median_sigma: self.sigmas.get(self.sigmas.len() / 2).copied(),
             ..room("fused", &self.fused)
         };
-        let rivals = Rivals::NAMES.iter().zip(&self.rivals).map(|(way, errors)| room(way, errors));
-        std::iter::once(fused).chain(rivals).collect()
+        let baselines = Baselines::NAMES.iter().zip(&self.baselines).map(|(way, errors)| room(way, errors));
+        std::iter::once(fused).chain(baselines).collect()
     }
 }
 
@@ -180,12 +180,12 @@ impl Played<'_> {
             if values.len() <= 5 {
                 continue;
             }
-            let Some(rivals) = Rivals::of(&values) else { continue };
+            let Some(baselines) = Baselines::of(&values) else { continue };
             said.windows += 1;
             said.fused.add(value - truth);
             said.within += u64::from((value - truth).abs() <= 2.0 * u);
             said.sigmas.push(u);
-            said.rivals.iter_mut().zip(rivals.each()).for_each(|(errors, value)| errors.add(value - truth));
+            said.baselines.iter_mut().zip(baselines.each()).for_each(|(errors, value)| errors.add(value - truth));
         }
     }
 

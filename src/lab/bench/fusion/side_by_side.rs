@@ -112,9 +112,9 @@ fn faults_are_named_and_healthy_sensors_are_not() {
     let mut healthy = Vec::new();
     for table in recordings() {
         if let Some(broken) = table.broken {
-            hours.entry("real").or_default().push(table.hours_until_named(&table.sensors, broken));
+            hours.entry("real").or_default().push(table.hours_until_detected(&table.sensors, broken));
             let pair = [broken.1, usize::from(broken.1 == 0)].map(|sensor| table.sensors[sensor].clone());
-            hours.entry("real, in a pair").or_default().push(table.hours_until_named(&pair, (broken.0, 0)));
+            hours.entry("real, in a pair").or_default().push(table.hours_until_detected(&pair, (broken.0, 0)));
             continue;
         }
         let all = &table.sensors[..];
@@ -137,7 +137,7 @@ fn faults_are_named_and_healthy_sensors_are_not() {
                         _ => held,
                     });
                 }
-                let named = table.hours_until_named(&part, (begin, 0));
+                let named = table.hours_until_detected(&part, (begin, 0));
                 print!(" {kind} {}", named.map_or("never".to_owned(), |hours| format!("{hours:.0}")));
                 hours.entry(kind).or_default().push(named);
             }
@@ -292,7 +292,7 @@ impl Recording {
     }
 
     /// Hours from the beginning of a fault until it is named in four rows on end.
-    fn hours_until_named(&self, columns: &[Column], (begin, sensor): (usize, usize)) -> Option<f64> {
+    fn hours_until_detected(&self, columns: &[Column], (begin, sensor): (usize, usize)) -> Option<f64> {
         let estimates = self.play(columns, Vec::new(), None);
         let rows = estimates[begin..].windows(4).position(|four| four.iter().all(|e| self.is_named(e, sensor)))?;
         Some(rows as f64 / self.hour as f64)

@@ -77,7 +77,7 @@ impl Source for ExecSource {
     }
 
     fn doubts(&self, folder: &Path) -> Vec<Setting> {
-        command_doubts(&self.command, folder).map(|why| ("command", why)).into_iter().collect()
+        command_warnings(&self.command, folder).map(|why| ("command", why)).into_iter().collect()
     }
 
     fn channels(&self) -> Vec<(String, String)> {
@@ -288,7 +288,7 @@ impl Source for ReplaySource {
 }
 
 /// Why a command will probably not do what is meant.
-fn command_doubts(command: &[String], folder: &Path) -> Option<String> {
+fn command_warnings(command: &[String], folder: &Path) -> Option<String> {
     let (name, rest) = command.split_first()?;
     if program(name).is_none() {
         let words: Vec<&str> = name.split_whitespace().collect();

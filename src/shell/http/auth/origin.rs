@@ -41,7 +41,7 @@ const PROXY_HEADERS: [HeaderName; 6] = [
 const LOCAL_DOMAINS: [&str; 10] =
     ["localhost", "local", "internal", "home.arpa", "lan", "home", "corp", "intranet", "private", "test"];
 /// Characters of a header's value that a refusal repeats.
-const SHOWN_MAX: usize = 100;
+const EXCERPT_MAX: usize = 100;
 
 /// Knows the names by which browsers may call the API.
 #[derive(Debug)]
@@ -88,7 +88,7 @@ impl OriginCheck {
 
     /// Judges a request by its head, and by the address from which it came.
     fn judge(&self, head: &Parts, peer: Option<IpAddr>) -> Result<(), Refused> {
-        self.judge_page(head)?;
+        self.check_page(head)?;
         let from_here = peer.is_some_and(|peer| peer.to_canonical().is_loopback());
         // Programs on other machines, and proxies, may use names of this gateway that it cannot know itself.
         let any_name = !may_be_rebound(&head.headers) && (is_proxied(&head.headers) || !from_here);
@@ -99,7 +99,7 @@ impl OriginCheck {
     }
 
     /// Refuses requests of pages that are not the gateway's own.
-    fn judge_page(&self, head: &Parts) -> Result<(), Refused> {
+    fn check_page(&self, head: &Parts) -> Result<(), Refused> {
         let text = |name| head.headers.get(name).map(|value| String::from_utf8_lossy(value.as_bytes()));
         let origin = text(ORIGIN);
         let is_listed = origin.as_deref().and_then(authority_of).is_some_and(|(host, _)| self.lists(&host));
@@ -143,7 +143,7 @@ impl OriginCheck {
 
 impl Refused {
     fn new(header: HeaderName, value: &str) -> Self {
-        Self { header, value: value.chars().take(SHOWN_MAX).collect() }
+        Self { header, value: value.chars().take(EXCERPT_MAX).collect() }
     }
 }
 

@@ -23,7 +23,7 @@ pub const TIMEOUT: Duration = Duration::from_secs(5);
 /// Gateways of a region that are tried in turn.
 const TRIES: usize = 3;
 /// Time between two looks for new regions while a client watches.
-const LOOK: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// First and longest delay before the stream of a region is opened again.
 const RETRY_MIN: Duration = Duration::from_secs(1);
 const RETRY_MAX: Duration = Duration::from_secs(10);
@@ -143,7 +143,7 @@ pub fn follow(
     task::spawn(async move {
         let mut followed = Vec::new();
         let mut tasks = JoinSet::new();
-        let mut looks = tokio::time::interval(LOOK);
+        let mut looks = tokio::time::interval(POLL_INTERVAL);
         loop {
             tokio::select! {
                 _ = looks.tick() => {}

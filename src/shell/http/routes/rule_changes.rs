@@ -25,7 +25,7 @@ use sensorctl_core::time::Wall;
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// An answer waits this long for this gateway to use the new rules, and looks this often.
 const IN_USE_TIMEOUT: Duration = Duration::from_secs(5);
-const LOOK_INTERVAL: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const ANSWER_BYTES_MAX: usize = 1 << 20;
 const ACTOR_CHARS_MAX: usize = 150;
 
@@ -140,7 +140,7 @@ impl<'a> Change<'a> {
     async fn wait_until_in_use(&self, number: u64) {
         let in_use = async {
             while self.api.node.inspect(move |node, _| node.rules_in_use().number < number).await.unwrap_or(false) {
-                tokio::time::sleep(LOOK_INTERVAL).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
         };
         if !self.is_forwarded {

@@ -63,12 +63,12 @@ impl Piece {
         let mut untimed: HashMap<Channel, Vec<usize>> = HashMap::new();
         for line in lines {
             let pushed = line.text.and_then(|text| parse_line(&text));
-            let says_time = pushed.as_ref().is_ok_and(|pushed| pushed.time.is_some());
+            let has_time = pushed.as_ref().is_ok_and(|pushed| pushed.time.is_some());
             match pushed.and_then(|pushed| pushed.check(self.read)) {
                 Ok((channel, reading)) => {
                     // A sensor whose clock is ahead has the time of arrival.
-                    said.is_timed_here |= !says_time || reading.time == self.read;
-                    if !says_time {
+                    said.is_timed_here |= !has_time || reading.time == self.read;
+                    if !has_time {
                         untimed.entry(channel.clone()).or_default().push(said.readings.len());
                     }
                     said.readings.push((channel, reading));

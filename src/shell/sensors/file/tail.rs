@@ -29,7 +29,7 @@ pub struct Tail<'a> {
     files: VecDeque<Reading>,
     /// What the disk is asked.
     asked: Option<SyncRequest>,
-    asked_at: Instant,
+    requested_at: Instant,
     /// Whether there was no file at the last look.
     was_gone: bool,
 }
@@ -55,7 +55,7 @@ impl<'a> Tail<'a> {
             from_start: config.from_start,
             files: VecDeque::new(),
             asked: None,
-            asked_at: Instant::now(),
+            requested_at: Instant::now(),
             was_gone: false,
         }
     }
@@ -94,7 +94,7 @@ impl<'a> Tail<'a> {
             read => read?,
         };
         let is_behind = reading.is_behind();
-        self.mind_the_disk(read > 0).await;
+        self.poll_disk(read > 0).await;
         if read == 0
             && !is_last
             && let Some(done) = self.files.pop_front()
@@ -175,16 +175,16 @@ impl<'a> Tail<'a> {
 
     /// Asks now and then whether what was read is on disk: then the next life need not read it again. It is asked just after
     /// something was read. A node that has nothing new to write would not answer.
-    async fn mind_the_disk(&mut self, has_news: bool) {
+    async fn poll_disk(&mut self, has_news: bool) {
         let Some(asked) = &mut self.asked else {
             if has_news
                 && let Some(reading) = self.files.front()
-                && self.asked_at.elapsed() >= self.places.interval()
+                && self.requested_at.elapsed() >= self.places.interval()
             {
                 let id = reading.found.id;
                 let position = reading.position;
                 let offset = reading.whole();
-                self.asked_at = Instant::now();
+                self.requested_at = Instant::now();
                 self.asked = Some(SyncRequest { id, position, offset, answer: self.feed.ask_disk().await });
             }
             return;

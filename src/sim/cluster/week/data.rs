@@ -34,7 +34,7 @@ impl Cluster {
     fn check_answer(&self, m: usize) -> OracleResult {
         let Some(node) = &self.members[m].node else { return Ok(()) };
         let sources = sources(node, &Pattern::parse("**").expect("a valid pattern"));
-        let own = self.kept_by(m);
+        let own = self.stored_by(m);
         for origin in self.region_of(m).into_iter().filter(|origin| !self.week.removed.contains_key(origin)) {
             let member = &self.members[origin];
             // Who has heard that it stops cannot know that it has started again where nobody reaches it.
@@ -46,7 +46,7 @@ impl Cluster {
                 Some(source) => self.inquire(m, origin, source),
                 None => (BTreeSet::from([m]), truth(self.queue.now())),
             };
-            let others: Vec<Times> = asked.iter().filter(|it| **it != m).map(|it| self.kept_by(*it)).collect();
+            let others: Vec<Times> = asked.iter().filter(|it| **it != m).map(|it| self.stored_by(*it)).collect();
             let last_run = if member.node.is_some() { self.queue.now() } else { member.died };
             // Nobody can know of a recording that a gateway has taken since it was last heard.
             let last_heard = complete_until.as_millis().saturating_sub(EPOCH_MS) * 1000;
@@ -70,7 +70,7 @@ impl Cluster {
         let mut inquiry = Inquiry::new(source, &self.members[m].id, Wall::default()..now, false);
         let mut asked = BTreeSet::new();
         while let Some((name, _)) = inquiry.next_request() {
-            let Some(other) = self.member_named(name).filter(|other| self.reaches(m, *other)) else { continue };
+            let Some(other) = self.member_by_name(name).filter(|other| self.reaches(m, *other)) else { continue };
             let history = self.members[other].node.as_ref().and_then(|node| node.history());
             inquiry.on_answer(name, history.and_then(|it| it.synced().get(&source.origin).copied()), true);
             asked.insert(other);
@@ -110,7 +110,7 @@ impl Cluster {
         let access = || self.unlike_rosters().map(|why| ("access", why));
         let estimates =
             || self.groups().iter().find_map(|group| self.undelivered_estimate(group)).map(|why| ("estimates", why));
-        if let Some((oracle, why)) = self.ill_kept().or_else(access).or_else(estimates) {
+        if let Some((oracle, why)) = self.history_violation().or_else(access).or_else(estimates) {
             self.check(oracle, Err(why));
         }
     }

@@ -13,7 +13,7 @@ use crate::verbs::status;
 use sensorctl_shell::api::model::Status;
 
 /// Time between looks while the cluster runs.
-const LOOK: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Gateways whose addresses are listed.
 const LISTED: usize = 10;
 
@@ -80,7 +80,7 @@ pub async fn live(cluster: &LocalCluster) {
     let terminal = std::io::stderr().is_terminal();
     let mut shown = String::new();
     let show = async {
-        let mut ticks = tokio::time::interval(LOOK);
+        let mut ticks = tokio::time::interval(POLL_INTERVAL);
         loop {
             ticks.tick().await;
             let line = match status::ask(&client).await {

@@ -16,8 +16,8 @@ const START_TIMEOUT_PER_GATEWAY: Duration = Duration::from_millis(200);
 /// How long a gateway that runs waits for a healthy fleet before it reports what is wrong.
 const FLEET_WAIT: Duration = Duration::from_secs(10);
 /// Time between looks, and how much longer for each gateway.
-const LOOK: Duration = Duration::from_millis(50);
-const LOOK_PER_GATEWAY: Duration = Duration::from_millis(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+const POLL_PER_GATEWAY: Duration = Duration::from_millis(1);
 
 /// Waits until there is a leader and a first checkpoint, all gateways are up and nothing is wrong. Shows how far it is.
 /// `ended` tells why a gateway has ended by itself, if one has.
@@ -31,7 +31,7 @@ pub async fn healthy(cluster: &LocalCluster, mut ended: impl FnMut() -> Option<S
     let client = client(cluster);
     let mut wrong = "no gateway answers yet".to_owned();
     let look = async {
-        let mut ticks = tokio::time::interval(LOOK + LOOK_PER_GATEWAY * gateways);
+        let mut ticks = tokio::time::interval(POLL_INTERVAL + POLL_PER_GATEWAY * gateways);
         loop {
             ticks.tick().await;
             if let Some(why) = ended() {
@@ -73,7 +73,7 @@ pub async fn healthy(cluster: &LocalCluster, mut ended: impl FnMut() -> Option<S
 /// If a gateway has ended, or none answers in time.
 pub async fn running(cluster: &LocalCluster, mut ended: impl FnMut() -> Option<String>) -> Result<Status, CliError> {
     let client = client(cluster);
-    let mut ticks = tokio::time::interval(LOOK);
+    let mut ticks = tokio::time::interval(POLL_INTERVAL);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Skip);
     let began = ticks.tick().await;
     loop {

@@ -156,9 +156,9 @@ impl Tally {
         let nodes = self.gateways.len();
         let regions = live.regions.len();
         let setting = Setting { transport: Transport::Live, nodes, regions, rate, ..Setting::default() };
-        let is_heard_abroad = !self.times.other_regions.is_empty();
+        let reaches_other_regions = !self.times.other_regions.is_empty();
         let run = Run::of(setting, 0, self.probes, &[Repetition { times: self.times, ..Repetition::default() }]);
-        Run { live: Some(live), other_regions: if is_heard_abroad { run.other_regions } else { None }, ..run }
+        Run { live: Some(live), other_regions: if reaches_other_regions { run.other_regions } else { None }, ..run }
     }
 
     fn region_times(&self) -> Vec<RegionTimes> {

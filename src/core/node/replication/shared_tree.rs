@@ -7,7 +7,7 @@ use crate::cx::Cx;
 use crate::gossip::SharedTreeState;
 use crate::hlc::Hlc;
 use crate::id::NodeId;
-use crate::node::sharing::Sharing;
+use crate::node::replication::Replication;
 use crate::state::entry::{Key, Scope, Value};
 use crate::system;
 use crate::system::SharedTree;
@@ -16,7 +16,7 @@ use crate::time::Mono;
 /// An older entry, as a repair brings it to a new gateway, names the root and says nothing about the present load.
 const AGE_MAX: Duration = Duration::from_secs(30);
 
-impl Sharing {
+impl Replication {
     /// What this node knows of the shared tree.
     pub fn shared_tree(&self, now: Mono) -> SharedTreeState<'_> {
         self.gossip.shared_tree(now)

@@ -6,12 +6,12 @@ use crate::fusion::document::{Fused, Summary, fuse_global};
 use crate::fusion::params::Rules;
 use crate::id::RegionId;
 use crate::ledger::document::RegionCheckpoint;
-use crate::node::sharing::Sharing;
+use crate::node::replication::Replication;
 use crate::system;
 use crate::system::Meaning;
 use crate::time::Wall;
 
-impl Sharing {
+impl Replication {
     /// The estimates across these regions at the time `at`, from the newest summaries. The result says by which
     /// checkpoint of each region it was made if that is not the `named` one, so that anybody can compute it again from
     /// their readings.

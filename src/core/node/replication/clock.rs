@@ -7,7 +7,7 @@ use crate::cx::Cx;
 use crate::hard_state::Record;
 use crate::hlc::{Clock, Hlc, MARK_STEP};
 use crate::id::{NodeId, PersistSeq};
-use crate::node::sharing::hub_clock::HubClock;
+use crate::node::replication::hub_clock::HubClock;
 use crate::notice::Notice;
 use crate::params::Params;
 use crate::time::{Mono, Now, Wall};

@@ -11,7 +11,7 @@ const LONG_SILENCE: f64 = 20.0;
 
 /// Where a sensor was, and how its leaps ended.
 #[derive(Clone, Copy, Debug)]
-pub struct Leaps {
+pub struct Jumps {
     /// The last value that was believed.
     level: f64,
     /// By how much it had changed from the one before.
@@ -36,10 +36,10 @@ pub enum Step {
     /// A leap that may be true: to a known level, or to where the sensor was the last time as well.
     Switched,
     /// A leap from nowhere.
-    Doubted,
+    Suspect,
 }
 
-impl Leaps {
+impl Jumps {
     /// Of a sensor that has just spoken for the first time.
     pub fn new(value: f64) -> Self {
         Self { level: value, slope: 0.0, other: value, doubted: value, doubts: 0, stayed: CONFIRMED, spikes: 0.6 }
@@ -56,7 +56,7 @@ impl Leaps {
     }
 
     /// By how much the last value leapt, if it is doubted.
-    pub fn doubted_by(&self) -> Option<f64> {
+    pub fn suspect_by(&self) -> Option<f64> {
         (self.doubts > 0).then_some(self.doubted - self.level)
     }
 
@@ -95,7 +95,7 @@ impl Leaps {
         if !believed {
             self.doubts += 1;
             self.doubted = value;
-            return (Step::Doubted, 0);
+            return (Step::Suspect, 0);
         }
         // Back from a place where it was for a reading or two only.
         let back = if known && self.stayed < CONFIRMED { self.stayed } else { 0 };

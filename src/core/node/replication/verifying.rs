@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::cx::Cx;
 use crate::hlc::Hlc;
 use crate::id::{LinkId, NodeId};
-use crate::node::sharing::Sharing;
+use crate::node::replication::Replication;
 use crate::notice::Notice;
 use crate::replica::Share;
 use crate::roster::Roster;
@@ -78,7 +78,7 @@ struct OfOrigin {
     signed: BTreeSet<Digest>,
 }
 
-impl Sharing {
+impl Replication {
     /// Of the entries that the outpost `from` has sent on `link`, and of those that wait: the ones that may be merged now.
     pub fn verified(
         &mut self,
@@ -136,7 +136,7 @@ impl Sharing {
             return;
         }
         let is_removed = roster.keys_of(origin).next().is_none();
-        let unprovable = self.replica.held_of(origin).filter(|(key, entry)| {
+        let unprovable = self.replica.stored_of(origin).filter(|(key, entry)| {
             is_removed || (is_batch(key.channel) && self.valid_batch(roster, &KeyedEntry::of(*key, entry)).is_none())
         });
         let stamps: BTreeSet<Hlc> = unprovable.map(|(_, entry)| entry.stamp).collect();

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 
-use crate::bench::crew::orders::HotKeyState;
-use crate::bench::crew::plan::{CHANNEL, Traffic, place};
+use crate::bench::pool::orders::HotKeyState;
+use crate::bench::pool::plan::{CHANNEL, Traffic, place};
 use sensorctl_core::id::{Channel, NodeId};
 use sensorctl_core::message::Message;
 use sensorctl_core::reading::{NOTE_BYTES_MAX, Reading};

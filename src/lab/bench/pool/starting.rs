@@ -8,14 +8,14 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-use crate::bench::crew::nodes::Nodes;
-use crate::bench::crew::orders::WorkerMessage;
+use crate::bench::pool::nodes::Nodes;
+use crate::bench::pool::orders::WorkerMessage;
 
 /// Bounds of the gateways that have started and are not known to the others yet, on average. Between them it is a quarter of all.
 const JOINING_MIN: usize = 10;
 const JOINING_MAX: usize = 80;
 /// Time between two looks at what the gateways know.
-const LOOK: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Time between two reports of progress.
 const REPORT: Duration = Duration::from_millis(500);
 
@@ -48,7 +48,7 @@ impl<'a> Starting<'a> {
             if known >= members {
                 return;
             }
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 }

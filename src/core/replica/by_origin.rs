@@ -4,36 +4,36 @@ use std::cell::Cell;
 
 use crate::id::NodeId;
 use crate::lookup::Lookup;
-use crate::replica::shelf::Shelf;
+use crate::replica::origin_entries::OriginEntries;
 
 /// A shelf for each origin.
 #[derive(Debug, Default)]
-pub(super) struct Shelves {
-    all: Lookup<NodeId, Shelf>,
+pub(super) struct ByOrigin {
+    all: Lookup<NodeId, OriginEntries>,
     /// Positions in `all`, in the order of the origins' names.
     order: Vec<u32>,
     /// The position found last: each entry needs its shelf several times.
     last: Cell<usize>,
 }
 
-impl Shelves {
-    pub fn get(&self, origin: &NodeId) -> Option<&Shelf> {
-        self.get_key_value(origin).map(|(_, shelf)| shelf)
+impl ByOrigin {
+    pub fn get(&self, origin: &NodeId) -> Option<&OriginEntries> {
+        self.get_key_value(origin).map(|(_, origin_entries)| origin_entries)
     }
 
-    pub fn get_mut(&mut self, origin: &NodeId) -> Option<&mut Shelf> {
+    pub fn get_mut(&mut self, origin: &NodeId) -> Option<&mut OriginEntries> {
         self.position(origin).map(|at| self.all.value_at(at))
     }
 
     /// The shelf of an origin, with the name as it is held here.
-    pub fn get_key_value(&self, origin: &NodeId) -> Option<&(NodeId, Shelf)> {
+    pub fn get_key_value(&self, origin: &NodeId) -> Option<&(NodeId, OriginEntries)> {
         self.position(origin).map(|at| &self.all.items()[at])
     }
 
     /// Adds an empty shelf for an origin that has none.
-    pub fn add(&mut self, origin: &NodeId) -> &mut Shelf {
+    pub fn add(&mut self, origin: &NodeId) -> &mut OriginEntries {
         self.order.insert(self.rank(origin), self.all.count() as u32);
-        self.all.insert(origin.clone(), Shelf::default());
+        self.all.insert(origin.clone(), OriginEntries::default());
         self.all.get_mut(origin).expect("it was put in above")
     }
 
@@ -47,17 +47,17 @@ impl Shelves {
     }
 
     /// All shelves in the order of names.
-    pub fn iter(&self) -> impl Iterator<Item = &(NodeId, Shelf)> {
+    pub fn iter(&self) -> impl Iterator<Item = &(NodeId, OriginEntries)> {
         self.from(None)
     }
 
     /// The same without the origins before `first`.
-    pub fn from(&self, first: Option<&NodeId>) -> impl Iterator<Item = &(NodeId, Shelf)> {
+    pub fn from(&self, first: Option<&NodeId>) -> impl Iterator<Item = &(NodeId, OriginEntries)> {
         self.order[first.map_or(0, |first| self.rank(first))..].iter().map(|at| &self.all.items()[*at as usize])
     }
 
     /// All shelves as they lie in memory, which is the quickest way through them.
-    pub fn unsorted(&self) -> &[(NodeId, Shelf)] {
+    pub fn unsorted(&self) -> &[(NodeId, OriginEntries)] {
         self.all.items()
     }
 
@@ -85,18 +85,18 @@ mod tests {
     proptest! {
         #[test]
         fn origins_are_found_and_in_order_however_they_come_and_go(steps in prop::collection::vec((0..30, any::<bool>()), 1..100)) {
-            let (mut shelves, mut expected) = (Shelves::default(), BTreeSet::new());
+            let (mut by_origin, mut expected) = (ByOrigin::default(), BTreeSet::new());
             for (number, goes) in steps {
                 let origin = NodeId::new(&format!("n{number}")).unwrap();
-                prop_assert_eq!(shelves.get(&origin).is_some(), expected.contains(&origin));
+                prop_assert_eq!(by_origin.get(&origin).is_some(), expected.contains(&origin));
                 if goes {
-                    shelves.remove(&origin);
+                    by_origin.remove(&origin);
                     expected.remove(&origin);
                 } else if expected.insert(origin.clone()) {
-                    shelves.add(&origin);
+                    by_origin.add(&origin);
                 }
-                prop_assert!(shelves.iter().map(|(origin, _)| origin).eq(&expected));
-                prop_assert!(shelves.from(Some(&origin)).map(|(origin, _)| origin).eq(expected.range(origin.clone()..)));
+                prop_assert!(by_origin.iter().map(|(origin, _)| origin).eq(&expected));
+                prop_assert!(by_origin.from(Some(&origin)).map(|(origin, _)| origin).eq(expected.range(origin.clone()..)));
             }
         }
     }

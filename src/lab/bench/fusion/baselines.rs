@@ -6,7 +6,7 @@ use sensorctl_core::fusion::robust;
 
 /// Root mean square errors of other ways to make one value, in the sensors' unit.
 #[derive(Clone, Copy, Debug, Default, Serialize)]
-pub(super) struct Rivals {
+pub(super) struct Baselines {
     /// The plain mean.
     pub mean: f64,
     /// The median.
@@ -21,7 +21,7 @@ pub(super) struct Rivals {
     pub dersimonian_laird: f64,
 }
 
-impl Rivals {
+impl Baselines {
     /// Their names, in order.
     pub const NAMES: [&str; 5] = ["mean", "median", "trimmed mean, 20%", "clipped weighted mean", "DerSimonian-Laird"];
 
@@ -98,7 +98,8 @@ mod tests {
 
     #[test]
     fn each_is_what_its_name_says() {
-        let equal = |values: &[f64]| Rivals::of(&values.iter().map(|value| (*value, 1.0)).collect::<Vec<_>>()).unwrap();
+        let equal =
+            |values: &[f64]| Baselines::of(&values.iter().map(|value| (*value, 1.0)).collect::<Vec<_>>()).unwrap();
         let found = equal(&[1.0, 2.0, 3.0, 4.0, 100.0]);
         assert_eq!((found.mean, found.median, found.trimmed), (22.0, 3.0, 3.0));
         let mut many = vec![0.0; 20];
@@ -106,7 +107,7 @@ mod tests {
         assert_eq!(equal(&many).clipped, 0.0);
         // Q is 9 with one degree of freedom; 1.25 less 0.85 is 0.4; so 20 is added to either variance.
         let far = 45f64.sqrt();
-        let found = Rivals::of(&[(0.0, 1.0), (far, 2.0)]).unwrap();
+        let found = Baselines::of(&[(0.0, 1.0), (far, 2.0)]).unwrap();
         assert!((found.dersimonian_laird - far * 21.0 / 45.0).abs() < 1e-9, "{found:?}");
     }
 }

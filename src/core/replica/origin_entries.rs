@@ -22,7 +22,7 @@ pub(super) struct Item {
 
 /// The entries of one origin.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Shelf {
+pub(super) struct OriginEntries {
     /// Rows of at most [`ITEMS_MAX`] items, none of them empty, in the order of channels.
     rows: SmallVec<[Vec<Item>; 1]>,
     /// The place found last. Channels are mostly looked for in order, and the next one is near.
@@ -41,7 +41,7 @@ const NEAR: usize = 3;
 /// Most items for which the filter is kept. More would set nearly all of its bits.
 const FILTERED_MAX: usize = 16;
 
-impl Shelf {
+impl OriginEntries {
     /// Number of items.
     pub fn len(&self) -> usize {
         self.rows.iter().map(Vec::len).sum()
@@ -73,7 +73,7 @@ impl Shelf {
         first.iter().chain(self.rows.iter().skip(row + 1).flatten())
     }
 
-    /// Puts an item at the place that [`Shelf::find`] has returned. Returns the item that it replaces.
+    /// Puts an item at the place that [`OriginEntries::find`] has returned. Returns the item that it replaces.
     pub fn put(&mut self, place: Slot, item: Item) -> Option<Item> {
         let old = match place {
             Ok((row, at)) => Some(std::mem::replace(&mut self.rows[row][at], item)),
@@ -220,36 +220,36 @@ mod tests {
     proptest! {
         #[test]
         fn a_shelf_is_a_sorted_map(steps in prop::collection::vec((0..900u16, 0..8u8), 1..600)) {
-            let (mut shelf, mut map) = (Shelf::default(), BTreeMap::new());
+            let (mut origin_entries, mut map) = (OriginEntries::default(), BTreeMap::new());
             for (i, (channel, what)) in steps.iter().enumerate() {
                 let fresh = item(*channel, i as u64);
                 let key = fresh.channel.clone();
                 match what {
                     0 => {
-                        let gone = shelf.extract(|item| item.channel == key);
+                        let gone = origin_entries.extract(|item| item.channel == key);
                         prop_assert_eq!(gone.first().map(|item| item.fingerprint), map.remove(&key));
                     }
                     1 if i % 50 == 0 => {
                         let gone = |fingerprint: u64| fingerprint.is_multiple_of(3);
-                        shelf.extract(|item| gone(item.fingerprint));
+                        origin_entries.extract(|item| gone(item.fingerprint));
                         map.retain(|_, fingerprint| !gone(*fingerprint));
                     }
                     _ => {
-                        let place = shelf.find(&key);
-                        prop_assert_eq!(shelf.put(place, fresh).map(|i| i.fingerprint), map.insert(key, i as u64));
+                        let place = origin_entries.find(&key);
+                        prop_assert_eq!(origin_entries.put(place, fresh).map(|i| i.fingerprint), map.insert(key, i as u64));
                     }
                 }
             }
-            let held: Vec<_> = shelf.iter().map(|i| (i.channel.clone(), i.fingerprint)).collect();
+            let held: Vec<_> = origin_entries.iter().map(|i| (i.channel.clone(), i.fingerprint)).collect();
             prop_assert_eq!(held, map.iter().map(|(c, f)| (c.clone(), *f)).collect::<Vec<_>>());
-            prop_assert!(map.values().all(|fingerprint| shelf.may_hold(&[bits_of(*fingerprint)])));
-            prop_assert_eq!(shelf.len(), map.len());
-            prop_assert!(shelf.rows.iter().all(|row| !row.is_empty() && row.len() <= ITEMS_MAX));
+            prop_assert!(map.values().all(|fingerprint| origin_entries.may_hold(&[bits_of(*fingerprint)])));
+            prop_assert_eq!(origin_entries.len(), map.len());
+            prop_assert!(origin_entries.rows.iter().all(|row| !row.is_empty() && row.len() <= ITEMS_MAX));
             for (channel, _) in steps.iter().take(20) {
                 let at = item(*channel, 0).channel;
-                prop_assert_eq!(shelf.get(&at).map(|i| i.fingerprint), map.get(&at).copied());
+                prop_assert_eq!(origin_entries.get(&at).map(|i| i.fingerprint), map.get(&at).copied());
                 for beyond in [false, true] {
-                    let tail: Vec<_> = shelf.from(at.as_str(), beyond).map(|i| i.fingerprint).collect();
+                    let tail: Vec<_> = origin_entries.from(at.as_str(), beyond).map(|i| i.fingerprint).collect();
                     let is_in = |c: &Channel| if beyond { *c > at } else { *c >= at };
                     let expected: Vec<_> = map.iter().filter(|(c, _)| is_in(c)).map(|(_, f)| *f).collect();
                     prop_assert_eq!(tail, expected);
@@ -261,21 +261,21 @@ mod tests {
     #[test]
     fn rows_written_in_order_and_rows_that_shrink_stay_in_order() {
         let full = || {
-            let mut shelf = Shelf::default();
+            let mut origin_entries = OriginEntries::default();
             for n in 0..256u16 {
                 let fresh = item(n, u64::from(n));
-                let place = shelf.find(&fresh.channel);
-                assert!(place.is_err() && shelf.put(place, fresh).is_none());
+                let place = origin_entries.find(&fresh.channel);
+                assert!(place.is_err() && origin_entries.put(place, fresh).is_none());
             }
-            shelf
+            origin_entries
         };
-        let held = |shelf: &Shelf| shelf.iter().map(|i| i.fingerprint).collect::<Vec<u64>>();
-        let rows = |shelf: &Shelf| shelf.rows.iter().map(Vec::len).collect::<Vec<_>>();
-        let mut shelf = full();
-        assert_eq!((rows(&shelf), held(&shelf)), (vec![128, 128], (0..256).collect()));
-        shelf.extract(|i| (20..236).contains(&i.fingerprint));
-        assert_eq!((rows(&shelf), held(&shelf)), (vec![40], (0..20).chain(236..256).collect()));
-        assert!((0..20).chain(236..256).all(|n| shelf.get(&item(n, 0).channel).is_some()));
+        let held = |origin_entries: &OriginEntries| origin_entries.iter().map(|i| i.fingerprint).collect::<Vec<u64>>();
+        let rows = |origin_entries: &OriginEntries| origin_entries.rows.iter().map(Vec::len).collect::<Vec<_>>();
+        let mut origin_entries = full();
+        assert_eq!((rows(&origin_entries), held(&origin_entries)), (vec![128, 128], (0..256).collect()));
+        origin_entries.extract(|i| (20..236).contains(&i.fingerprint));
+        assert_eq!((rows(&origin_entries), held(&origin_entries)), (vec![40], (0..20).chain(236..256).collect()));
+        assert!((0..20).chain(236..256).all(|n| origin_entries.get(&item(n, 0).channel).is_some()));
         let mut uneven = full();
         uneven.extract(|i| (20..128).contains(&i.fingerprint));
         assert_eq!(rows(&uneven), [20, 128]);

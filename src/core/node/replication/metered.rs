@@ -5,10 +5,10 @@ use crate::gossip::Gossip;
 use crate::id::{LinkId, NodeId};
 use crate::message::gossip::SensorUpdate;
 use crate::message::uplink::UplinkSync;
-use crate::node::sharing::{Part, Sharing};
+use crate::node::replication::{Part, Replication};
 use crate::time::Mono;
 
-impl Sharing {
+impl Replication {
     /// Gossip, for its uplinks.
     pub fn gossip(&self) -> &Gossip {
         &self.gossip

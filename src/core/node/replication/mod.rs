@@ -26,8 +26,8 @@ use crate::id::{Channel, LinkId, NodeId, Voter};
 use crate::ledger::body::Body;
 use crate::liveness::Liveness;
 use crate::message::GossipMessage;
-use crate::node::sharing::signing::Signing;
-use crate::node::sharing::verifying::Unverified;
+use crate::node::replication::signing::Signing;
+use crate::node::replication::verifying::Unverified;
 use crate::notice::{Notice, SuspicionCause};
 use crate::params::Params;
 use crate::replica::Replica;
@@ -50,7 +50,7 @@ const AGE_INTERVAL_MAX: Duration = Duration::from_secs(10);
 const SKETCH_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The replica with gossip and liveness.
-pub(super) struct Sharing {
+pub(super) struct Replication {
     params: Arc<Params>,
     me: Voter,
     clock: Timekeeper,
@@ -90,7 +90,7 @@ pub(super) struct Part {
     pub leads: bool,
 }
 
-impl Sharing {
+impl Replication {
     /// An empty replica.
     pub fn new(params: &Arc<Params>, me: &Voter, mark: Hlc, last_seen: BTreeMap<NodeId, Addr>) -> Self {
         Self {
@@ -170,7 +170,7 @@ impl Sharing {
     }
 
     /// True if the node is known to be of another region.
-    pub fn is_abroad(&self, node: &NodeId) -> bool {
+    pub fn is_remote(&self, node: &NodeId) -> bool {
         self.gossip.is_foreign(node)
     }
 
@@ -203,13 +203,13 @@ impl Sharing {
 
     /// What the nodes of our region say about the history that they hold.
     pub fn chains_of_region(&self) -> impl Iterator<Item = (&NodeId, &Entry)> {
-        self.replica.of_channel(system::HISTORY).filter(|(node, _)| !self.is_abroad(node))
+        self.replica.of_channel(system::HISTORY).filter(|(node, _)| !self.is_remote(node))
     }
 
     /// True if the cluster has other regions, or is configured to have them.
     pub fn has_other_regions(&self) -> bool {
         self.params.initial_voters.len() > 1
-            || self.replica.of_channel(system::NODE).any(|(node, _)| self.is_abroad(node))
+            || self.replica.of_channel(system::NODE).any(|(node, _)| self.is_remote(node))
     }
 
     /// Our store belongs to a cluster.
@@ -230,8 +230,8 @@ impl Sharing {
     /// A dial failed; `refused` if nobody listens there.
     pub fn on_dial_failed(&mut self, cx: &mut Cx<'_>, addr: &Addr, refused: bool) {
         let Some((node, since)) = self.gossip.on_dial_failed(cx, addr) else { return };
-        if self.has_many_regions && self.is_abroad(&node) {
-            self.liveness.on_dial_failed_abroad(cx.now.mono, &node, since)
+        if self.has_many_regions && self.is_remote(&node) {
+            self.liveness.on_remote_dial_failed(cx.now.mono, &node, since)
         } else {
             self.liveness.on_dial_failed(cx, &self.me.node, &node, since, refused)
         }
@@ -310,7 +310,7 @@ impl Sharing {
             .min(signatures)
     }
 
-    /// Does everything that is due, except the clock's mark, which goes first (see [`Sharing::keep_time`]).
+    /// Does everything that is due, except the clock's mark, which goes first (see [`Replication::keep_time`]).
     pub fn on_deadline(&mut self, cx: &mut Cx<'_>, part: Part) {
         if self.sketches_due <= cx.now.mono {
             self.sketches_due = cx.now.mono + SKETCH_INTERVAL;
@@ -423,9 +423,9 @@ impl Sharing {
     fn scope_of_suspicion(&self, channel: &Channel, part: Part) -> Scope {
         let suspect = channel.as_str().strip_prefix(system::SUSPECT).and_then(|name| NodeId::new(name).ok());
         let said = suspect.as_ref().and_then(|node| self.replica.get(&Key::new(node.clone(), system::node_channel())));
-        let is_known_abroad = said.is_some_and(|entry| entry.scope.is_global());
-        let speaks_for_it = (self.is_metered() || (self.has_many_regions && part.votes)) && is_known_abroad;
-        if speaks_for_it || suspect.is_some_and(|node| self.is_abroad(&node)) {
+        let is_known_remotely = said.is_some_and(|entry| entry.scope.is_global());
+        let speaks_for_it = (self.is_metered() || (self.has_many_regions && part.votes)) && is_known_remotely;
+        if speaks_for_it || suspect.is_some_and(|node| self.is_remote(&node)) {
             Scope::Global
         } else {
             self.params.scope
@@ -567,7 +567,7 @@ impl Sharing {
 
     /// After our clock has stepped back, drops entries of other nodes that are now in the future (T5). Nobody with a
     /// right clock accepts them, and they would win over newer ones. Returns true if there were any. For our own
-    /// entries see [`Sharing::take_back_future`].
+    /// entries see [`Replication::take_back_future`].
     pub fn drop_what_lies_ahead(&mut self, cx: &mut Cx<'_>) -> bool {
         let Some(bound) = self.clock.steps_back(cx) else { return false };
         // Alarms must miss these sensors, whose next readings may be refused too.
@@ -583,7 +583,7 @@ impl Sharing {
 }
 
 #[cfg(test)]
-impl Sharing {
+impl Replication {
     /// The replica, to put into it what has not come by gossip.
     pub fn replica_mut(&mut self) -> &mut Replica {
         &mut self.replica

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::bench::crew::nodes;
-use crate::bench::crew::nodes::{Flooded, HOT, Nodes, flooded};
-use crate::bench::crew::orders::{FLOOD_TIMEOUT, Flood, FloodShare, Heat, HotKeyState, Kept, Stream, Streamed};
-use crate::bench::crew::plan::name;
+use crate::bench::pool::nodes;
+use crate::bench::pool::nodes::{Flooded, HOT, Nodes, flooded};
+use crate::bench::pool::orders::{FLOOD_TIMEOUT, Flood, FloodShare, Heat, HotKeyState, Kept, Stream, Streamed};
+use crate::bench::pool::plan::name;
 use crate::pace;
 use sensorctl_cli::error::CliError;
 use sensorctl_core::id::{Channel, NodeId};
@@ -15,12 +15,12 @@ use sensorctl_runtime::clock::machine_micros;
 use sensorctl_runtime::runner::{AskError, NodeHandle};
 
 /// Time between two checks whether everything has arrived. No result depends on it.
-const HELD_LOOK: Duration = Duration::from_millis(2);
+const ARRIVAL_POLL: Duration = Duration::from_millis(2);
 
 /// Time between two batches of a stream.
 const STREAM_INTERVAL_US: u64 = 10_000;
 /// Number of batches between two looks at the memory.
-const STREAM_LOOKS: u64 = 50;
+const STREAM_POLLS: u64 = 50;
 
 impl Nodes {
     /// Writes the updates of a stream, at its fixed rate.
@@ -39,7 +39,7 @@ impl Nodes {
                 let update = |i| (flooded(i % stream.keys), nodes::update_of(stream.value + i / stream.keys, 0, now));
                 tasks.block_on(node.sense((next..until).map(update).collect()))?;
                 next = until;
-                if tick % STREAM_LOOKS == 0 {
+                if tick % STREAM_POLLS == 0 {
                     rss_max_kib = rss_max_kib.max(nodes::resident_kib());
                 }
                 if next == written {
@@ -71,7 +71,7 @@ impl Nodes {
                 if holds.await? {
                     return Ok::<_, AskError>(machine_micros());
                 }
-                tokio::time::sleep(HELD_LOOK).await;
+                tokio::time::sleep(ARRIVAL_POLL).await;
             }
         };
         let at_us = tokio::time::timeout(FLOOD_TIMEOUT, all).await;
@@ -96,7 +96,7 @@ impl Nodes {
             None => None,
         };
         let until = flood.keys * (flood.before + 1);
-        let held_us = self.all_held(|held| (held.keys >= until).then_some(held.keys_us)).await?;
+        let held_us = self.all_arrived(|held| (held.keys >= until).then_some(held.keys_us)).await?;
         Ok(FloodShare {
             begun_us: writing,
             held_us,
@@ -127,11 +127,11 @@ impl Nodes {
 
     /// Waits until all gateways of this worker hold this value of the hot key, or a newer one.
     pub async fn cool(&self, value: u64) -> Result<Vec<(usize, HotKeyState)>, CliError> {
-        self.all_held(|held| (held.hot.newest >= value).then_some(held.hot)).await
+        self.all_arrived(|held| (held.hot.newest >= value).then_some(held.hot)).await
     }
 
-    async fn all_held<T>(&self, done: impl Fn(&Flooded) -> Option<T>) -> Result<Vec<(usize, T)>, CliError> {
-        let mut looks = tokio::time::interval(HELD_LOOK);
+    async fn all_arrived<T>(&self, done: impl Fn(&Flooded) -> Option<T>) -> Result<Vec<(usize, T)>, CliError> {
+        let mut looks = tokio::time::interval(ARRIVAL_POLL);
         let all = async {
             loop {
                 let places = self.nodes.iter().map(|(place, _)| *place);

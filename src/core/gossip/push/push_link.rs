@@ -21,7 +21,7 @@ const ARRIVES: Duration = Duration::from_secs(5);
 
 /// What push knows of one link.
 #[derive(Debug)]
-pub(super) struct Lane {
+pub(super) struct PushLink {
     /// The peer at the other end.
     pub node: NodeId,
     /// True if it belongs to another region.
@@ -52,7 +52,7 @@ pub(super) struct Lane {
     pub is_shared: bool,
 }
 
-impl Lane {
+impl PushLink {
     /// A new link to `node`: both ends want everything.
     pub fn new(now: Mono, node: NodeId, foreign: bool) -> Self {
         Self {
@@ -117,7 +117,7 @@ impl Lane {
     }
 
     /// True if the peer does not send us an origin, or may not.
-    pub fn is_pruned_there(&self, number: u32) -> bool {
+    pub fn is_pruned_by_us(&self, number: u32) -> bool {
         self.prune_sent.has(number) || self.prune_uncertain.has(number)
     }
 

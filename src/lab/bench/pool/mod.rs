@@ -66,7 +66,7 @@ pub enum Hosting {
 }
 
 /// Settings of a crew.
-pub struct CrewPlan {
+pub struct PoolPlan {
     /// Number of gateways.
     pub nodes: usize,
     /// Number of regions, among which the gateways are distributed evenly.
@@ -90,7 +90,7 @@ pub struct CrewPlan {
     pub closed: bool,
 }
 
-impl CrewPlan {
+impl PoolPlan {
     /// Number of the region of a gateway.
     pub fn region_of(&self, place: usize) -> usize {
         place % self.regions
@@ -139,58 +139,58 @@ impl CrewPlan {
 }
 
 /// All workers.
-pub struct Crew {
-    plan: CrewPlan,
+pub struct WorkerPool {
+    plan: PoolPlan,
     workers: Vec<WorkerLink>,
     told: mpsc::UnboundedReceiver<(usize, WorkerMessage)>,
     tell: mpsc::UnboundedSender<(usize, WorkerMessage)>,
     dir: PathBuf,
 }
 
-impl Crew {
+impl WorkerPool {
     /// Starts all workers, and waits until all gateways are in one cluster with a checkpoint.
     ///
     /// # Errors
     /// If a worker fails, or the time is over.
-    pub async fn start(plan: CrewPlan) -> Result<Self, CliError> {
+    pub async fn start(plan: PoolPlan) -> Result<Self, CliError> {
         Self::start_watched(plan, &mut |_| ()).await
     }
 
-    /// Like [`Crew::start`], and calls `joined` from time to time with the number of gateways that have joined.
+    /// Like [`WorkerPool::start`], and calls `joined` from time to time with the number of gateways that have joined.
     ///
     /// # Errors
     /// If a worker fails, or the time is over.
-    pub async fn start_watched(plan: CrewPlan, joined: &mut dyn FnMut(usize)) -> Result<Self, CliError> {
+    pub async fn start_watched(plan: PoolPlan, joined: &mut dyn FnMut(usize)) -> Result<Self, CliError> {
         let dir = std::env::temp_dir().join(format!("sensorctl-bench-{}", std::process::id()));
         std::fs::create_dir_all(&dir)?;
         let (tell, told) = mpsc::unbounded_channel();
-        let mut crew = Self { plan, workers: Vec::new(), told, tell, dir };
-        let workers = crew.plan.workers();
+        let mut pool = Self { plan, workers: Vec::new(), told, tell, dir };
+        let workers = pool.plan.workers();
         for i in 0..workers {
-            let places = (0..crew.plan.nodes).filter(|place| place % workers == i);
-            let nodes = places.map(|place| crew.plan.node(place, &crew.dir)).collect();
-            let worker = crew.start_worker(i, nodes)?;
-            crew.workers.push(worker);
+            let places = (0..pool.plan.nodes).filter(|place| place % workers == i);
+            let nodes = places.map(|place| pool.plan.node(place, &pool.dir)).collect();
+            let worker = pool.start_worker(i, nodes)?;
+            pool.workers.push(worker);
         }
         for i in 0..workers {
-            crew.bind(i, &mut |_| ()).await?;
+            pool.bind(i, &mut |_| ()).await?;
         }
         for i in 0..workers {
-            let join = crew.join_order(i);
-            crew.order(i, &join).await?;
+            let join = pool.join_order(i);
+            pool.order(i, &join).await?;
         }
-        let takes = JOIN_TIMEOUT_PER_NODE * crew.plan.nodes as u32;
+        let takes = JOIN_TIMEOUT_PER_NODE * pool.plan.nodes as u32;
         let is_ready = |told| {
             if let WorkerMessage::Joining { known } = told {
                 joined(known);
             }
             matches!(told, WorkerMessage::Ready).then_some(())
         };
-        crew.answers(takes, is_ready).await?;
-        Ok(crew)
+        pool.answers(takes, is_ready).await?;
+        Ok(pool)
     }
 
-    pub fn plan(&self) -> &CrewPlan {
+    pub fn plan(&self) -> &PoolPlan {
         &self.plan
     }
 
@@ -464,7 +464,7 @@ impl Crew {
     }
 }
 
-impl Drop for Crew {
+impl Drop for WorkerPool {
     fn drop(&mut self) {
         let _ = std::fs::remove_dir_all(&self.dir);
     }

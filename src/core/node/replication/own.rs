@@ -11,8 +11,8 @@ use crate::hard_state::Record;
 use crate::hlc::Hlc;
 use crate::id::{Channel, LinkId, NodeId, PersistSeq};
 use crate::lookup::Lookup;
-use crate::node::sharing::unwritten::Unwritten;
-use crate::node::sharing::{Part, Sharing};
+use crate::node::replication::unwritten::Unwritten;
+use crate::node::replication::{Part, Replication};
 use crate::reading::{Quality, Reading};
 use crate::replica::Share;
 use crate::signature::is_batch;
@@ -85,7 +85,7 @@ impl TakenBack {
     }
 }
 
-impl Sharing {
+impl Replication {
     /// The first stamp after the start, once one could be issued.
     pub fn start(&self) -> Option<Hlc> {
         self.own.start
@@ -111,7 +111,7 @@ impl Sharing {
             None => true,
         };
         if taken {
-            self.note_own_kept(cx, &key.channel);
+            self.note_own_change(cx, &key.channel);
             self.replica.insert_own(key, entry);
         }
     }
@@ -260,7 +260,7 @@ impl Sharing {
         };
         let channel = system::node_channel();
         let scope = self.scope_of_self(part);
-        if scope == Scope::Region && self.is_known_abroad() {
+        if scope == Scope::Region && self.is_known_remotely() {
             // It votes no more: other regions will hear nothing of it from now on, and must not hold it for what it
             // was.
             let gone = NodeInfo { left: true, ..info.clone() };
@@ -270,7 +270,7 @@ impl Sharing {
     }
 
     /// Whether the newest that other regions know of us is that we are there.
-    fn is_known_abroad(&self) -> bool {
+    fn is_known_remotely(&self) -> bool {
         let key = Key::new(self.me.node.clone(), system::node_channel());
         let newest = self.replica.shared_entries(&key, Share::Global).max_by_key(|entry| entry.stamp);
         newest.is_some_and(|entry| entry.value.read::<NodeInfo>().is_ok_and(|info| !info.left))
@@ -282,7 +282,7 @@ impl Sharing {
         let due = self.scope_of_self(part);
         let changed = self.replica.get(&key).is_some_and(|entry| entry.scope != due);
         // What it said as a voter in an earlier life may have come back since.
-        if changed || (due == Scope::Region && self.is_known_abroad()) {
+        if changed || (due == Scope::Region && self.is_known_remotely()) {
             self.publish_self(cx, part, false);
         }
     }
@@ -324,7 +324,7 @@ impl Sharing {
     /// An entry that we wrote and forgot in a crash is back: our clock moves above it.
     pub fn on_own_origin(&mut self, cx: &mut Cx<'_>, key: Key, entry: Entry, part: Part) {
         let stamp = entry.stamp;
-        self.note_own_kept(cx, &key.channel);
+        self.note_own_change(cx, &key.channel);
         if is_batch(&key.channel) {
             // It may have replaced a batch of this start.
             self.sign_all_again();
@@ -340,7 +340,7 @@ impl Sharing {
     }
 
     /// An entry of our own is new in the replica: it is signed soon, and goes to disk if its kind does.
-    fn note_own_kept(&mut self, cx: &Cx<'_>, channel: &Channel) {
+    fn note_own_change(&mut self, cx: &Cx<'_>, channel: &Channel) {
         self.signing.note(channel);
         let name = channel.as_str();
         if !channel.is_system()
@@ -378,7 +378,7 @@ impl Sharing {
 
     fn insert_own(&mut self, cx: &mut Cx<'_>, entries: Vec<(Channel, Entry)>, keys: &mut Vec<(Key, Scope)>) {
         for (channel, entry) in entries {
-            self.note_own_kept(cx, &channel);
+            self.note_own_change(cx, &channel);
             let key = Key::new(self.me.node.clone(), channel);
             keys.push((key.clone(), entry.scope));
             self.replica.insert_own(key.clone(), entry.clone());

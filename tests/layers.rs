@@ -5,13 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Modules, lowest floor first.
-type Floors = &'static [&'static [&'static str]];
+/// Modules, lowest layer first.
+type Layers = &'static [&'static [&'static str]];
 
 /// For each module of a folder, the other modules of that folder that it imports.
 type Imports = BTreeMap<String, BTreeSet<String>>;
 
-const CORE: Floors = &[
+const CORE: Layers = &[
     &["time", "rng", "spelling", "base64_bytes", "id", "hlc", "reading", "pattern", "lookup", "vec_map", "lateness"],
     &["voters", "roster", "state", "fusion", "alarm", "ledger", "system", "replica", "series", "signature"],
     &["message", "hard_state", "keeping", "notice", "work", "event", "effect", "params", "cx", "view", "writes"],
@@ -22,7 +22,7 @@ const CORE: Floors = &[
     &["released"],
 ];
 
-/// The modules on the core's floors below this one are data, and may import their own floor.
+/// The modules on the core's layers below this one are data, and may import their own layer.
 const CORE_MACHINES: usize = 3;
 
 /// Machines of the core that may import each other all the same, and why.
@@ -34,7 +34,7 @@ const CORE_EXCEPTIONS: &[(&str, &str)] = &[
     ("liveness", "session"),
 ];
 
-const RUNTIME: Floors = &[
+const RUNTIME: Layers = &[
     &["clock", "entropy", "file", "task", "waiting"],
     &["access", "backoff", "storage", "telemetry"],
     &["live_rules"],
@@ -42,7 +42,7 @@ const RUNTIME: Floors = &[
     &["runner"],
 ];
 
-const SHELL: Floors = &[
+const SHELL: Layers = &[
     &["text", "offload", "ports", "regions", "new_regions", "rekey", "version"],
     &["formats", "tls", "process"],
     &["api", "config", "fusion"],
@@ -56,7 +56,7 @@ const SHELL: Floors = &[
     &["released", "testing"],
 ];
 
-const HTTP: Floors = &[
+const HTTP: Layers = &[
     &["chart_cache", "compress", "error", "shutdown"],
     &["budget"],
     &["auth", "body", "signature"],
@@ -71,7 +71,7 @@ const HTTP: Floors = &[
     &["server"],
 ];
 
-const CLI: Floors = &[
+const CLI: Layers = &[
     &["backup_file", "error", "values"],
     &["open_files", "print", "signals"],
     &["client"],
@@ -82,16 +82,16 @@ const CLI: Floors = &[
 
 #[test]
 fn imports_of_the_core_point_down_only() {
-    let is_data = |module: &str| floor(CORE, module) < CORE_MACHINES;
-    assert_floors("core", CORE, |own, other| {
-        (is_data(own) && floor(CORE, own) == floor(CORE, other)) || CORE_EXCEPTIONS.contains(&(own, other))
+    let is_data = |module: &str| layer(CORE, module) < CORE_MACHINES;
+    assert_layers("core", CORE, |own, other| {
+        (is_data(own) && layer(CORE, own) == layer(CORE, other)) || CORE_EXCEPTIONS.contains(&(own, other))
     });
 }
 
 #[test]
 fn imports_of_runtime_shell_and_command_line_point_down_only() {
-    for (folder, floors) in [("runtime", RUNTIME), ("shell", SHELL), ("shell/http", HTTP), ("cli", CLI)] {
-        assert_floors(folder, floors, |_, _| false);
+    for (folder, layers) in [("runtime", RUNTIME), ("shell", SHELL), ("shell/http", HTTP), ("cli", CLI)] {
+        assert_layers(folder, layers, |_, _| false);
     }
 }
 
@@ -144,19 +144,19 @@ fn the_core_and_the_simulator_use_no_io_and_no_hash_order() {
     }
 }
 
-/// Fails if a module of `folder` imports one that is not on a lower floor, unless `is_allowed` says so.
-fn assert_floors(folder: &str, floors: Floors, is_allowed: impl Fn(&str, &str) -> bool) {
+/// Fails if a module of `folder` imports one that is not on a lower layer, unless `is_allowed` says so.
+fn assert_layers(folder: &str, layers: Layers, is_allowed: impl Fn(&str, &str) -> bool) {
     let imports = imports(folder);
-    let listed: BTreeSet<&str> = floors.iter().flat_map(|floor| floor.iter().copied()).collect();
-    assert_eq!(listed, imports.keys().map(String::as_str).collect(), "{folder}: each module needs a floor");
+    let listed: BTreeSet<&str> = layers.iter().flat_map(|layer| layer.iter().copied()).collect();
+    assert_eq!(listed, imports.keys().map(String::as_str).collect(), "{folder}: each module needs a layer");
     let pairs = imports.iter().flat_map(|(own, others)| others.iter().map(move |other| (own.as_str(), other.as_str())));
     let wrong: Vec<_> =
-        pairs.filter(|(own, other)| floor(floors, other) >= floor(floors, own) && !is_allowed(own, other)).collect();
+        pairs.filter(|(own, other)| layer(layers, other) >= layer(layers, own) && !is_allowed(own, other)).collect();
     assert!(wrong.is_empty(), "{folder}: {wrong:?}");
 }
 
-fn floor(floors: Floors, module: &str) -> usize {
-    floors.iter().position(|modules| modules.contains(&module)).unwrap_or_else(|| panic!("{module} has no floor"))
+fn layer(layers: Layers, module: &str) -> usize {
+    layers.iter().position(|modules| modules.contains(&module)).unwrap_or_else(|| panic!("{module} has no layer"))
 }
 
 /// The modules that form a cycle, or import one.

@@ -11,12 +11,12 @@ use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 
-use crate::bench::crew::nodes::{Nodes, SharedHeld, cpu_us, note, resident_kib, update_of};
-use crate::bench::crew::orders::{Notes, Order, Share, WorkerMessage};
-use crate::bench::crew::plan::{CHANNEL, ClusterPlan, NodePlan, Schedule};
-use crate::bench::crew::raw;
-use crate::bench::crew::starting::Starting;
 use crate::bench::mark::Mark;
+use crate::bench::pool::nodes::{Nodes, SharedHeld, cpu_us, note, resident_kib, update_of};
+use crate::bench::pool::orders::{Notes, Order, Share, WorkerMessage};
+use crate::bench::pool::plan::{CHANNEL, ClusterPlan, NodePlan, Schedule};
+use crate::bench::pool::raw;
+use crate::bench::pool::starting::Starting;
 use crate::pace;
 use sensorctl_cli::error::CliError;
 use sensorctl_core::id::{Channel, NodeId, RegionId, Voter};
@@ -35,11 +35,11 @@ use sensorctl_runtime::{entropy, history, runner, task};
 use sensorctl_shell::process;
 
 /// How long the last updates may take to reach all gateways.
-const HELD_TIMEOUT: Duration = Duration::from_secs(20);
+const ARRIVAL_TIMEOUT: Duration = Duration::from_secs(20);
 /// Time between two checks whether everything has arrived. No latency depends on it.
-const HELD_LOOK: Duration = Duration::from_millis(5);
+const ARRIVAL_POLL: Duration = Duration::from_millis(5);
 /// Number of gateways that are asked at the same time whether they have joined.
-const LOOKS_AT_ONCE: usize = 50;
+const POLLS_AT_ONCE: usize = 50;
 
 /// Follows the orders from stdin until that closes.
 ///
@@ -280,7 +280,7 @@ impl Worker {
             Ok::<_, runner::AskError>(())
         };
         // A few at a time, so that all processors work and no timer rings much too late.
-        for nodes in self.own.nodes.chunks(LOOKS_AT_ONCE) {
+        for nodes in self.own.nodes.chunks(POLLS_AT_ONCE) {
             let waits: Vec<_> = nodes.iter().map(|(_, node)| wait(node)).collect();
             try_join_all(waits).await.map_err(|error| CliError::because("a node has stopped", &error))?;
         }
@@ -295,7 +295,7 @@ impl Worker {
         let before = self.own.traffic();
         let cpu_before = cpu_us();
         let missed = self.pace(schedule).await?;
-        let behind = self.wait_until_held(schedule).await;
+        let behind = self.wait_for_arrival(schedule).await;
         let places = self.own.nodes.iter().map(|(place, _)| *place);
         let notes = places.zip(&self.own.held).map(|(place, held)| Notes {
             place,
@@ -332,12 +332,12 @@ impl Worker {
 
     /// Waits until all updates have arrived. Returns the numbers of this worker's gateways that did not get them in
     /// time.
-    async fn wait_until_held(&self, schedule: Schedule) -> Vec<usize> {
+    async fn wait_for_arrival(&self, schedule: Schedule) -> Vec<usize> {
         let last: BTreeMap<usize, u64> = schedule.updates().map(|(update, writer, _)| (writer, update)).collect();
         let end = schedule.begin_us + schedule.takes_us();
-        let timeout = Duration::from_micros(end.saturating_sub(machine_micros())) + HELD_TIMEOUT;
+        let timeout = Duration::from_micros(end.saturating_sub(machine_micros())) + ARRIVAL_TIMEOUT;
         let has_all = |held: &SharedHeld| held.lock().expect("no holder panics").has(&last);
-        let mut looks = tokio::time::interval(HELD_LOOK);
+        let mut looks = tokio::time::interval(ARRIVAL_POLL);
         // One gateway after another: looking at all each time would take the processor from those that are behind.
         let all = async {
             for held in &self.own.held {

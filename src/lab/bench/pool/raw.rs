@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 
-use crate::bench::crew::plan::Schedule;
+use crate::bench::pool::plan::Schedule;
 use crate::pace;
 use sensorctl_cli::error::CliError;
 use sensorctl_runtime::clock::machine_micros;

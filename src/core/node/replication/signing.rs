@@ -9,7 +9,7 @@ use std::time::Duration;
 use crate::cx::Cx;
 use crate::id::Channel;
 use crate::lookup::Lookup;
-use crate::node::sharing::Sharing;
+use crate::node::replication::Replication;
 use crate::replica::Share;
 use crate::signature::{BATCH_MAX, Batch, Digest, SIGNED, Signer, digest, is_batch};
 use crate::state::entry::{Entry, Key, Scope, Value};
@@ -88,7 +88,7 @@ impl Signing {
     }
 }
 
-impl Sharing {
+impl Replication {
     /// Gives this node its key.
     pub fn set_signer(&mut self, signer: Arc<dyn Signer>) {
         self.signing.signer = Some(signer);
@@ -119,7 +119,7 @@ impl Sharing {
         let Some(signer) = is_due.then(|| self.signing.signer.clone()).flatten() else { return Vec::new() };
         self.signing.next = cx.now.mono + INTERVAL;
         if std::mem::take(&mut self.signing.is_all_unsigned) {
-            self.replica.held_of(&self.me.node).for_each(|(key, _)| self.signing.note(key.channel));
+            self.replica.stored_of(&self.me.node).for_each(|(key, _)| self.signing.note(key.channel));
         }
         let mut digests: [Vec<(Channel, Digest)>; 2] = Default::default();
         for channel in std::mem::take(&mut self.signing.unsigned) {

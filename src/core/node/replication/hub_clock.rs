@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::id::NodeId;
-use crate::node::sharing::clock::lead;
+use crate::node::replication::clock::lead;
 use crate::time::{Mono, Now, Wall};
 use crate::vec_map::VecMap;
 

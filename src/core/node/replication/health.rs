@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::cx::Cx;
 use crate::id::NodeId;
-use crate::node::sharing::Sharing;
+use crate::node::replication::Replication;
 use crate::state::entry::{Key, Value};
 use crate::system;
 use crate::system::Health;
@@ -15,9 +15,9 @@ const REASON_LENGTH_MAX: usize = 400;
 /// If only numbers have changed, such as how long a disk has been silent, they are published again after this time.
 const NUMBERS_AGAIN: Duration = Duration::from_secs(60);
 
-impl Sharing {
+impl Replication {
     /// Publishes what is wrong with this node, if that is news.
-    pub fn say_health(&mut self, cx: &mut Cx<'_>, reasons: Vec<String>) {
+    pub fn publish_health(&mut self, cx: &mut Cx<'_>, reasons: Vec<String>) {
         let short = |reason: String| reason.chars().take(REASON_LENGTH_MAX).collect();
         let reasons: Vec<String> = reasons.into_iter().take(REASONS_MAX).map(short).collect();
         // What an earlier life of this node has said may have come back from the others.

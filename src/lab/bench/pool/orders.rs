@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::bench::crew::plan::{ClusterPlan, NodePlan, Schedule, Traffic};
 use crate::bench::mark::Mark;
+use crate::bench::pool::plan::{ClusterPlan, NodePlan, Schedule, Traffic};
 use sensorctl_core::id::Hash;
 use sensorctl_core::roster::Change;
 
